@@ -303,3 +303,5 @@ class Engine(Parts):
         self.intake.turns.pump(self.watchdog.refusal)
         self.confirmations.pump()
         self.ledger.batch.pump()
+        if self.compactor.is_between_tasks:
+            self.compactor.turn_between_tasks()

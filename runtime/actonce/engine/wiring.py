@@ -1043,6 +1043,7 @@ class Parts:
         self.executor.ended.subscribe(self.taking.task_ended)
         self.executor.ended.subscribe(self.endings.task_ended)
         self.executor.ended.subscribe(self.replacements.task_ended)
+        self.executor.ended.subscribe(lambda done, how: self.compactor.task_ended())
         self.ledger.written.subscribe(self.telemetry.entry_written)
         self.claims.sleepers.moved.subscribe(self.census.mark_dirty)
         self.turns.moved.subscribe(self.census.mark_dirty)

@@ -58,11 +58,15 @@ LIGHT_S = 1.0
 """The load is light with at most so many active tasks, if the log has grown within this time."""
 LIGHT_TURNS_MAX = 200
 """A long log takes more than `LIGHT_FRONT` entries a turn, up to `FRONT`, so that its pass ends within so many."""
+TASK_END_WAIT_S = 0.25
+"""Under light load, ticks leave a pass to the ends of tasks for this long after one: no step of such a task waits."""
 KEEP_UP = 4
 """A turn processes this multiple of the entries added since the last turn, if that is more.
 
 A pass that admitted half as many entries as it processed would leave the log as long as before.
 """
+LIGHT_KEEP_UP = 2
+"""The same under light load, which halves what a step may have to wait for."""
 FRONT_MAX = 2048
 """At most, so that no turn takes long."""
 CROWDED_FRONT_MAX = 64
@@ -124,7 +128,7 @@ class Pass:
     left: int
     """Those of them that it has not processed yet."""
     seen: int
-    """Entries in it after the last tick."""
+    """Entries in it after the last turn."""
     written: int
     """Bytes that we had written when it began."""
     begun_at: float
@@ -191,6 +195,9 @@ class Compactor:
         self._journal_bytes = 0
         self._written_at = world.now()
         """When the journal was last seen to change."""
+        self._task_ended_at = -math.inf
+        self.is_between_tasks = False
+        """Whether `turn_between_tasks` is due."""
         self._has_passed = False
         """Whether a pass has ended since the last snapshot."""
         self._slept_with = 0
@@ -221,9 +228,8 @@ class Compactor:
             self._journal_bytes = self._ledger.journal_bytes
             self._written_at = now
         if self._pass is not None:
-            added = self._count_added(self._pass, now)
-            if not self._expects_return(self._pass, now) and self._may_remove(self._pass, now):
-                self._go_on(self._pass, self._wanted_entries(self._pass, added, now, crowded=crowded))
+            if not self._awaits_task_end(self._pass, now):
+                self._take_turn(self._pass, now, crowded=crowded)
         elif now >= self._scan_at:
             self._scan_at = now + self._scan_s
             self._watch(now)
@@ -241,6 +247,23 @@ class Compactor:
         if self._is_snapshot_due():
             self._has_passed = False
             self._ledger.snapshot()
+
+    def task_ended(self) -> None:
+        """Ask for a turn between two tasks, once the outcome that this replica has just written is on its way."""
+
+        def ask() -> None:
+            self.is_between_tasks = True
+
+        if self._pass is not None:
+            self._ledger.when_durable(ask)
+
+    def turn_between_tasks(self) -> None:
+        """Take the turn that `task_ended` has asked for, if the load is light."""
+        self.is_between_tasks = False
+        now = self._world.now()
+        if self._pass is not None and self._is_light(self._pass, now):
+            self._task_ended_at = now
+            self._take_turn(self._pass, now, crowded=False)
 
     def _is_snapshot_due(self) -> bool:
         ledger = self._ledger
@@ -451,8 +474,26 @@ class Compactor:
         silent = all(record.stamp <= self.until for record in last if record is not None)
         return silent or absent_s >= self._settings.forget_after_s
 
+    def _is_light(self, under_way: Pass, now: float) -> bool:
+        """Whether few tasks are active, and the pass is in no hurry."""
+        _, unfinished, sleeping = self._task_counts()
+        return unfinished - sleeping <= LIGHT_TASKS_MAX and now - under_way.grew_at < LIGHT_S and not self._is_urgent()
+
+    def _is_urgent(self) -> bool:
+        return self._pressure.needs_compaction or bool(self._ledger.eraser.hidden) or not self._ledger.archives
+
+    def _awaits_task_end(self, under_way: Pass, now: float) -> bool:
+        """Whether a tick leaves its turn to a task's end. A task that writes much would make that turn long."""
+        added = self._ledger.document.count(under_way.log) - under_way.seen
+        return now - self._task_ended_at < TASK_END_WAIT_S and added < LIGHT_FRONT and self._is_light(under_way, now)
+
+    def _take_turn(self, under_way: Pass, now: float, *, crowded: bool) -> None:
+        added = self._count_added(under_way, now)
+        if not self._expects_return(under_way, now) and self._may_remove(under_way, now):
+            self._go_on(under_way, self._wanted_entries(under_way, added, now, crowded=crowded))
+
     def _count_added(self, under_way: Pass, now: float) -> int:
-        """The entries that the log has gained since the last tick."""
+        """The entries that the log has gained since the last turn."""
         present = self._ledger.document.count(under_way.log)
         added = max(0, present - under_way.seen)
         under_way.seen = present
@@ -461,13 +502,12 @@ class Compactor:
         return added
 
     def _wanted_entries(self, under_way: Pass, added: int, now: float, *, crowded: bool) -> int:
-        is_urgent = self._pressure.needs_compaction or self._ledger.eraser.hidden
-        _, unfinished, sleeping = self._task_counts()
-        is_light = unfinished - sleeping <= LIGHT_TASKS_MAX and now - under_way.grew_at < LIGHT_S
-        if is_urgent or not (is_light or crowded) or not self._ledger.archives:
-            return max(FRONT, KEEP_UP * added)
         least = min(FRONT, max(LIGHT_FRONT, under_way.length // LIGHT_TURNS_MAX))
-        return max(least, min(KEEP_UP * added, CROWDED_FRONT_MAX if crowded else FRONT_MAX))
+        if crowded and not self._is_urgent():
+            return max(least, min(KEEP_UP * added, CROWDED_FRONT_MAX))
+        if self._is_light(under_way, now):
+            return max(least, LIGHT_KEEP_UP * added)
+        return max(FRONT, KEEP_UP * added)
 
     def _go_on(self, under_way: Pass, wanted: int) -> None:
         ledger = self._ledger

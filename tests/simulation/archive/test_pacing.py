@@ -1,6 +1,7 @@
 """Compaction takes short turns under light load or beside many handlers, and otherwise long ones."""
 
 import asyncio
+from dataclasses import replace
 
 import anyio
 import pytest
@@ -78,3 +79,54 @@ def test_a_full_document_gets_long_turns(turns, monkeypatch):
     monkeypatch.setattr(Admission, "needs_compaction", property(lambda self: True))
     run(lambda: burst_then(per_tick=1))
     assert max(turns) == FRONT
+
+
+async def run_tasks_in_turn(*, tasks, steps, running):
+    """Returns the longest length of the log. `running` holds the task whose handler runs."""
+
+    def make_stepping_agent(world, feed):
+        agent = Agent("kevin")
+
+        @agent.task("work")
+        async def work(ctx, payload):
+            running.append(ctx.task)
+            for _ in range(steps):
+                await ctx.step("think", anyio.sleep, 0.002)
+                lengths.append(engine.ledger.document.count("a"))
+            running.clear()
+
+        return agent
+
+    lengths = []
+    team = Lab(make_stepping_agent, "a", replace(LAN, compact_after_entries=64, archive_after_s=0.1))
+    await team.meet()
+    engine = team.engine("a")
+    assert await team.until(lambda: engine.ledger.archives, 60)
+    for number in range(tasks):
+        finished = asyncio.get_running_loop().create_future()
+        team.submit("a", "work", None, str(number))
+        engine.inbox.result(f"work/{number}", finished.set_result)
+        assert (await finished).ok
+    assert broken(team) == []
+    return max(lengths)
+
+
+def test_light_load_is_archived_between_tasks_in_short_turns(turns, monkeypatch):
+    running, during_a_task = [], []
+    compact = Ledger.compact
+
+    def watched(*arguments):
+        during_a_task.append(bool(running))
+        return compact(*arguments)
+
+    monkeypatch.setattr(Ledger, "compact", watched)
+    longest = run(lambda: run_tasks_in_turn(tasks=150, steps=3, running=running))
+    assert longest < FRONT
+    assert len(turns) > 50
+    assert sum(during_a_task) < len(turns) / 10
+    assert max(turns) <= 2 * LIGHT_FRONT
+
+
+def test_a_task_that_writes_much_does_not_put_off_turns_until_its_end(turns):
+    run(lambda: run_tasks_in_turn(tasks=8, steps=60, running=[]))
+    assert LIGHT_FRONT < max(turns) <= 6 * LIGHT_FRONT
