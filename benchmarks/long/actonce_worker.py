@@ -23,8 +23,9 @@ def declare(agent: Agent, workload: Workload) -> None:
     async def loop(ctx: Context, request: dict[str, Any]) -> str:
         messages = request["messages"]
         for _ in range(request["rounds"]):
-            call = await ctx.step("model", model, messages)
-            messages += [call, await ctx.step("tool", tool, call)]
+            with workload.timed("round"):
+                call = await ctx.step("model", model, messages)
+                messages += [call, await ctx.step("tool", tool, call)]
         return str(messages[-1]["content"])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import statistics
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
@@ -87,7 +88,12 @@ def compare(shape: Shape, systems: Sequence[System], *, sizes: Sequence[int], ru
     figures = {f"time a {shape.unit}": "ms", f"CPU a {shape.unit}": "cpu_ms"}
     for size in sizes:
         lines += ratios({system.name: found[size, system] for system in installed}, figures, f"{size} {shape.unit}s")
-    return [*lines, "", *notes]
+    slowdowns = [
+        f"- {system.name}, the last tenth of {size} rounds over the first: {spread(spreads(samples), 'slowdown', 2)}"
+        for (size, system), samples in found.items()
+        if "slowdown" in samples[0]
+    ]
+    return [*lines, "", *slowdowns, *notes]
 
 
 async def _measure(shape: Shape, system: System, size: int) -> dict[str, float]:
@@ -95,16 +101,26 @@ async def _measure(shape: Shape, system: System, size: int) -> dict[str, float]:
     async with deployed(system) as deployment, httpx.AsyncClient(timeout=REQUEST_LIMIT_S, trust_env=False) as http:
         client = CLIENTS[system.key](deployment, http)
         await shape.run(client, "warm", WARM_UP)
+        await deployment.take_timings()
         disk_bytes = deployment.disk_bytes()
         before = await deployment.usage()
         waited_s = await shape.run(client, "long", size)
         after = await deployment.usage()
-        return {
+        figures = {
             "ms": waited_s / size * 1000,
             "cpu_ms": (after["cpu_s"] - before["cpu_s"]) / size * 1000,
             "memory_mb": after["memory_bytes"] / 1e6,
             "disk_mb": (deployment.disk_bytes() - disk_bytes) / 1e6,
         }
+        if rounds_s := (await deployment.take_timings()).get("round"):
+            figures["slowdown"] = slowdown(rounds_s)
+        return figures
+
+
+def slowdown(rounds_s: Sequence[float]) -> float:
+    """The median time of the last tenth of the rounds, over that of the first tenth."""
+    tenth = max(1, len(rounds_s) // 10)
+    return statistics.median(rounds_s[-tenth:]) / statistics.median(rounds_s[:tenth])
 
 
 def _cells(figures: Sequence[dict[str, float]]) -> list[str]:

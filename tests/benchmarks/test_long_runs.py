@@ -31,8 +31,13 @@ def test_a_system_that_loses_a_message_fails_the_run(shape):
         asyncio.run(shape.run(Forgetful(), "long", 2))
 
 
+def test_the_slowdown_compares_the_ends_and_ignores_one_pause():
+    assert compare.slowdown([2.0, 90.0, 2.0, *[1.0] * 24, 5.0, 5.0, 5.0]) == 2.5
+
+
 @pytest.mark.slow
 @SHAPES
 def test_actonce_gets_a_row(shape):
     lines = compare.compare(shape, compare.SYSTEMS[:1], sizes=[3], runs=1, say=print)
     assert lines[2].startswith("| 3 | Actonce | ")
+    assert any("the last tenth of 3 rounds over the first: " in line for line in lines) == (shape is compare.LOOP)
