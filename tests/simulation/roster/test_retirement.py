@@ -89,7 +89,7 @@ def test_leased_permits_wait_for_their_lease_even_if_the_operator_was_wrong():
 @pytest.mark.parametrize("planted", [False, True])
 def test_a_retired_replica_returns_without_vote_or_permits(planted, monkeypatch):
     async def scenario():
-        fleet = await fleet_of()
+        fleet = await fleet_of(seed=4)  # about every second seed shows the planted bug
         fleet.monitor_permits()
         Callers(fleet, "c").start(SHARE)
         await anyio.sleep(0.05)
