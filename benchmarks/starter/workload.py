@@ -29,7 +29,7 @@ REMINDED = "The reminder is set."
 
 
 def write_project(folder: Path, *, guarded: bool = True) -> None:
-    """Write the project. Only its unguarded variant is edited."""
+    """Write the project. Only its unguarded variant is edited. That still votes on the shares of the daily limit."""
     written = CliRunner().invoke(commands, ["init", "--web", str(folder)])
     expect("the exit code of `actonce init --web`", written.exit_code, 0)
     if not guarded:
