@@ -938,6 +938,7 @@ class Parts:
         self.fenced.local_tasks.register(self.executor)
         self.executor.launcher.register(partial(perform, self.services))
         self.executor.memory.register(self.conversations)
+        self.inbox.identified.subscribe(self.chats.record_message_id)
         self.inbox.titled.subscribe(self.conversations.record_message)
         self.inbox.titled.subscribe(lambda conversation, title: self.expiry_notices.check_chat(conversation))
         if self.expiry_notices.lasting_chats:

@@ -92,6 +92,8 @@ class Inbox:
         self._waiting: dict[str, list[Callable[[Done], None]]] = {}
         self.titled: Event[[str, str]] = Event()
         """This conversation has got a message with this `Terms.title`. The submission waits for what is written."""
+        self.identified: Event[[str, str]] = Event()
+        """This new task has this `Terms.message_id`. What is written for it joins the task's own update."""
 
     def submit(
         self,
@@ -199,6 +201,8 @@ class Inbox:
         caught_up = self._membership.settled is not None
         first_stamp = self._ledger.clock.last
         clock = self._write(task, kind, payload, terms)
+        if terms.message_id:
+            self.identified.emit(task, terms.message_id)
         if terms.title is not None:
             self.titled.emit(terms.conversation, terms.title)
             clock = self._ledger.next_clock

@@ -55,6 +55,8 @@ class Terms:
     """It is refused if its conversation has this many unfinished turns that are due. 0 is no limit."""
     title: str | None = None
     """For a message with a user token: what its chat is listed as, if that has no title yet."""
+    message_id: str = ""
+    """The id that a chat's page has for this message."""
 
 
 class Wait(NamedTuple):

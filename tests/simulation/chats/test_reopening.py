@@ -11,6 +11,7 @@ from tests.simulation.chats.chatting import Shop, start
 from tests.simulation.chats.ui_pages import Page, assert_reopens, reopen, screen, without_metadata
 
 from actonce.features.chats.passages import NOTE_BYTES_MAX, passage_notes
+from actonce.features.chats.questions import Sent, read_notes
 from actonce.server.http.chats.ai_sdk_chunks import FAILED_NOTICE
 from actonce.server.http.chats.ai_sdk_parts import ENDED_AFTER_ACTION
 from actonce.server.http.chats.conversation import UNDISCLOSED
@@ -364,5 +365,23 @@ def test_a_malformed_place_is_refused(query):
     async def scenario():
         user = await start(Store().reply)
         assert (await user.request(f"GET /ai-sdk/reply/ada/messages?{query}")).status == 400
+
+    run(scenario)
+
+
+def test_the_id_of_a_new_message_is_stored_in_the_same_update_as_its_turn():
+    async def scenario():
+        user = await start(Shop().reply, "abc")
+        peer = user.lab.engine("b").ledger
+        ids = []
+
+        def look(update, clients):
+            tasks = [task for task, state in peer.state.tasks.items() if state.turn is not None]
+            ids.extend([sent.id for _, sent in read_notes(peer.state, task, Sent)] for task in tasks)
+
+        peer.integrated.subscribe(look)
+        await Page(user).say("hi", name="first")
+        assert ids
+        assert all(found == ["first"] for found in ids)
 
     run(scenario)

@@ -74,6 +74,10 @@ class Chats:
         if self._ledger.mesh_version >= NOTES_VERSION and not is_erased(self._ledger.task(task)):
             self._steps.write_outside_note(task, NOTES[type(noted)], subject, pack_note(noted))
 
+    def record_message_id(self, task: str, message_id: str) -> None:
+        """Keep the id of a message that replaces none."""
+        self.record_sent(task, "", Sent(id=message_id))
+
     def record_passage(self, run: Run, number: int, packed: bytes) -> None:
         """A turn that was stopped has its outcome before its handler ends."""
         if self._ledger.mesh_version < NOTES_VERSION:

@@ -11,7 +11,7 @@ from actonce.core.errors import KeyReused, WrongState
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.questions import Reason, bounded, notes_in
 from actonce.server.http.chats.ai_sdk_files import with_sent_files
-from actonce.server.http.chats.ai_sdk_ids import keep_id, tasks_from, turn_with_id
+from actonce.server.http.chats.ai_sdk_ids import ID_CHARS_MAX, keep_id, tasks_from, turn_with_id
 from actonce.server.http.chats.ai_sdk_requests import UiApproval, UiRequest, read_page_data
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.dialogue import receive, resolve
@@ -46,6 +46,8 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
             said = Utterance(
                 message=message, history=history, key=key, has_id=True, is_whole=is_edit, replaces=replaces
             )
+            if not (is_edit or regenerates) and len(message_id) <= ID_CHARS_MAX:
+                said = replace(said, new_id=message_id)
             answer = await receive(chat, await _completed(chat, body, said))
     if isinstance(answer, TurnFollower):
         rewrites = is_edit or regenerates or len(turns) > 1

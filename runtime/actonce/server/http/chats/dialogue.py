@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from itertools import takewhile
 
 from actonce.core.errors import KeyReused, PayloadInvalid
@@ -93,6 +94,7 @@ async def send(
             await stop_turns(chat, [asking])  # the history must say whether a click elsewhere has made it act
             message = await _prepare(chat, said)
     reminders = await _unseen_reminders(chat, said) if chat.chat.history == "client" else ""
+    message = replace(message, terms=replace(message.terms, message_id=said.new_id))
     await chat.submit(message if may_queue else chat.ahead_of_approval(message), said.key, follows=True)
     return TurnFollower(chat, task, preface=reminders)
 

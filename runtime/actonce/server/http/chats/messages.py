@@ -131,6 +131,8 @@ class Utterance:
     """Of its task."""
     has_id: bool = False
     """The key comes from the message's own id, and so stays the same when the answer is regenerated."""
+    new_id: str = ""
+    """That id, if the message has no turn yet and replaces none. It is then stored together with the turn."""
     fingerprint: str | None = None
     """Without a key from the client: how the keys of all equal requests begin."""
     is_retry: bool = False
