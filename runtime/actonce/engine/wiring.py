@@ -1108,9 +1108,10 @@ class Parts:
         self.doubts.changed()
 
     def _distribute_progress(self, keys: list[str]) -> None:
-        if not self.ledger.tasks.resident.keys().isdisjoint(keys):
-            self._distribute_grants([key for key in keys if key in self.ledger.tasks.resident])
-            keys = [key for key in keys if key not in self.ledger.tasks.resident or key in self.ledger.state.steps]
+        if granted := self.voting.tasks_among(keys):
+            self._distribute_grants(granted)
+            others = set(keys).difference(granted)
+            keys = [key for key in keys if key in others or key in self.ledger.state.steps]
         self.stream_readers.changed(keys)
         self.chats.progressed(keys)
         self.doubts.changed()
@@ -1123,7 +1124,7 @@ class Parts:
             return
         self.voting.agreed(turns)
         for task in turns:
-            self.claims.changed(self.turns.update(task, self.ledger.tasks.resident[task]))
+            self.claims.changed(self.turns.update(task, self.ledger.task(task)))
         self.majority.agreed(tasks)
 
     @property

@@ -82,6 +82,11 @@ class Voting:
                 for known in (self._open, self.refused, self.writing):
                     known.pop(task, None)
 
+    def tasks_among(self, keys: list[str]) -> list[str]:
+        """The keys of `Ledger.progressed` that belong to grants."""
+        states = self._ledger.tasks.resident
+        return [key for key in keys if key in states]
+
     def agreed(self, turns: Collection[str]) -> None:
         """As `changed`, for turns whose only news is a grant for their standing claim. That adds no request."""
         if self._electorate.version is not None:
