@@ -55,7 +55,7 @@ commands.add_section(
     ("control.drain", "Accept no new tasks; finish the existing ones."),
     ("control.stop", "Start no new tasks and cancel running ones."),
     ("control.resume", "End a pause, drain or stop."),
-    ("dead.cancel", "Cancel a task."),
+    ("dead.cancel", "Cancel a task, or those that pass filters."),
 )
 commands.add_section(
     "Repair and maintain",
