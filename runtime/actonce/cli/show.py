@@ -156,19 +156,22 @@ def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json:
 
 
 def print_tasks(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
-    """As `print_rows`, with a last column for the conversation if any of the tasks is a turn."""
+    """As `print_rows`, with a column for the conversation if any of the tasks is a turn.
+
+    Tab-separated lines that end with a cell get none, since scripts find the cell by its position from either end.
+    """
     has_turns = not as_json and any(row.get("conversation") for row in rows)
-    print_rows(rows, columns, as_json, last=("conversation",) if has_turns else ())
+    if has_turns and (on_terminal() or "cell" not in rows[0]):
+        columns = (*columns, "conversation")
+    print_rows(rows, columns, as_json)
 
 
-def print_rows(
-    rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool, *, last: Sequence[str] = ()
-) -> None:
-    """Print rows as JSON, as a table, or as tab-separated lines under a header. `last` follows the cell's column."""
+def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
+    """Print rows as JSON, as a table, or as tab-separated lines under a header."""
     if as_json:
         print_json(rows)
         return
-    columns = (*columns, "cell", *last) if rows and "cell" in rows[0] else (*columns, *last)
+    columns = (*columns, "cell") if rows and "cell" in rows[0] else columns
     if on_terminal():
         print_rendered(table(columns, [[row[name] for name in columns] for row in rows]))
     else:

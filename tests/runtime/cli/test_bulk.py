@@ -9,6 +9,7 @@ from tests.real_cells import SECRET, RealCells
 from tests.runtime.client.scripted import Scripted, reply
 
 from actonce import Agent, NonRetryable, SyncClient, TaskFailed
+from actonce.cli import show
 from actonce.cli.main import commands
 
 COMMANDS = ("dead retry", "dead drop", "cancel")
@@ -66,8 +67,8 @@ def test_filters_list_retry_drop_and_cancel_in_all_cells(tmp_path, monkeypatch):
             assert actonce(f"{command} --kind shp").output == "no task passes the filters\n"
 
         header, *lines = actonce("dead list --error box").stdout.splitlines()
-        assert header.endswith("\tnot_posted\tcell\tconversation")  # scripts count the earlier columns
-        assert {line.split("\t")[-2] for line in lines} == {"home", "two"}
+        assert header.endswith("\tnot_posted\tcell")  # as released
+        assert {line.split("\t")[-1] for line in lines} == {"home", "two"}
         assert "\x1b" not in "".join(lines)
         assert [row["task"] for row in json.loads(actonce("dead list --conversation ship/c3 --json").stdout)] == [
             "ship/3"
@@ -84,3 +85,10 @@ def test_filters_list_retry_drop_and_cancel_in_all_cells(tmp_path, monkeypatch):
         assert sorted(retried.stdout.splitlines()) == [f"ship/{number} was retried" for number in range(8)]
         assert retried.stderr == "left out 8 that were cancelled or came late: name those that are to run\n"
         assert len(client.drop_tasks(state="cancelled")) == 8
+
+
+@pytest.mark.parametrize(("cell", "is_terminal"), [({}, False), ({}, True), ({"cell": "two"}, True)])
+def test_a_table_of_tasks_names_the_conversation(monkeypatch, capsys, cell, is_terminal):
+    monkeypatch.setattr(show, "on_terminal", lambda: is_terminal)
+    show.print_tasks([{"task": "ship/1", "conversation": "ship/ada", **cell}], ("task",), as_json=False)
+    assert "ship/ada" in capsys.readouterr().out
