@@ -57,14 +57,15 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 
 def navigation() -> list[object]:
-    """Give each heading of the index a section. A page is listed where the index first links to it."""
+    """Give each heading of the index a section. A page is listed in the last section that links to it."""
     opening, *sections = re.split(r"^## ", (ROOT / INDEX).read_text(encoding="utf-8"), flags=re.MULTILINE)
     listed = {HOME, INDEX}
     entries: list[object] = []
-    for section in sections:
+    for section in reversed(sections):
         pages = [path for path in dict.fromkeys(linked_paths(INDEX, section)) if path not in listed]
         listed.update(pages)
-        entries.append({section.partition("\n")[0]: [site_path(path) for path in pages]})
+        if pages:
+            entries.insert(0, {section.partition("\n")[0]: [site_path(path) for path in pages]})
     first = [site_path(path) for path in dict.fromkeys(linked_paths(INDEX, opening)) if path not in listed]
     return [{"Overview": HOME}, {"Contents": INDEX}, *first, *entries]
 
