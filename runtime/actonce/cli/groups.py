@@ -82,16 +82,16 @@ class SectionedCommands(Commands):
 
 
 class SectionedOptions(click.Command):
-    """A command that lists its common options first, and all others as tuning."""
+    """A command that lists its options under headings."""
 
-    common: ClassVar[tuple[str, ...]]
+    sections: ClassVar[dict[str, tuple[str, ...]]]
+    """The flags under each heading. Together they must name every option."""
 
     def option_sections(self, ctx: click.Context) -> dict[str, list[click.Option]]:
         """The options by heading."""
         options = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
         by_flag = {flag: option for option in options for flag in option.opts}
-        common = [by_flag[flag] for flag in (*self.common, "--help")]
-        return {"Common": common, "Tuning": [option for option in options if option not in common]}
+        return {heading: [by_flag[flag] for flag in flags] for heading, flags in self.sections.items()}
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the sections as one block under "Options:", which scripts read as they do "Commands:"."""

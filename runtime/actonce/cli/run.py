@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Literal
+from typing import ClassVar, Literal
 
 import anyio
 import click
@@ -83,21 +83,60 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
 class RunCommand(SectionedOptions, EnvFileCommand):
     """Lists first the options that most deployments set."""
 
-    common = (
-        "--name",
-        "--data",
-        "--listen",
-        "--advertise",
-        "--join",
-        "--bootstrap-expect",
-        "--new",
-        "--secret-file",
-        "--env-file",
-        "--allow-origin",
-        "--slots",
-        "--preset",
-        "--log-level",
-    )
+    sections: ClassVar[dict[str, tuple[str, ...]]] = {
+        "Common": (
+            "--name",
+            "--data",
+            "--listen",
+            "--advertise",
+            "--join",
+            "--bootstrap-expect",
+            "--new",
+            "--secret-file",
+            "--env-file",
+            "--allow-origin",
+            "--slots",
+            "--preset",
+            "--log-level",
+            "--help",
+        ),
+        "TLS": (
+            "--tls-cert",
+            "--tls-key",
+            "--tls-ca",
+            "--require-tls",
+            "--nats-tls-ca",
+            "--nats-tls-cert",
+            "--nats-tls-key",
+            "--lock-tls-ca",
+            "--lock-tls-cert",
+            "--lock-tls-key",
+        ),
+        "Placement": ("--weight", "--priority", "--region", "--follow"),
+        "Guard": ("--roster", "--no-autopilot", "--witness", "--lock"),
+        "Cell": ("--cell", "--directory", "--per-cell-limits", "--take-slots"),
+        "Output": ("--json", "--log-format", "--keep-colors", "--record-inputs"),
+        "Chat": (
+            "--max-queued-turns",
+            "--max-token-messages",
+            "--max-token-streams",
+            "--max-token-text",
+            "--max-token-bytes",
+            "--max-chat-files",
+            "--max-schedules",
+            "--min-schedule-period",
+        ),
+        "Tuning": (
+            "--process-workers",
+            "--forget-after",
+            "--disk-reserve",
+            "--max-document",
+            "--max-open-tasks",
+            "--max-waiting",
+            "--max-pending",
+            "--max-request-memory",
+        ),
+    }
 
 
 @click.command(

@@ -67,6 +67,15 @@ def test_help_lists_each_option_of_run_once_as_common_or_tuning() -> None:
     assert sorted(common + tuning) == sorted(option.opts[0] for option in options)
 
 
+@pytest.mark.parametrize(
+    ("flag", "heading"),
+    [("--tls-cert", "TLS"), ("--lock-tls-ca", "TLS"), ("--witness", "Guard"), ("--cell", "Cell"), ("--json", "Output")],
+)
+def test_help_lists_an_option_of_run_under_its_subject(flag: str, heading: str) -> None:
+    before, _ = CliRunner().invoke(commands, ["run", "--help"]).output.split(f"\n  {flag} ")
+    assert re.findall(r"^ (\w.*):$", before, re.MULTILINE)[-1] == heading
+
+
 @pytest.mark.parametrize("example", ["actonce memory set balance -- -5", "actonce submit double -- -1"])
 def test_help_says_how_to_give_what_begins_with_a_minus_sign(example: str) -> None:
     assert example in CliRunner().invoke(commands, [*example.split()[1:3], "--help"]).output
