@@ -212,7 +212,10 @@ def _burst(name: str, resources: list[Resource], burst: int) -> Resource:
     """
     requests = next((one for one in resources if one.unit == REQUESTS), None)
     if requests is None or requests.calendar:
-        raise ConfigError(f"burst={burst!r}: quota {name!r} has no limit of requests over a duration that it could cut")
+        raise ConfigError(
+            f"burst={burst!r} needs a request rate, but quota {name!r} has no limit of requests over a duration: "
+            'add one, such as limit=60, per="1m", or remove burst'
+        )
     _check_limit(name, "burst", burst)
     if burst > requests.limit:
         raise ConfigError(f"burst={burst} is more than the whole limit of {requests.limit}: leave it out")

@@ -126,7 +126,7 @@ class Layers:
         self.seen: dict[int, Any] = {}
         """By id, all but the values of `Kind.VALUE`, whether they were looked into or not."""
         self.classes: set[type] = set()
-        """Of those."""
+        """The classes of the objects in `seen`."""
         values = list(roots.values())
         depth = 0
         while values:

@@ -79,7 +79,7 @@ class Chats:
         self.record_sent(task, "", Sent(id=message_id))
 
     def record_passage(self, run: Run, number: int, packed: bytes) -> None:
-        """A turn that was stopped has its outcome before its handler ends."""
+        """Store what a turn has streamed, even if its user has just stopped it."""
         if self._ledger.mesh_version < NOTES_VERSION:
             return
         done = self._ledger.task(run.task).done
