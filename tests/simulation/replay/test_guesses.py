@@ -13,7 +13,7 @@ import pytest
 from tests.simulation.replay.deploying import deployed, release
 from tests.simulation.replay.outside import World, say_yes
 
-from actonce import TaskFailed
+from actonce import EffectInDoubt, SinkUnknown, TaskFailed
 from actonce.integrations.effects import effect
 from actonce.testing import Harness
 
@@ -200,6 +200,51 @@ def test_a_marked_function_that_gets_a_run_context_is_taken_to_differ_only_in_th
 
     assert replayed(job, replay) == expected
     assert world.done == ["code-1"]
+
+
+# Whether an effect in doubt may be made again
+
+
+def losing_the_first_answer(world, name):
+    @effect(name=name)
+    async def pay(amount):
+        world.done.append(amount)
+        if len(world.done) == 1:
+            raise SinkUnknown("no answer")
+        return "paid"
+
+    return pay
+
+
+@outcomes(default="paid", exact="paid")
+def test_code_that_only_logs_the_class_of_a_doubt_is_taken_to_allow_a_repeat(world, replay, expected):
+    charge = losing_the_first_answer(world, "charge")
+    log = []
+
+    async def job(ctx, payload):
+        try:
+            return await charge(40)
+        except Exception as error:
+            log.append(isinstance(error, EffectInDoubt))
+            return await charge(40)
+
+    assert replayed(job, replay) == expected
+    assert world.done == [40, 40]
+
+
+@outcomes(default="paid", exact="paid")
+def test_an_effect_with_another_name_and_other_arguments_is_taken_for_no_repeat(world, replay, expected):
+    charge_euros = losing_the_first_answer(world, "charge_euros")
+    charge_cents = losing_the_first_answer(world, "charge_cents")
+
+    async def job(ctx, payload):
+        try:
+            return await charge_euros(40)
+        except Exception:
+            return await charge_cents(4000)
+
+    assert replayed(job, replay) == expected
+    assert world.done == [40, 4000]
 
 
 # Whether a post still says the same
