@@ -43,7 +43,7 @@ RESULTS: dict[str, object] = {
 }
 """Guide -> result of its first `actonce submit` command."""
 
-NEEDS_EXTRA = {"bring-your-agent", "channels", "langgraph", "openai-agents", "pydantic-ai"}
+NEEDS_EXTRA = {"bring-your-agent", "channels", "frameworks", "langgraph", "openai-agents", "pydantic-ai"}
 """Slow tests, which have the libraries, run the examples of these guides."""
 
 
@@ -195,7 +195,7 @@ def test_the_example_tests_pass() -> None:
 
 def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "bot", SimpleNamespace(agent=load("client")["agent"]))
-    app = load("client", index=-1)["app"]
+    app = load("embedding", index=3)["app"]
     _, _, method, url = command("client", "curl")
 
     async def request() -> httpx.Response:

@@ -2,6 +2,7 @@
 
 import pytest
 from tests.docs.examples import load, run_tests, start
+from tests.docs.pages import DOCS, blocks
 from tests.integrations.model_server import NO_TELEMETRY
 from tests.marks import require
 
@@ -21,6 +22,14 @@ def offline(tmp_path, monkeypatch):
 def test_the_examples_of_langgraph_end_as_the_guide_says():
     require("langgraph")
     run_tests(load("langgraph"))
+
+
+def test_the_quota_example_of_the_frameworks_continues_the_langgraph_guide():
+    require("langgraph")
+    example = load("langgraph")
+    (code,) = (code for _, code in blocks(DOCS / "howto" / "frameworks.md") if "agent.quota" in code)
+    exec(code, example)
+    example["agent"].check()
 
 
 def test_the_examples_of_pydantic_ai_end_as_the_guide_says():

@@ -16,7 +16,8 @@ from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
 
-CODE = [code for language, code in blocks(DOCS / "howto" / "bring-your-agent.md") if language == "python"]
+GUIDES = [DOCS / "howto" / "bring-your-agent.md", DOCS / "howto" / "frameworks.md"]
+CODE = [code for guide in GUIDES for language, code in blocks(guide) if language == "python"]
 TOOLS = '''
 refunds = []
 

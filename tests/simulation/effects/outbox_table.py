@@ -1,4 +1,4 @@
-"""The table in runtime/docs/howto/effects.md: what happens to an effect when its replica is killed."""
+"""The table in runtime/docs/internals/effects.md: what happens to an effect when its replica is killed."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from actonce.model.agent import OnDoubt
 
-PAGE = Path(__file__).resolve().parents[3] / "runtime" / "docs" / "howto" / "effects.md"
+PAGE = Path(__file__).resolve().parents[3] / "runtime" / "docs" / "internals" / "effects.md"
 POINTS = ("before the intent", "after the intent", "during the send", "after the send", "after the receipt")
 RULES: tuple[OnDoubt, ...] = ("resend", "skip", "ask")
 

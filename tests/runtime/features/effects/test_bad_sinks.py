@@ -1,5 +1,5 @@
 """Sinks that misbehave and handlers that do, on a real replica: the outcomes match the table in
-runtime/docs/howto/sinks.md."""
+runtime/docs/internals/effects.md."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ ANSWERS: dict[str, list[bytes]] = {
 
 def documented() -> dict[str, tuple[str, str]]:
     """(how the sink misbehaves) -> (state of the effect, what the handler gets), from that page."""
-    lines = (DOCS / "howto" / "sinks.md").read_text(encoding="utf-8").splitlines()
+    lines = (DOCS / "internals" / "effects.md").read_text(encoding="utf-8").splitlines()
     rows = [cells(line) for line in lines]
     start = rows.index(["a sink that cannot be asked, and keeps no keys, ...", "the effect is", "ctx.post"])
     found: dict[str, tuple[str, str]] = {}

@@ -1,5 +1,5 @@
 """SIGKILL on a real process, with an effect stopped at each point of its way to each sink that ships: what happens is
-what runtime/docs/howto/effects.md says. All effects of a case stop, one process is killed, another takes over.
+what runtime/docs/internals/effects.md says. All effects of a case stop, one process is killed, another takes over.
 
 The simulator does every cell (`simulation/effects/`); the soak cases here do so, too.
 """
