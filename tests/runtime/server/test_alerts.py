@@ -144,7 +144,7 @@ def test_rules_and_manual_name_the_metrics_that_exist():
 
     served = run(scenario)
     assert set(re.findall(r"actonce_\w+", RULES.read_text())) - {"actonce_docs"} <= served
-    manual = (ROOT / "runtime/docs/operations/monitor.md").read_text()
+    manual = (ROOT / "runtime/docs/reference/monitoring.md").read_text()
     families = {re.sub(r"^actonce_|_(bucket|sum|count)$", "", name) for name in served}
     assert [name for name in families if not re.search(rf"`{name}[`{{]", manual)] == []
 
