@@ -463,7 +463,7 @@ def cli_blocks() -> Iterator[str]:
     yield markdown(commands.help)
     yield paragraph(
         "Every command takes `-h` or `--help`, and `actonce --version` prints the version. "
-        "[Another page](monitoring.md#exit-status) lists the exit statuses."
+        "See also the [exit statuses](monitoring.md#exit-status)."
     )
     names = sorted(commands.commands)
     yield paragraph("Commands: " + ", ".join(f"[`{name}`](#actonce-{name})" for name in names) + ".")
