@@ -114,7 +114,7 @@ async def test_the_chats_answer_the_curl_commands():
     async with start(example["agent"]) as replica, httpx.AsyncClient(trust_env=False, timeout=WAIT_S) as http:
 
         async def curl(prefix):
-            words = command("chat-ui", f"curl http://127.0.0.1:7420{prefix}")
+            words = command("chat-clients", f"curl http://127.0.0.1:7420{prefix}")
             headers = [words[index + 1].split(": ") for index, word in enumerate(words) if word == "-H"]
             url = words[1].replace("127.0.0.1:7420", replica.address)
             return (await http.post(url, headers=headers, content=words[-1])).json()
@@ -128,14 +128,14 @@ async def test_the_chats_answer_the_curl_commands():
         assert (await curl("/v1/chat/completions"))["choices"][0]["message"]["content"] == "So far: tea"
         assert (await curl("/v1/chat/completions --retry"))["choices"][0]["message"]["content"] == "Ordered a lamp."
         await replica.handle((await curl("/chat/reply/ada"))["task"]).result(WAIT_S)
-        transcript = next(code for _, code in blocks(DOCS / "howto" / "chat-ui.md") if '"turns"' in code)
+        transcript = next(code for _, code in blocks(DOCS / "howto" / "chat-clients.md") if '"turns"' in code)
         assert (await http.get(f"http://{replica.address}/chat/reply/ada")).json() == json.loads(transcript)
         assert await answer("track") == "Your order has shipped."
         assert await answer("support") == "Restart it."
 
 
 def test_a_denial_without_a_reason_buys_nothing(run_agent):
-    task = run_agent(load("chat-messages")["agent"]).submit("reply", {"chat": "ada", "text": "a lamp"})
+    task = run_agent(load("chat-clients")["agent"]).submit("reply", {"chat": "ada", "text": "a lamp"})
     task.signal("approval", False)
     assert task.result() == "Nothing was bought. Your reason: "
 
