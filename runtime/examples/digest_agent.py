@@ -22,7 +22,7 @@ CRON = os.environ.get("DIGEST_CRON", "0 8 * * *")
 DAY_S = 86_400
 
 agent = Agent("digest", replay="exact")
-agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
+agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 
 async def read_feed(slot: str) -> dict[str, int]:

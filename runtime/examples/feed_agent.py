@@ -35,7 +35,7 @@ LATE = timedelta(days=1)
 
 agent = Agent("calendar", replay="exact")
 if TOKEN is None:
-    agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
+    agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 else:
     headers = {"Authorization": f"Bearer {TOKEN}"}
     agent.sink("feed", HttpSink(FEED, headers=headers, dedupe_window_s=3600.0, quote_key=False))

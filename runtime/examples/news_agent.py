@@ -36,7 +36,7 @@ AT_FIRST = 3
 """Of the entries that are there at the first look at a feed so many are new."""
 
 agent = Agent("news", replay="exact")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 
 @agent.poll("1m", kind="entry", timeout="40s")

@@ -5,7 +5,7 @@ from actonce import Agent, Context, HttpSink
 FEED = "http://127.0.0.1:7430/posts"
 
 agent = Agent("kevin", replay="exact")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 
 @agent.task("reply", retries=3, timeout="2m", example={"text": "hello"})

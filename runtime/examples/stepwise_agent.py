@@ -16,7 +16,7 @@ FEED = "http://127.0.0.1:7430/posts"
 MODEL_S = 2.0
 
 agent = Agent("reports", replay="exact")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 
 async def ask_model(prompt: str) -> str:

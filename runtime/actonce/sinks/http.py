@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import logging
 import math
 import ssl
 import string
@@ -34,6 +35,8 @@ from actonce.sinks.responses import Response, Verdict
 from actonce.sinks.routes import choose_proxy
 from actonce.sinks.sink import check_call
 from actonce_crdt import CrdtError, Json, pack_value
+
+log = logging.getLogger("actonce.sinks")
 
 RECEIPT_BYTES_MAX = 40_000
 """A longer response is truncated and kept as text. Stored, it may take three times as much: `PAYLOAD_BYTES_MAX`."""
@@ -62,8 +65,9 @@ class HttpSink:
             dict is sent as a form, and with any other that is not JSON, text is sent as it is.
         timeout_s: limit for one whole publish or lookup, including the connection.
         dedupe_window_s: how long the server rejects a repeated key: 0 for never, `math.inf` for always.
-        quote_key: send the key as a structured field, `"key"` with its quotes, as the IETF draft says; False sends it
-            bare.
+        quote_key: True sends the header as a structured field, `"key"` with its quotes, as the IETF draft says. False
+            sends it bare. A lookup never has the quotes, so pass False unless the service removes them. The default
+            sends them, and logs a warning if there is a `lookup_url`.
         classify: called with the `Response` to each post. It returns "posted", "retry" (certainly not performed, try
             later), "failed" (certainly not performed, give up), "unknown" (in doubt), or None for the default verdict.
         found: called with each 2xx `Response` to a lookup. It returns whether the effect was performed, or None if the
@@ -71,7 +75,7 @@ class HttpSink:
         proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
         ssl_context: for a private authority or a client certificate. By default all sinks share one context.
 
-    Characters of a key that the header cannot carry, and `%`, are percent-encoded; lookups ask for the same form.
+    Characters of a key that the header cannot carry, and `%`, are percent-encoded, in lookups too.
     """
 
     def __init__(
@@ -82,7 +86,7 @@ class HttpSink:
         headers: Mapping[str, str] | None = None,
         timeout_s: Duration = 10.0,
         dedupe_window_s: Duration = 0.0,
-        quote_key: bool = True,
+        quote_key: bool | None = None,
         classify: Callable[[Response], str | None] | None = None,
         found: Callable[[Response], object] | None = None,
         proxy: str | None = None,
@@ -114,7 +118,8 @@ class HttpSink:
         self._found = found
         self._proxies = {origin(one): choose_proxy(proxy, origin(one)) for one in (url, lookup_url) if one is not None}
         self._ssl_context = ssl_context
-        self._quote_key = quote_key
+        self._quote_key = quote_key is None or quote_key
+        self._must_warn_of_quotes = quote_key is None and self.can_lookup
         self._client: httpx.AsyncClient | None = None
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
@@ -127,6 +132,7 @@ class HttpSink:
             SinkRefused: certainly not performed: the verdict is "retry" or "failed", or the body never left.
             SinkUnknown: perhaps performed: the verdict is "unknown", or the response is truncated or missing.
         """
+        self._warn_once_of_quotes()
         headers = self._headers.copy()
         if "traceparent" not in headers:
             headers.update(current_trace_headers())
@@ -180,6 +186,16 @@ class HttpSink:
         self._client = None
         if client is not None:
             await client.aclose()
+
+    def _warn_once_of_quotes(self) -> None:
+        if self._must_warn_of_quotes:
+            self._must_warn_of_quotes = False
+            log.warning(
+                "the HttpSink for %s sends its Idempotency-Key in quotes, but looks it up without them. If the service "
+                "stores the header as it comes, a post in doubt is not found, and is sent twice. Pass quote_key=False, "
+                "or quote_key=True if the service removes the quotes",
+                self.url,
+            )
 
     def _verdict(self, response: Response, reason: str) -> Verdict:
         try:

@@ -384,6 +384,23 @@ async def test_lookup() -> None:
             assert "secret" not in str(caught.value), "who knows the URL of a webhook may post there"
 
 
+@pytest.mark.parametrize(
+    ("options", "header", "warnings"),
+    [
+        ({"lookup_url": "http://127.0.0.1:9/?key={key}"}, '"k"', 1),
+        ({"lookup_url": "http://127.0.0.1:9/?key={key}", "quote_key": True}, '"k"', 0),
+        ({"lookup_url": "http://127.0.0.1:9/?key={key}", "quote_key": False}, "k", 0),
+        ({}, '"k"', 0),
+    ],
+)
+async def test_a_lookup_that_differs_from_the_header_by_default_gets_one_warning(options, header, warnings, caplog):
+    async with serving(http(200, b"1"), http(200, b"2")) as server, using(server.url, **options) as sink:
+        for _ in range(2):
+            await sink.publish(BODY, "k", 1, opened)
+    assert f"Idempotency-Key: {header}\r\n" in server.heads[0]
+    assert caplog.text.count("Pass quote_key=False") == warnings
+
+
 async def test_a_sink_without_lookup_says_so() -> None:
     async with using("http://127.0.0.1:9") as sink:
         assert not sink.can_lookup

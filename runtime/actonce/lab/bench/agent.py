@@ -53,7 +53,7 @@ class WatchedSink(HttpSink):
 
 agent = Agent("bench")
 lookup = f"{FEED}/posts/by-key/{{key}}" if ASKABLE else None
-agent.sink("room", WatchedSink(f"{FEED}/posts", lookup_url=lookup, timeout_s=PUBLISH_TIMEOUT_S))
+agent.sink("room", WatchedSink(f"{FEED}/posts", lookup_url=lookup, quote_key=True, timeout_s=PUBLISH_TIMEOUT_S))
 
 
 @agent.task("reply", retries=20, timeout="1m")

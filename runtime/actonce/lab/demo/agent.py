@@ -19,7 +19,8 @@ THINK_S = (0.005, 0.02)
 PUBLISH_TIMEOUT_S = 1.0
 
 agent = Agent("demo")
-agent.sink("room", HttpSink(f"{FEED}/posts", lookup_url=f"{FEED}/posts/by-key/{{key}}", timeout_s=PUBLISH_TIMEOUT_S))
+lookup = f"{FEED}/posts/by-key/{{key}}"
+agent.sink("room", HttpSink(f"{FEED}/posts", lookup_url=lookup, quote_key=True, timeout_s=PUBLISH_TIMEOUT_S))
 
 
 @agent.task("reply", retries=20, timeout="1m")

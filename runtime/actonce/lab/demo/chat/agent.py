@@ -39,8 +39,9 @@ TOOLS = [
 ]
 
 agent = Agent("demo")
-agent.sink("room", HttpSink(f"{FEED}/posts", lookup_url=f"{FEED}/posts/by-key/{{key}}", timeout_s=PUBLISH_TIMEOUT_S))
-agent.sink("desk", HttpSink(f"{DESK}/posts", lookup_url=f"{DESK}/posts/by-key/{{key}}", timeout_s=PUBLISH_TIMEOUT_S))
+for sink_name, posts in (("room", f"{FEED}/posts"), ("desk", f"{DESK}/posts")):
+    lookup = posts + "/by-key/{key}"
+    agent.sink(sink_name, HttpSink(posts, lookup_url=lookup, quote_key=True, timeout_s=PUBLISH_TIMEOUT_S))
 habits.declare(agent)
 
 
