@@ -534,7 +534,7 @@ ANSWER_KEYS_MAX = 8
 
 def route_blocks() -> Iterator[str]:
     yield "Required fields are bold. `/openapi.json` has the full schemas, for client generators and API browsers."
-    for subject in dict.fromkeys(route.subject for route in TABLE.routes):
+    for subject in dict.fromkeys(route.subject for route in TABLE.routes if route.is_listed):
         rows = [route_row(route) for route in TABLE.routes if route.subject == subject and route.is_listed]
         yield f"### {subject}"
         yield "\n".join(["| Route | Scope | Purpose | Answer |", "|---|---|---|---|", *rows])
