@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -60,6 +61,12 @@ class Host(contextlib.ExitStack):
     def run(self, command):
         return run(*self._in_terminal(command), cwd=self.folder, environment=self._environment)
 
+    def shell(self, command):
+        """Run a command that has redirections, and return its status and what it has printed."""
+        words = self._in_terminal(command)
+        done = subprocess.run(words, cwd=self.folder, env=self._environment, capture_output=True, text=True)
+        return done.returncode, done.stdout + done.stderr
+
     def start(self, name, command):
         process = self.processes[name] = Child(name, self.folder / f"{name}.log", self._environment)
         self.callback(lambda: print(f"--- {name}\n{process.tail()}"))  # pytest shows it if the test failed
@@ -105,8 +112,15 @@ def until_the_turn_is(state, host, page):
     return host.processes["caddy"].until(f"a turn that is {state}", turn, WAIT_S)
 
 
+def approve_and_find_one_booking(task, host, page):
+    approval = {"task": task, "name": "approval", "value": True}
+    host.processes["caddy"].until("the approval", lambda: page.post("/signal", json=approval).is_success, WAIT_S)
+    assert "A table for 4 is booked." in until_the_turn_is("done", host, page)["answer"]
+    assert [json.loads(line)["body"]["table_for"] for line in host.run("python -m app.shop").splitlines()] == [4]
+
+
 @pytest.mark.slow
-def test_a_booking_outlasts_a_deploy_and_a_lost_disk_without_containers(tmp_path):
+def test_a_booking_outlasts_a_deploy_a_lost_disk_and_a_restore_without_containers(tmp_path):
     program("caddy")
     for library in ("fastapi", "openai", "uvicorn"):
         require(library)
@@ -132,6 +146,8 @@ def test_a_booking_outlasts_a_deploy_and_a_lost_disk_without_containers(tmp_path
         until_the_turn_is("waiting", host, page)
         assert task in host.run(guide_command("actonce tasks"))
 
+        assert host.shell(guide_command("backups save")) == (0, "")
+
         host.run(guide_command("actonce check"))
         assert host.processes["a"].stop(WAIT_S) == 0
         host.start_replica("a")
@@ -145,7 +161,21 @@ def test_a_booking_outlasts_a_deploy_and_a_lost_disk_without_containers(tmp_path
         assert "retired c" in host.run(guide_command("actonce retire"))
 
         host.processes["b"].kill()  # the new c must now make the majority
-        approval = {"task": task, "name": "approval", "value": True}
-        host.processes["caddy"].until("the approval", lambda: page.post("/signal", json=approval).is_success, WAIT_S)
-        assert "A table for 4 is booked." in until_the_turn_is("done", host, page)["answer"]
-        assert [json.loads(line)["body"]["table_for"] for line in host.run("python -m app.shop").splitlines()] == [4]
+        approve_and_find_one_booking(task, host, page)
+
+        (backup,) = host.folder.glob("backup-*")
+        restore = re.sub(r"backup-\S+", backup.name, guide_command("backups restore"))
+        status, output = host.shell(restore)
+        assert status == 1
+        assert "There are chats here" in output
+        for name in "ac":
+            host.processes[name].kill()
+        shutil.rmtree(host.folder / "actonce-data")
+        host.run(restore)
+        host.run(guide_command("RESTORED_AT"))
+        for name in "abc":
+            host.start_replica(name)
+        for name in "abc":
+            host.until_it_serves(name)
+        until_the_turn_is("waiting", host, page)
+        approve_and_find_one_booking(task, host, page)

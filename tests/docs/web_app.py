@@ -6,8 +6,9 @@ from tests.docs.pages import DOCS, blocks
 
 
 def add_tool(project):
-    tool, phrase, test, _ = (code for language, code in blocks(DOCS / "howto" / "web-app.md") if language == "python")
-    replace_once(project / "app" / "bot.py", r"^TOOLS\b.*\n", tool)
+    page = blocks(DOCS / "howto" / "web-app.md")
+    tool, sink, phrase, test, _ = (code for language, code in page if language == "python")
+    replace_once(project / "app" / "bot.py", r"^TOOLS\b.*\n", f"{tool}\n{sink}")
     replace_once(project / "app" / "stand_in.py", r'^(?=.*"show me")', phrase)
     replace_once(project / "tests" / "test_bot.py", r"\Z", f"\n\n{test}")
 

@@ -126,7 +126,10 @@ class Setup:
         if type(expect) is not int or not 1 <= expect <= VOTERS_MAX:
             raise ConfigError(f"bootstrap_expect={expect!r}: give the number of founders, from 1 to {VOTERS_MAX}")
         if self.new:
-            raise ConfigError("--bootstrap-expect takes the place of --new: give only one of them")
+            raise ConfigError(
+                "--bootstrap-expect takes the place of --new: give only one of them. To start from an imported "
+                "backup, keep --new, and leave out --bootstrap-expect or its variable ACTONCE_BOOTSTRAP_EXPECT"
+            )
         if self.follow:
             raise ConfigError("a replica that only follows founds no mesh: leave out --bootstrap-expect")
         if expect > 1 and not self.join:
