@@ -37,6 +37,7 @@ from actonce_transports.nats_client import NatsClient, create_replicated, is_ref
 from actonce_transports.tls_service import ServiceTls
 
 NO_JETSTREAM = "JetStream does not answer: it is still starting, or it is off (nats-server -js)"
+NO_MESSAGE = 10037
 WRONG_LAST_SEQUENCE = (10071, 10164)
 """JetStream's error codes for a write that expected another revision. The second comes from a bucket with replicas,
 while another write of the same key is on its way to them."""
@@ -65,7 +66,7 @@ class NatsLocks:
             try:
                 found = await jetstream.get_last_msg(self._stream, self._subject(key), direct=False)
             except NotFoundError as error:
-                if "message" not in str(error.description):  # not the key is missing, but the bucket
+                if error.err_code != NO_MESSAGE:  # not the key is missing, but the bucket
                     raise
                 return None
             return Register(found.data or b"", found.seq or 0)
@@ -184,7 +185,7 @@ async def _close(client: NatsClient) -> None:
 
 
 def _to_lock_error(error: Exception, variable: str) -> LockUnreachable | LockRefused:
-    if isinstance(error, nats.errors.NoRespondersError) or "NoStreamResponse" in str(error):
+    if isinstance(error, nats.errors.NoRespondersError):
         return LockUnreachable(NO_JETSTREAM)
     if is_refusal(error):
         return LockRefused(f"it wants other credentials: put them before the @ of the URL, or into {variable}")

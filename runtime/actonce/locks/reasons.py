@@ -19,8 +19,6 @@ def describe_cause(error: BaseException) -> str:
         number = cause.errno if isinstance(cause, OSError) and cause.errno is not None else None
         if number is None and (found := _ERRNO.search(str(cause))):
             number = int(found[1])
-        if number is None and "connect call failed" in str(cause).lower():
-            number = errno.ECONNREFUSED
         if number is not None and number in errno.errorcode:
             return os.strerror(number).lower()
         cause = cause.__cause__ or cause.__context__

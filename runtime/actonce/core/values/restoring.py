@@ -442,8 +442,7 @@ def _prepare_pydantic(value: Any, cls: Any, path: str) -> Any:
 
 @lru_cache(maxsize=1024)
 def _misread_fields(cls: Any) -> Mapping[str, Any]:
-    if not cls.__pydantic_complete__:
-        cls.model_rebuild(raise_errors=False)
+    cls.model_rebuild(raise_errors=False)  # does nothing if the class is complete
     fields = cls.model_fields.items()
     return {name: field for name, field in fields if _has_one_way_alias(name, field) or _is_misread(field)}
 

@@ -60,7 +60,7 @@ RECORD = "_actonce_record"
 """The attribute in which the copy of an error from another process keeps the record of the original."""
 
 _STAND_IN = "_actonce_stand_in"
-_VALIDATION_ERROR = ("pydantic_core._pydantic_core", "ValidationError")
+_VALIDATION_ERROR = ("pydantic_core", "ValidationError")
 """It exists only through a factory. Tools raise it often, and an effect cannot be run again to get it."""
 
 
@@ -126,7 +126,8 @@ def _describe(error: Exception, depth: int) -> dict[str, Any]:
     record["complete"] = True
     if isinstance(error, ExceptionGroup):
         record["group"] = [storable(error.message), [_ErrorEncoder(depth + 1).encode(one) for one in error.exceptions]]
-    if tuple(record["classes"][0]) == _VALIDATION_ERROR:
+    module, qualname = record["classes"][0]
+    if (module.partition(".")[0], qualname) == _VALIDATION_ERROR:
         record["validation"] = _describe_validation(error, depth)
     found = {name: value for name, value in _slots(error) if value is not None} | vars(error)
     found.pop(RECORD, None)

@@ -30,8 +30,8 @@ class ModelClass:
         self.is_pydantic = is_pydantic_model(cls)
         self.validates = hasattr(cls, "__pydantic_validator__")
         """Whether making an instance checks its fields, so that it may hold anything that its validators returned."""
-        if self.is_pydantic and not cls.__pydantic_complete__:
-            cls.model_rebuild(raise_errors=False)
+        if self.is_pydantic:
+            cls.model_rebuild(raise_errors=False)  # does nothing if the class is complete
         self._declared: Mapping[str, Any] = cls.model_fields if self.is_pydantic else {}
         if self.validates and not self.is_pydantic:
             self._declared = getattr(cls, "__pydantic_fields__", {})
