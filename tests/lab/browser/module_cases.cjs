@@ -150,6 +150,12 @@ test("a refusal and a failed turn are plain errors", async () => {
   assert.match(chat.error.message, /check the url/);
 });
 
+test("a chat that cannot be loaded has the error", async () => {
+  const signedOut = open({ token: () => null });
+  closers.push(signedOut.watch());
+  await until(() => [signedOut.status, signedOut.error?.status], ["error", 401]);
+});
+
 test("a turn that fails after its approval leaves the chat usable", async () => {
   const chat = open();
   await chat.sendMessage({ text: "ask and fail" });
@@ -276,6 +282,17 @@ test("stop does not overtake its message", async () => {
   await until(() => requests.length > 0, true);
   await chat.stop();
   await until(() => states(chat), ["stopped"]);
+});
+
+test("disposing of a chat does not stop its turn", { skip: SDK === "6" }, async () => {
+  const chat = open();
+  chat.sendMessage({ text: "hang" });
+  await until(() => texts(chat), ["hang", "Thinking."]);
+  const requests = inject();
+  await chat.dispose();
+  assert.deepEqual(requests, []);
+  assert.deepEqual(await states(chat), ["running"]);
+  await chat.stop();
 });
 
 test("two tabs agree on messages, approvals and reminders", async () => {

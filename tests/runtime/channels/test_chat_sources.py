@@ -195,6 +195,23 @@ def test_a_stop_that_interrupts_the_goodbye_still_closes_the_connection(server, 
     assert {session.closed for session in sessions} == {True}
 
 
+@only("discord")
+def test_discord_learns_of_the_socket_that_its_library_opens(server, tmp_path, monkeypatch):
+    from actonce.channels.discord.client import Gateway
+
+    track = Gateway._track_socket
+    sockets = []
+
+    def remember_socket(gateway, socket):
+        sockets.append(socket)
+        track(gateway, socket)
+
+    monkeypatch.setattr(Gateway, "_track_socket", remember_socket)
+    with running(echo(server), tmp_path / "a"):
+        server.until(server.is_listening)
+    assert {socket.open for socket in sockets} == {False}
+
+
 @only("slack", "discord")
 def test_live_messages_pass_if_the_history_is_closed(server, tmp_path, caplog):
     server.history_status = 403
