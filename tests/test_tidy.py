@@ -15,6 +15,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from tests.dependencies.private_uses import INVENTORY, read_inventory, uses_in
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE_ROOTS = ("crdt", "transports", "runtime")
@@ -287,6 +288,26 @@ def undeclared(root: Path) -> Iterator[str]:
                 yield f"{name}:{line}: imports {imported}, which pyproject.toml does not ask for"
 
 
+def private_uses(root: Path) -> Iterator[str]:
+    """Each use of a dependency's private parts is listed, with a test that fails when it stops working."""
+    harmless, inventory = read_inventory(root)
+    for name, source in modules(root, SOURCE_ROOTS):
+        listed = harmless.union(*inventory.get(name, {}).values())
+        for line, use in uses_in(source):
+            if use not in listed:
+                yield f"{name}:{line}: relies on {use!r}; use public API, or list it with its test in {INVENTORY}"
+    for name, tests in inventory.items():
+        for test, uses in tests.items():
+            file, _, function = test.partition("::")
+            if f"def {function}(" not in text_of(root / "tests" / file):
+                yield f"{INVENTORY}: there is no test {test}"
+            yield from (f"{INVENTORY}: {name} no longer has {use!r}" for use in uses if use not in text_of(root / name))
+
+
+def text_of(path: Path) -> str:
+    return path.read_text(encoding="utf-8") if path.is_file() else ""
+
+
 def sleeping_tests(root: Path) -> Iterator[str]:
     """`sleep(0)` is a yield, not a wait."""
     clocks = {"time", "asyncio", "anyio", "trio"}
@@ -355,6 +376,7 @@ RULES: tuple[Rule, ...] = (
     reaching_through_engine,
     resident_tasks,
     undeclared,
+    private_uses,
     sleeping_tests,
     imported_tests,
     left_behind,
@@ -375,6 +397,12 @@ def test_this_repository_is_read() -> None:
 
 
 TO_DO = "TO" + "DO"
+LISTED = {
+    "crdt/a.py": "loop._ready",
+    "tests/test_a.py": "def test_b(): ...",
+    INVENTORY: '["crdt/a.py"]\n"test_a.py::test_b" = ["_ready"]',
+}
+SUBCLASS = "from nats import Client\nclass A(Client):\n    "
 PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (layers, {"crdt/actonce_crdt/a.py": "from actonce_transports import x"}, "may not import actonce_transports"),
     (layers, {"transports/actonce_transports/a.py": "def f():\n    import actonce.b"}, "a.py:2: "),
@@ -407,6 +435,18 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (resident_tasks, {"runtime/actonce/tasks/a.py": "ledger.tasks.resident\nledger.state.tasks"}, "a.py:2: "),
     (resident_tasks, {"runtime/actonce/engine/a.py": "state = engine.ledger.state\nstate.tasks"}, "a.py:2: "),
     (undeclared, {"crdt/actonce_crdt/a.py": "import json, h2.config"}, "a.py:1: imports h2.config"),
+    (private_uses, LISTED | {"crdt/b.py": "loop._ready"}, "b.py:1: relies on '_ready'"),
+    (private_uses, LISTED | {"crdt/a.py": ""}, "crdt/a.py no longer has '_ready'"),
+    (private_uses, LISTED | {"tests/test_a.py": ""}, "there is no test test_a.py::test_b"),
+    (private_uses, {"crdt/a.py": "from anyio._core import x"}, "'_core'"),
+    (private_uses, {"crdt/a.py": "def _body(): getattr(response, '_body', None)"}, "'_body'"),
+    (private_uses, {"crdt/a.py": "cls.__pydantic_fields__"}, "'__pydantic_fields__'"),
+    (private_uses, {"crdt/a.py": SUBCLASS + "def _send(self): self._own = self._own"}, "'_send'"),
+    (private_uses, {"crdt/a.py": SUBCLASS + "def send(self): self._socket.send()"}, "'_socket'"),
+    (private_uses, {"crdt/a.py": "frame.f_locals"}, "'f_locals'"),
+    (private_uses, {"crdt/a.py": "cls.run = _recording(cls.run)"}, "'cls.run'"),
+    (private_uses, {"crdt/a.py": "import httpx\nhttpx.Client.send = send"}, "'httpx.Client.send'"),
+    (private_uses, {"crdt/a.py": "'timed out' in str(error).lower()"}, "'timed out'"),
     (sleeping_tests, {"tests/crdt/test_a.py": "import time\ntime.sleep(0.1)"}, "test_a.py:2: sleeps"),
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),
     (imported_tests, {"tests/simulation/a/test_a.py": "from .test_b import x"}, "test_a.py:1: imports"),
