@@ -68,7 +68,10 @@ def test_an_instance_of_a_django_model_is_a_row():
     subprocess.run([sys.executable, "-c", DJANGO_ROW], env=CURRENT.environment(), check=True)
 
 
-def test_the_signal_handler_of_uvicorn_is_recognised_by_its_module():
+@pytest.mark.parametrize("imported", first_is_quick(["uvicorn", "sse_starlette"]))
+def test_the_signal_handler_of_uvicorn_is_recognised_by_its_module(imported):
+    """The MCP SDK imports sse_starlette, which replaces that handler."""
+    require(imported)
     assert uvicorn.Server.handle_exit.__module__.startswith(SERVERS)
 
 

@@ -26,7 +26,7 @@ FORKED = (
     f"{SEPARATE_PROCESS}"
 )
 
-SERVERS = ("actonce.", "asyncio.", "uvloop.", "uvicorn.", "gunicorn.workers.")
+SERVERS = ("actonce.", "asyncio.", "uvloop.", "uvicorn.", "sse_starlette.", "gunicorn.workers.")
 """Their signal handlers only ask an event loop or a server to stop, and a child has neither."""
 
 _replicas: WeakSet[Any] = WeakSet()
