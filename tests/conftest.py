@@ -4,6 +4,7 @@
 - Tests marked `soak` run only when `-m` names that mark.
 - `-m sample` selects a part of the quick tests: see `sample.py`.
 - `--seeds` selects the seeded tests of every tier, and no others: see `seeds.py`.
+- `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `planting.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -17,7 +18,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import costs, forks, sample, seeds
+from tests import costs, forks, planting, sample, seeds
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -36,6 +37,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(costs)
     pluginmanager.register(forks)
+    pluginmanager.register(planting)
     pluginmanager.register(sample)
     pluginmanager.register(seeds)
 
@@ -56,7 +58,7 @@ def pytest_runtest_makereport():
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    if config.option.markexpr or config.option.seeds:
+    if config.option.markexpr or config.option.seeds or config.option.without_bugs:
         return []
     return ["slow tests: only those of files named on the command line; `pytest -m slow` runs them all"]
 
@@ -68,7 +70,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     selected = []
     deselected = []
     for item in items:
-        if config.option.seeds:
+        if config.option.without_bugs:
+            is_wanted = planting.plants_a_bug(item)
+        elif config.option.seeds:
             is_wanted = seeds.takes_seeds(item)
         elif item.get_closest_marker("soak") is not None:
             is_wanted = "soak" in marks

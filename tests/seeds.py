@@ -78,6 +78,7 @@ def catch(request):
     """`catch(seed, shows_bug)` fails unless `shows_bug(seed)`. With `--seeds`, a failure names a seed that does."""
 
     def catch(seed, shows_bug):
+        __tracebackhide__ = True
         if shows_bug(seed):
             return
         given = request.config.option.seeds

@@ -23,7 +23,7 @@ def test_only_the_last_moment_of_a_region_with_two_replicas_is_lost(per_region, 
 
 
 @pytest.mark.slow
-def test_an_early_acknowledgement_is_caught(monkeypatch):
-    submit_not_on_disk(monkeypatch)
+def test_an_early_acknowledgement_is_caught(bug_patch):
+    submit_not_on_disk(bug_patch)
     with pytest.raises(AssertionError, match="lost_s"):
         test_only_the_last_moment_of_a_region_with_two_replicas_is_lost(per_region=1, seed=1)

@@ -62,13 +62,13 @@ def test_a_wake_up_pays_once_for_each_earlier_round():
     check_growth("wake-up of a sleeping loop: Python calls", calls_of_wake_up)
 
 
-def test_a_planted_copy_of_every_argument_exceeds_the_budget(monkeypatch):
+def test_a_planted_copy_of_every_argument_exceeds_the_budget(bug_patch):
     step = Context.step
 
     def copying(self, name, function, *arguments):
         copy.deepcopy(arguments)
         return step(self, name, function, *arguments)
 
-    monkeypatch.setattr(Context, "step", copying)
+    bug_patch.setattr(Context, "step", copying)
     with pytest.raises(pytest.fail.Exception, match=rf"(?s){TOOL_LOOP}.*limits\.py.*copy\.py: deepcopy"):
         check_growth(TOOL_LOOP, partial(calls_of_task, agent))

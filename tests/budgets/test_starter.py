@@ -45,8 +45,8 @@ def twice(method):
     return planted
 
 
-def test_planted_double_work_in_the_engine_exceeds_the_budgets_of_the_generated_app(monkeypatch):
-    monkeypatch.setattr(Ledger, "_add", twice(Ledger._add))
-    monkeypatch.setattr(Engine, "_pump", twice(Engine._pump))
+def test_planted_double_work_in_the_engine_exceeds_the_budgets_of_the_generated_app(bug_patch):
+    bug_patch.setattr(Ledger, "_add", twice(Ledger._add))
+    bug_patch.setattr(Engine, "_pump", twice(Engine._pump))
     with pytest.raises(pytest.fail.Exception, match=r"(?s)calls in Actonce.*journal rows.*messages.*limits\.py"):
         check_turn()

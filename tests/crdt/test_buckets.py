@@ -275,13 +275,13 @@ def test_a_removal_in_between_comes_with_what_it_rests_on() -> None:
 
 
 @pytest.mark.parametrize("plant", [only_the_buckets_that_differed, as_of_now])
-def test_each_care_is_needed(plant: Callable[[Patch], None], monkeypatch: Patch) -> None:
-    plant(monkeypatch)
+def test_each_care_is_needed(plant: Callable[[Patch], None], bug_patch: Patch) -> None:
+    plant(bug_patch)
     with pytest.raises((AssertionError, CrdtError)):
         compacted_in_between()
 
 
-def test_removals_must_also_come_without_entries(catch, monkeypatch):
+def test_removals_must_also_come_without_entries(catch, bug_patch):
     def shows_bug(seed):
         history = Talks(seed, away=True)
         try:
@@ -291,7 +291,7 @@ def test_removals_must_also_come_without_entries(catch, monkeypatch):
             return True
         return False
 
-    removals_only_with_entries(monkeypatch)
+    removals_only_with_entries(bug_patch)
     catch(0, shows_bug)
 
 

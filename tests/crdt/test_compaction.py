@@ -199,8 +199,8 @@ def breaks_a_law(seed: int, *, away: bool) -> bool:
         (late_is_not_late, 5),
     ],
 )
-def test_each_rule_is_needed(plant, shows, catch, monkeypatch):
-    plant(monkeypatch)
+def test_each_rule_is_needed(plant, shows, catch, bug_patch):
+    plant(bug_patch)
     catch(shows, lambda seed: breaks_a_law(seed, away=plant is not nothing_is_kept))
 
 

@@ -127,14 +127,14 @@ def test_the_decoder_agrees_with_the_plain_rules(seed: int) -> None:
 
 
 @pytest.mark.parametrize("planted", ["names", "bytes", "form"])
-def test_a_rule_that_is_left_out_is_found(planted: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rule_that_is_left_out_is_found(planted: str, bug_patch: pytest.MonkeyPatch) -> None:
     match planted:
         case "names":
-            monkeypatch.setattr(entries, "_LEFT", dict.fromkeys(entries._LEFT, ()))
+            bug_patch.setattr(entries, "_LEFT", dict.fromkeys(entries._LEFT, ()))
         case "bytes":
-            monkeypatch.setattr(entries, "_LEFT_OF_LONG", dict.fromkeys(entries._LEFT_OF_LONG, ()))
+            bug_patch.setattr(entries, "_LEFT_OF_LONG", dict.fromkeys(entries._LEFT_OF_LONG, ()))
         case _:
-            monkeypatch.setattr(entries, "_write", lambda record: _Anything())
+            bug_patch.setattr(entries, "_write", lambda record: _Anything())
     with pytest.raises(AssertionError, match="taken"):
         compare(1, INPUTS)
 

@@ -148,7 +148,7 @@ def test_a_reused_client_id_is_found() -> None:
 
 
 @pytest.mark.slow
-def test_an_accepted_hole_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    hole_accepted(monkeypatch)
+def test_an_accepted_hole_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    hole_accepted(bug_patch)
     with pytest.raises((AssertionError, KeyError)):
         run_state_machine_as_test(Documents, settings=SETTINGS)

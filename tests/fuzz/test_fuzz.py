@@ -54,12 +54,14 @@ def test_every_route_has_a_seed():
     assert missing == [], "add it to tests/fuzz/targets/routes.py"
 
 
-def test_a_planted_bug_in_a_parser_is_found(monkeypatch):
+def test_a_planted_bug_in_a_parser_is_found(bug_patch):
     class Narrow(Exception):
         """In place of the errors that `open_envelope` turns into its own."""
 
-    monkeypatch.setattr(envelopes, "ValueError", Narrow, raising=False)
-    finding = fuzz(TARGETS["envelope"], inputs=200, seed=1).findings[0]
+    bug_patch.setattr(envelopes, "ValueError", Narrow, raising=False)
+    findings = fuzz(TARGETS["envelope"], inputs=200, seed=1).findings
+    assert findings
+    finding = findings[0]
     assert finding.kind == "crash"
     assert "open_envelope" in finding.detail
     again = fuzz(TARGETS["envelope"], inputs=200, seed=1, first_batch=finding.batch)

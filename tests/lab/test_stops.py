@@ -185,6 +185,8 @@ async def test_a_stopped_replica_lets_nothing_out_when_it_wakes(tmp_path: Path, 
     assert any(left_before(stage.diary.lines, stop) for stop in stops)
 
 
-async def test_a_replica_that_goes_on_regardless_is_found(tmp_path: Path) -> None:
-    stage, stops, wrong = await run_stops(tmp_path, [LONG_S, LONG_S], ACTONCE_LAB_PLANT="deaf")
+async def test_a_replica_that_goes_on_regardless_is_found(tmp_path: Path, bug_patch: pytest.MonkeyPatch) -> None:
+    environment: dict[str, str] = {}
+    bug_patch.setitem(environment, "ACTONCE_LAB_PLANT", "deaf")
+    stage, stops, wrong = await run_stops(tmp_path, [LONG_S, LONG_S], **environment)
     assert wrong or any(early(stage.diary.lines, stop) for stop in stops)

@@ -201,18 +201,18 @@ def test_a_deploy_asks_again_if_the_price_in_the_question_has_changed(framework,
 
 
 @each_framework
-def test_a_failure_that_is_shown_as_a_result_is_caught(framework, monkeypatch):
+def test_a_failure_that_is_shown_as_a_result_is_caught(framework, bug_patch):
     place = {langgraph: "tool_events"}.get(framework, "events")
     module = require(f"actonce.integrations.{framework.__name__}.{place}")
     event = module.tool_result_event
-    monkeypatch.setattr(module, "tool_result_event", lambda *args, failed=False: event(*args))
+    bug_patch.setattr(module, "tool_result_event", lambda *args, failed=False: event(*args))
     assert differences(framework)
 
 
 @each_framework
-def test_a_card_without_its_arguments_is_caught(framework, monkeypatch):
+def test_a_card_without_its_arguments_is_caught(framework, bug_patch):
     place = {langgraph: "approving", openai_agents: "approvals", pydantic_ai: "events"}[framework]
     module = require(f"actonce.integrations.{framework.__name__}.{place}")
     event = module.approval_event
-    monkeypatch.setattr(module, "approval_event", lambda *args: event(*args[:3], None))
+    bug_patch.setattr(module, "approval_event", lambda *args: event(*args[:3], None))
     assert differences(framework)

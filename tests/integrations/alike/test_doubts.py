@@ -276,24 +276,24 @@ def test_a_plain_effect_under_a_catch_all_is_left_to_its_handler():
 
 
 @pytest.mark.parametrize("name", [*IN_A_TOOL, "with_fallbacks"])
-def test_a_repeat_that_is_not_refused_is_caught(name, monkeypatch):
-    monkeypatch.setattr(Outbox, "may_repeat", lambda *_: False)
+def test_a_repeat_that_is_not_refused_is_caught(name, bug_patch):
+    bug_patch.setattr(Outbox, "may_repeat", lambda *_: False)
     assert charged(UNNAMED[name], CRASH)[0] == 2
 
 
 @pytest.mark.parametrize("name", IN_A_TOOL)
-def test_a_bar_that_is_not_stored_is_caught(name, monkeypatch):
+def test_a_bar_that_is_not_stored_is_caught(name, bug_patch):
     note = Replay.note
-    monkeypatch.setattr(Replay, "note", lambda self, kind, *rest: kind is Note.BARRED or note(self, kind, *rest))
+    bug_patch.setattr(Replay, "note", lambda self, kind, *rest: kind is Note.BARRED or note(self, kind, *rest))
     assert 2 in charges_after_each_further_crash(UNNAMED[name], CRASH)
 
 
 @pytest.mark.parametrize("name", ["function_tool", "Tool", "own_timeout, langgraph"])
-def test_a_timeout_that_bars_nothing_is_caught(name, monkeypatch):
-    monkeypatch.setattr(FunctionEffects, "bar_label", lambda *_: None)
+def test_a_timeout_that_bars_nothing_is_caught(name, bug_patch):
+    bug_patch.setattr(FunctionEffects, "bar_label", lambda *_: None)
     assert charged(TIMEOUTS[name], mishap=hang)[0] == 2
 
 
-def test_a_name_that_is_overlooked_is_caught(monkeypatch):
-    monkeypatch.setattr(repeats, "is_caught_by_name", lambda error: False)
+def test_a_name_that_is_overlooked_is_caught(bug_patch):
+    bug_patch.setattr(repeats, "is_caught_by_name", lambda error: False)
     assert charged(NAMED["handle_tool_errors"], CRASH)[0] == 1

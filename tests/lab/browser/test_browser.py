@@ -60,8 +60,10 @@ def test_answers_survive_each_fault(tmp_path):
         pytest.param("reorders", "serving", "2 orders were made instead of 1", marks=pytest.mark.soak),
     ],
 )
-def test_a_planted_bug_is_caught(plant, victim, fault, tmp_path):
+def test_a_planted_bug_is_caught(plant, victim, fault, tmp_path, bug_patch):
     require()
+    options = {}
+    bug_patch.setitem(options, "plant", plant)
     answers = [Answer("buy 0", "kill", victim, after_words=22 if plant == "reorders" else 2)]
-    asyncio.run(trial.run(answers, tmp_path, plant=plant))
+    asyncio.run(trial.run(answers, tmp_path, **options))
     assert any(found.startswith(fault) for found in answers[0].faults), answers[0].faults

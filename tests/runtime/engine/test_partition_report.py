@@ -95,9 +95,9 @@ def test_cases(
     assert [one["by"] for row in found["doubts"] for one in row["unknown"]] == unknown
 
 
-def test_a_look_that_counts_as_a_send_would_be_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_look_that_counts_as_a_send_would_be_seen(bug_patch: pytest.MonkeyPatch) -> None:
     effect = partition_report._effect
-    monkeypatch.setattr(partition_report, "_effect", lambda state, key: looks_sent(effect(state, key)))
+    bug_patch.setattr(partition_report, "_effect", lambda state, key: looks_sent(effect(state, key)))
     assert partition_report.report(state_of(*FOUND, receipt("a", 3, 12)))["doubled"] != []
 
 

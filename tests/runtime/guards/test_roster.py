@@ -114,8 +114,8 @@ def bound_ignored(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("fault", "shows"), [(one_is_enough, 10), (promise_broken, 1), (bound_ignored, 10)])
-def test_a_fault_is_found(fault, shows, catch, monkeypatch):
-    fault(monkeypatch)
+def test_a_fault_is_found(fault, shows, catch, bug_patch):
+    fault(bug_patch)
     catch(shows, lambda seed: len(decisions(seed)) > 1)
 
 

@@ -102,9 +102,12 @@ def post_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     ("plant", "said"), [(lose_what_was_held, "do not agree"), (post_twice, "doubled of 0 allowed")]
 )
 def test_a_heal_that_goes_wrong_is_found(
-    plant: Callable[[pytest.MonkeyPatch], None], said: str, monkeypatch: pytest.MonkeyPatch
+    plant: Callable[[pytest.MonkeyPatch], None],
+    said: str,
+    bug_patch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    plant(monkeypatch)
+    plant(bug_patch)
     monkeypatch.setattr(convergence, "HEAL_S", 2.0)
     done = run("--replicas", "2", "--partition", "600ms", "--load", "5/s", "--seeds", "1", "--json")
     assert done.exit_code == 1, done.output

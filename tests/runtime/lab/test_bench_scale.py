@@ -50,9 +50,11 @@ def test_a_seed_gives_the_same_figures() -> None:
 
 
 @pytest.mark.slow
-def test_followers_that_are_sent_nothing_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Broadcast, "grew", lambda *_: [])
-    monkeypatch.setattr(StateTransfer, "asked", lambda *_: None)
+def test_followers_that_are_sent_nothing_are_noticed(
+    bug_patch: pytest.MonkeyPatch, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bug_patch.setattr(Broadcast, "grew", lambda *_: [])
+    bug_patch.setattr(StateTransfer, "asked", lambda *_: None)
     monkeypatch.setattr(scale, "LIMIT_S", 2.0)
     done = invoke("--replicas", "5", "--json")
     assert done.exit_code == 1

@@ -185,8 +185,10 @@ class Story(list):
 
 @pytest.mark.slow
 @pytest.mark.anyio
-async def test_planted_bugs_are_counted(tmp_path, monkeypatch):
+async def test_planted_bugs_are_counted(tmp_path, bug_patch, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join([*SOURCES, str(ROOT)]))
+    options = {}
+    bug_patch.setitem(options, "target", "tests.runtime.lab.planted_chat:agent")
     story = Story()
     counts = await run_chat_demo(
         tmp_path,
@@ -196,7 +198,7 @@ async def test_planted_bugs_are_counted(tmp_path, monkeypatch):
         replicas=3,
         seed=1,
         narrator=story,
-        target="tests.runtime.lab.planted_chat:agent",
+        **options,
     )
     assert (counts.lost, counts.doubled) == (0, 0)
     assert counts.out_of_order >= 7

@@ -414,6 +414,8 @@ def test_the_last_push_of_a_dead_replica_is_asked_for_at_once(monkeypatch: pytes
     assert run(catching_up_s, monkeypatch) < LAN.heartbeat_s / 2
 
 
-def test_a_takeover_waits_for_anti_entropy_without_that_rule(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Gossip, "_has_lost_push", lambda self, peer: False)
+def test_a_takeover_waits_for_anti_entropy_without_that_rule(
+    bug_patch: pytest.MonkeyPatch, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bug_patch.setattr(Gossip, "_has_lost_push", lambda self, peer: False)
     assert run(catching_up_s, monkeypatch) >= LAN.ask_again_s

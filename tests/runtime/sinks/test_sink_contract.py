@@ -294,13 +294,18 @@ BROKEN: tuple[tuple[type[CallableSink], str], ...] = (
 
 
 @pytest.mark.parametrize(("kind", "name"), BROKEN)
-def test_a_sink_that_breaks_the_contract_is_found(kind: type[CallableSink], name: str) -> None:
+def test_a_sink_that_breaks_the_contract_is_found(
+    kind: type[CallableSink], name: str, bug_patch: pytest.MonkeyPatch
+) -> None:
     class Bench(AskedBench):
+        sink_type = CallableSink
+
         def sink(self, timeout_s: float = 10.0) -> Sink:
             lookup = self.find if kind is Forgetful else None
-            sink = kind(self.act, lookup=lookup, publish_timeout_s=timeout_s)
-            sink.dedupe_window_s = math.inf if kind is Boaster else 0.0
+            sink = self.sink_type(self.act, lookup=lookup, publish_timeout_s=timeout_s)
+            sink.dedupe_window_s = math.inf if self.sink_type is Boaster else 0.0
             return sink
 
+    bug_patch.setattr(Bench, "sink_type", kind)
     with pytest.raises((AssertionError, SinkError, pytest.fail.Exception, BaseExceptionGroup)):
         getattr(SinkContract(), name)(Bench())

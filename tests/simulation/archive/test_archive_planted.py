@@ -96,7 +96,7 @@ def finished_tasks_copied_forward(patch):
     ],
     ids=lambda value: value.__name__,
 )
-def test_the_scenario_catches_it(plant, scenario, monkeypatch):
-    plant(monkeypatch)
+def test_the_scenario_catches_it(plant, scenario, bug_patch):
+    plant(bug_patch)
     with pytest.raises(AssertionError):
         simulate(scenario)

@@ -15,8 +15,8 @@ def test_a_trap_is_avoided(scenario):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "scenario"), PLANTED)
-def test_a_scenario_catches_a_planted_bug(plant, scenario, monkeypatch):
-    plant(monkeypatch)
+def test_a_scenario_catches_a_planted_bug(plant, scenario, bug_patch):
+    plant(bug_patch)
     with pytest.raises(AssertionError):
         run(scenario)
 
@@ -29,6 +29,6 @@ def test_seeds(seed):
 
 
 @pytest.mark.slow
-def test_the_seeds_catch_a_message_that_is_handled_twice(catch, monkeypatch):
-    taken_messages_stay_open(monkeypatch)
+def test_the_seeds_catch_a_message_that_is_handled_twice(catch, bug_patch):
+    taken_messages_stay_open(bug_patch)
     catch(1, lambda seed: any("handled 2 times" in one for one in assistant_seeds.run(seed).violations))

@@ -50,8 +50,8 @@ def test_scenario(scenario):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("bug", "scenario", "verdict"), PLANTED, ids=lambda part: getattr(part, "__name__", ""))
-def test_a_planted_bug_is_caught(bug, scenario, verdict, monkeypatch):
-    bug(monkeypatch)
+def test_a_planted_bug_is_caught(bug, scenario, verdict, bug_patch):
+    bug(bug_patch)
     with pytest.raises(AssertionError, match=f"^{verdict}"):
         run(scenario)
 

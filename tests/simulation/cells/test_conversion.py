@@ -34,12 +34,12 @@ def test_a_rolling_conversion_answers_each_message_once(seed):
 
 
 @pytest.mark.slow
-def test_a_cell_that_gives_an_item_another_key_is_caught(monkeypatch):
+def test_a_cell_that_gives_an_item_another_key_is_caught(bug_patch):
     submit = tasks.submit_or_store
 
     async def under_another_key(services, kind, key, *more):
         return await submit(services, kind, key.replace("item", "cell-item"), *more)
 
-    monkeypatch.setattr(tasks, "submit_or_store", under_another_key)
+    bug_patch.setattr(tasks, "submit_or_store", under_another_key)
     with pytest.raises(AssertionError, match="doubled"):
         simulate(lambda: convert(1))

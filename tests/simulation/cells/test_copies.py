@@ -44,8 +44,8 @@ def test_it_is_erased_after_it_has_moved_with_the_gathering_task():
 
 
 @pytest.mark.slow
-def test_an_erasure_that_passes_the_copies_by_is_caught(monkeypatch):
-    monkeypatch.setattr(copies, "_is_used", lambda services, name: False)
+def test_an_erasure_that_passes_the_copies_by_is_caught(bug_patch):
+    bug_patch.setattr(copies, "_is_used", lambda services, name: False)
     with pytest.raises(AssertionError, match="a copy is left"):
         erases_a_gathered_result(HERE)
 

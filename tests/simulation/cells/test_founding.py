@@ -196,14 +196,14 @@ def test_a_replica_joins_its_cell_on_an_empty_folder_while_the_directory_is_down
 
 
 @pytest.mark.slow
-def test_a_founder_that_does_not_wait_is_caught(monkeypatch):
-    monkeypatch.setattr(Founding, "hold", lambda *_: None)
+def test_a_founder_that_does_not_wait_is_caught(bug_patch):
+    bug_patch.setattr(Founding, "hold", lambda *_: None)
     with pytest.raises(AssertionError, match="it acts"):
         simulate(a_backup_from_before_the_split)
 
 
 @pytest.mark.slow
-def test_a_roll_call_without_time_to_answer_is_caught(monkeypatch):
-    monkeypatch.setattr("actonce.features.cells.founding.ROLL_CALL_S", 0)
+def test_a_roll_call_without_time_to_answer_is_caught(bug_patch):
+    bug_patch.setattr("actonce.features.cells.founding.ROLL_CALL_S", 0)
     with pytest.raises(AssertionError, match="it is replaced"):
         simulate(a_living_cell)

@@ -72,8 +72,8 @@ def test_the_same_holds_for_a_listener_on_every_replica(seed):
 
 
 @pytest.mark.slow
-def test_a_message_that_overtakes_the_stored_ones_is_caught(monkeypatch):
-    monkeypatch.setattr(errands, "_has_stored", lambda services, label, reply: reply(False))
+def test_a_message_that_overtakes_the_stored_ones_is_caught(bug_patch):
+    bug_patch.setattr(errands, "_has_stored", lambda services, label, reply: reply(False))
 
     async def scenario(shop):
         shop.stop_two()

@@ -107,7 +107,7 @@ def test_a_split_waits_for_what_a_parted_member_has_accepted():
 
 
 @pytest.mark.slow
-def test_a_split_that_does_not_wait_for_it_is_caught(monkeypatch):
-    monkeypatch.setattr(Side, "in_sync", Side.all)
+def test_a_split_that_does_not_wait_for_it_is_caught(bug_patch):
+    bug_patch.setattr(Side, "in_sync", Side.all)
     with pytest.raises(AssertionError, match="lost"):
         simulate(a_parted_member_takes_a_message)

@@ -123,15 +123,15 @@ def test_the_cells_stay_within_the_quota_across_a_split_with_kills(seed):
 
 
 @pytest.mark.slow
-def test_a_target_that_forgets_what_was_spent_is_caught(catch, monkeypatch):
-    monkeypatch.setattr(service, "spent_by_source", lambda state: 0)
+def test_a_target_that_forgets_what_was_spent_is_caught(catch, bug_patch):
+    bug_patch.setattr(service, "spent_by_source", lambda state: 0)
     catch(1, violations)
 
 
 @pytest.mark.slow
-def test_a_source_that_keeps_its_whole_quota_is_caught(catch, monkeypatch):
+def test_a_source_that_keeps_its_whole_quota_is_caught(catch, bug_patch):
     price_of = Price.of
-    monkeypatch.setattr(Price, "of", lambda slots: Price() if slots.is_home else price_of(slots))
+    bug_patch.setattr(Price, "of", lambda slots: Price() if slots.is_home else price_of(slots))
     catch(4, violations)
 
 

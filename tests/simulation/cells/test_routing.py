@@ -249,8 +249,8 @@ def test_callers_without_keys_or_retries_see_only_a_pause(seed):
 
 
 @pytest.mark.slow
-def test_a_request_that_loses_its_identity_is_caught(monkeypatch):
-    monkeypatch.setattr(Visit, "identity", lambda one: Hop(one.hop.epoch, one.queries.new_id(), one.queries.wall()))
+def test_a_request_that_loses_its_identity_is_caught(bug_patch, monkeypatch):
+    bug_patch.setattr(Visit, "identity", lambda one: Hop(one.hop.epoch, one.queries.new_id(), one.queries.wall()))
     monkeypatch.setattr(Attempt, "_note_unheard", lambda one: None)  # which would find the first turn as well
     with pytest.raises(AssertionError, match="Counter"):
         talk_during_a_split(1, ways=["openai"])

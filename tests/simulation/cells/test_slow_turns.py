@@ -248,8 +248,8 @@ PLANTED = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", PLANTED)
-def test_a_planted_bug_is_caught(bug, monkeypatch):
+def test_a_planted_bug_is_caught(bug, bug_patch):
     name, replacement, scenario, complaint = PLANTED[bug]
-    monkeypatch.setattr(Stopping, name, replacement)
+    bug_patch.setattr(Stopping, name, replacement)
     with pytest.raises(AssertionError, match=complaint):
         simulate(scenario)

@@ -101,8 +101,8 @@ def test_turns_are_shown_in_the_order_in_which_they_ran(names, offset_s):
     run(scenario)
 
 
-def test_an_order_by_the_clocks_is_caught(monkeypatch):
-    monkeypatch.setattr(TurnQueues, "stamp_after_turns", lambda self, conversation, stamp: stamp)
+def test_an_order_by_the_clocks_is_caught(bug_patch):
+    bug_patch.setattr(TurnQueues, "stamp_after_turns", lambda self, conversation, stamp: stamp)
     with pytest.raises(AssertionError, match="shuffled"):
         run(lambda: six_messages("ab", b=HOUR_S))
 
@@ -196,8 +196,8 @@ def test_one_wrong_clock_of_three_moves_no_reminder_and_no_sleep(wrong, offset_s
     run(lambda: reminder_and_sleep(wrong, offset_s))
 
 
-def test_a_replica_that_keeps_its_wrong_time_is_caught(monkeypatch):
-    monkeypatch.setattr(ClockVote, "count", lambda self: None)
+def test_a_replica_that_keeps_its_wrong_time_is_caught(bug_patch):
+    bug_patch.setattr(ClockVote, "count", lambda self: None)
     with pytest.raises(AssertionError, match="in time"):  # noqa: PT012
         for wrong in "abc":
             run(reminder_and_sleep, wrong, HOUR_S)

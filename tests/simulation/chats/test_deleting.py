@@ -71,8 +71,8 @@ def test_a_deleted_chat_is_on_no_disk_even_of_a_replica_that_was_down(guard):
 
 
 @pytest.mark.slow
-def test_a_deletion_that_leaves_the_journals_old_updates_is_caught(monkeypatch):
-    monkeypatch.setattr(Ledger, "snapshot", lambda self: True)
+def test_a_deletion_that_leaves_the_journals_old_updates_is_caught(bug_patch):
+    bug_patch.setattr(Ledger, "snapshot", lambda self: True)
     assert run(holders_after_a_deletion)
 
 
@@ -202,8 +202,8 @@ def test_no_token_renames_or_deletes_the_chat_of_another_user():
     assert run(bobs_chat_after_the_attempts_of_others) == ["hi"]
 
 
-def test_a_route_that_trusts_the_user_in_the_query_is_caught(monkeypatch):
-    monkeypatch.setattr("actonce.server.http.api.check_reach", lambda call, arguments: None)
+def test_a_route_that_trusts_the_user_in_the_query_is_caught(bug_patch):
+    bug_patch.setattr("actonce.server.http.api.check_reach", lambda call, arguments: None)
     assert run(bobs_chat_after_the_attempts_of_others) == []
 
 
@@ -306,8 +306,8 @@ def test_100_deleted_chats_share_a_few_purges_and_delay_no_answer():
 
 
 @pytest.mark.slow
-def test_purges_that_follow_each_other_at_once_are_caught(monkeypatch):
-    monkeypatch.setattr(Purge, "_waits_for_more", lambda self, scopes: False)
+def test_purges_that_follow_each_other_at_once_are_caught(bug_patch):
+    bug_patch.setattr(Purge, "_waits_for_more", lambda self, scopes: False)
     assert run(delete_100_chats)[0] > 10
 
 

@@ -79,9 +79,9 @@ def test_a_deploy_that_renames_the_chat_and_removes_the_reminders_kind_loses_not
     assert run(is_whole_after_a_deploy_without_its_kinds)
 
 
-def test_an_undeclared_kind_that_falls_back_to_the_default_is_caught(monkeypatch):
+def test_an_undeclared_kind_that_falls_back_to_the_default_is_caught(bug_patch):
     of_kind = Retention.of_kind
-    monkeypatch.setattr(Retention, "of_kind", lambda self, kind: of_kind(self, kind) * (kind in self._agent.tasks))
+    bug_patch.setattr(Retention, "of_kind", lambda self, kind: of_kind(self, kind) * (kind in self._agent.tasks))
     assert not run(is_whole_after_a_deploy_without_its_kinds)
 
 

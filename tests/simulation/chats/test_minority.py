@@ -230,8 +230,8 @@ def test_a_confirmed_stop_holds_whenever_the_cut_begins(delay_s):
     check(lambda shop: stop_while_the_cut_begins(shop, delay_s))
 
 
-def test_a_replica_that_ignores_its_side_is_caught(monkeypatch):
-    monkeypatch.setattr(Minority, "is_cut_off", lambda self, guard: False)
+def test_a_replica_that_ignores_its_side_is_caught(bug_patch):
+    bug_patch.setattr(Minority, "is_cut_off", lambda self, guard: False)
     with pytest.raises(AssertionError, match="confirmed in vain"):
         check(lambda shop: stop_while_the_cut_begins(shop, 0))
 

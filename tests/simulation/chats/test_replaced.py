@@ -69,8 +69,8 @@ def test_a_message_that_was_tried_again_is_no_dead_letter(client, history, relea
     assert run(orders_after_trying_again, client, history, store_as(release, monkeypatch), pause_s) == (["lamp"], 0)
 
 
-def test_the_planted_bug_of_keeping_replaced_turns_orders_three_lamps(monkeypatch):
-    monkeypatch.setattr(Replacements, "replace", lambda self, task: None)
+def test_the_planted_bug_of_keeping_replaced_turns_orders_three_lamps(bug_patch):
+    bug_patch.setattr(Replacements, "replace", lambda self, task: None)
     assert run(orders_after_trying_again, AiSdk, "client") == (["lamp"] * 3, 2)
 
 
@@ -372,14 +372,14 @@ def test_trying_again_waits_to_hear_of_a_retry_on_another_replica():
     assert run(orders_after_an_unheard_retry) == ["lamp"]
 
 
-def test_the_planted_bug_of_not_waiting_until_the_mark_is_known_orders_twice(monkeypatch):
+def test_the_planted_bug_of_not_waiting_until_the_mark_is_known_orders_twice(bug_patch):
     replace_turns = Commands.replace_turns
 
     def reply_before_the_disk(self, tasks, reply):
         replace_turns(self, tasks, lambda _: None)
         reply(None)
 
-    monkeypatch.setattr(Commands, "replace_turns", reply_before_the_disk)
+    bug_patch.setattr(Commands, "replace_turns", reply_before_the_disk)
     assert run(orders_after_an_unheard_retry) == ["lamp", "lamp"]
 
 

@@ -95,8 +95,8 @@ def test_a_response_that_loads_no_stored_value_is_within_the_budget():
     run(scenario)
 
 
-def test_a_planted_pool_without_a_limit_is_caught(monkeypatch):
-    monkeypatch.setattr(budget, "UNCOUNTED_BYTES", 1000 * MIB)
+def test_a_planted_pool_without_a_limit_is_caught(bug_patch):
+    bug_patch.setattr(budget, "UNCOUNTED_BYTES", 1000 * MIB)
     with pytest.raises(AssertionError, match="exceed the budget"):
         test_reads_of_a_photo_chat_wait_for_memory_and_then_get_503()
 

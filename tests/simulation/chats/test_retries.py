@@ -102,8 +102,8 @@ def test_the_request_after_a_timeout_gets_the_answer(history, pause_s):
     run(scenario)
 
 
-def test_without_the_note_a_retry_acts_again(monkeypatch):
-    monkeypatch.setattr(Unheard, "add", lambda self, note: None)
+def test_without_the_note_a_retry_acts_again(bug_patch):
+    bug_patch.setattr(Unheard, "add", lambda self, note: None)
     with pytest.raises(AssertionError, match=r"\(3, 3\)"):
         test_the_request_after_a_timeout_gets_the_answer("agent", 1)
 

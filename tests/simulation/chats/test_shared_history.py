@@ -282,12 +282,12 @@ def test_a_later_turn_reads_whole_after_the_first_has_expired():
 
 
 @pytest.mark.slow
-def test_a_turn_that_does_not_name_its_shared_blobs_is_caught(monkeypatch):
+def test_a_turn_that_does_not_name_its_shared_blobs_is_caught(bug_patch):
     def own_blob(record):
         return blob_refs(record)[:1]
 
-    monkeypatch.setattr(actonce_crdt.state, "blob_refs", own_blob)
-    monkeypatch.setattr(archive_rows, "all_blob_refs", lambda records: {*chain(*map(own_blob, records))})
+    bug_patch.setattr(actonce_crdt.state, "blob_refs", own_blob)
+    bug_patch.setattr(archive_rows, "all_blob_refs", lambda records: {*chain(*map(own_blob, records))})
     with pytest.raises(AssertionError, match="a shared blob was deleted"):
         run(outlives_the_first_turns)
 

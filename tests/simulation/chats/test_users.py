@@ -227,8 +227,8 @@ def test_an_erasure_reaches_the_chats_that_began_on_the_other_side_of_a_partitio
     assert run(traces_after_a_partition) == []
 
 
-def test_a_replica_that_keeps_those_chats_is_caught(monkeypatch):
-    monkeypatch.setattr(Erasures, "_erase_own_chats", lambda self, owner: None)
+def test_a_replica_that_keeps_those_chats_is_caught(bug_patch):
+    bug_patch.setattr(Erasures, "_erase_own_chats", lambda self, owner: None)
     assert run(traces_after_a_partition)
 
 

@@ -47,19 +47,19 @@ SLOWLY = (SlowLink(0.1, "a", "c", 0.3, 9.0), SlowLink(0.1, "b", "c", 0.3, 9.0), 
 BUSY = replace(ORDERS, replicas=(3, 3), seconds=3.0, tasks=3)
 
 
+def test_an_emergency_stop_during_a_burst_breaks_no_rule() -> None:
+    assert run_seed(1, BUSY, make_agent, HALTS).violations == []
+
+
 @pytest.mark.parametrize(
     ("fault", "plan", "words"),
     [
-        (None, HALTS, ""),
         (planted_control.gate_left_open, HALTS, "after it had read to stop agent"),
         (planted_control.confirmed_before_obeyed, HALTS, "was told at .* that all had stopped agent"),
         (planted_control.acknowledged_by_oneself, SLOWLY, "was told at .* that all had stopped agent"),
     ],
 )
-def test_planted_bugs_are_found(
-    fault: Callable[[Patch], None] | None, plan: Plan, words: str, monkeypatch: Patch
-) -> None:
-    if fault is not None:
-        fault(monkeypatch)
+def test_planted_bugs_are_found(fault: Callable[[Patch], None], plan: Plan, words: str, bug_patch: Patch) -> None:
+    fault(bug_patch)
     found = run_seed(1, BUSY, make_agent, plan).violations
-    assert any(re.search(words, text) for text in found) if fault is not None else found == [], found[:5]
+    assert any(re.search(words, text) for text in found), found[:5]

@@ -195,8 +195,8 @@ def test_a_replica_that_was_away_reads_the_order_before_its_first_effect(away: s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("away", ["crash"])
-def test_a_newcomer_that_ignores_the_order_is_found(away: str, monkeypatch: Patch) -> None:
-    planted_control.orders_of_before_ignored(monkeypatch)
+def test_a_newcomer_that_ignores_the_order_is_found(away: str, bug_patch: Patch) -> None:
+    planted_control.orders_of_before_ignored(bug_patch)
 
     async def scenario() -> None:
         cluster, left = await away_and_back(away)

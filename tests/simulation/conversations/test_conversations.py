@@ -43,8 +43,8 @@ def test_after_a_partition_each_side_keeps_its_order_and_the_clocks_interleave_t
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "scenario"), PLANTED)
-def test_the_order_checker_catches_a_planted_bug(plant, scenario, monkeypatch):
-    plant(monkeypatch)
+def test_the_order_checker_catches_a_planted_bug(plant, scenario, bug_patch):
+    plant(bug_patch)
     meshes = []
 
     def make(*names, **options):

@@ -80,8 +80,8 @@ def first_that_is_awake(party, *, asleep, reminder):
     ],
     ids=["commits at once", "trims the turn's view", "no view", "the answer displaces the reminder"],
 )
-def test_a_planted_bug_is_caught(owner, name, bug, finding, monkeypatch):
-    monkeypatch.setattr(owner, name, bug)
+def test_a_planted_bug_is_caught(owner, name, bug, finding, bug_patch):
+    bug_patch.setattr(owner, name, bug)
     assert finding in str(run(answer_arrives_during_a_reminder))
 
 

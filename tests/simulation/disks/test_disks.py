@@ -289,8 +289,8 @@ def test_a_story_ends_well(story: Story) -> None:
     ],
     ids=lambda value: value.__name__,
 )
-def test_a_bug_spoils_its_story(bug: Callable[[Patch], None], story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    bug(monkeypatch)
+def test_a_bug_spoils_its_story(bug: Callable[[Patch], None], story: Story, bug_patch: pytest.MonkeyPatch) -> None:
+    bug(bug_patch)
     try:
         mesh = run(story)
     except AssertionError:
@@ -309,7 +309,7 @@ def test_a_bug_spoils_its_story(bug: Callable[[Patch], None], story: Story, monk
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_bug_is_found(bug, says, catch, monkeypatch):
+def test_a_bug_is_found(bug, says, catch, bug_patch):
     def shows_bug(seed):
         try:
             violations = found_in(seed)[0]
@@ -317,7 +317,7 @@ def test_a_bug_is_found(bug, says, catch, monkeypatch):
             violations = [str(error)]
         return any(re.search(says, text) for text in violations)
 
-    bug(monkeypatch)
+    bug(bug_patch)
     catch(1, shows_bug)
 
 

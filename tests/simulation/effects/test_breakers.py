@@ -107,7 +107,7 @@ def test_a_sink_that_is_gone_delays_nobody_elses_effects(seed: int, ill_at: str)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ill_at", ILL_AT)
-def test_a_breaker_that_is_shared_is_found(ill_at: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_breaker_that_is_shared_is_found(ill_at: str, bug_patch: pytest.MonkeyPatch) -> None:
     """By all sinks, or by all replicas: tasks whose sink is well wait, too."""
     shared: dict[str, Breaker] = {}
 
@@ -116,7 +116,7 @@ def test_a_breaker_that_is_shared_is_found(ill_at: str, monkeypatch: pytest.Monk
         what = sink._world.name if ill_at == "abc" else "all"
         return Endpoint(sink, shared.setdefault(what, Breaker()))
 
-    monkeypatch.setattr(actonce.features.effects.endpoints, "Endpoint", endpoint)
+    bug_patch.setattr(actonce.features.effects.endpoints, "Endpoint", endpoint)
     assert any("well/" in text for text in played(0, ill_at, drain_s=3.0))
 
 

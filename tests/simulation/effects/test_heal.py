@@ -130,8 +130,8 @@ def order_of_arrival_told(patch: Patch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", [receipt_of_the_other_side_forgotten, order_of_arrival_told])
-def test_planted_bugs_are_found(fault: Any, monkeypatch: Patch) -> None:
-    fault(monkeypatch)
+def test_planted_bugs_are_found(fault: Any, bug_patch: Patch) -> None:
+    fault(bug_patch)
     with pytest.raises(AssertionError):
         run(lambda: _checked(BOTH_ACT))
 

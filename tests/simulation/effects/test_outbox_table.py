@@ -230,8 +230,8 @@ def asked_once_for_all(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Outbox, "_doubt", same_round)
 
 
-def test_a_lost_receipt_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    receipt_lost(monkeypatch)
+def test_a_lost_receipt_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    receipt_lost(bug_patch)
     for rule in RULES:
         told = what_happens(SORTS["neither"], rule, "after the receipt")
         assert told != documented()["neither", rule, "after the receipt"], rule
@@ -281,8 +281,8 @@ def test_it_is_sent_again_only_while_the_sink_refuses_it(away_s: float, rule: On
     assert sent_after(away_s, rule) == told
 
 
-def test_a_resend_outside_of_the_window_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Effect, "_is_refused_again", lambda self, doubt, in_s=0.0: self.sink.dedupe_window_s > 0)
+def test_a_resend_outside_of_the_window_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Effect, "_is_refused_again", lambda self, doubt, in_s=0.0: self.sink.dedupe_window_s > 0)
     assert sent_after(WINDOW_S, "resend") == "2 resent"
 
 
@@ -312,6 +312,6 @@ def test_who_takes_over_a_resend_asks_again() -> None:
     assert resent_and_killed() == (1, "1 asked")
 
 
-def test_a_word_that_counts_for_ever_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked_once_for_all(monkeypatch)
+def test_a_word_that_counts_for_ever_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    asked_once_for_all(bug_patch)
     assert resent_and_killed()[0] == 2

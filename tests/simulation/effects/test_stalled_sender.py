@@ -76,8 +76,8 @@ def test_a_post_that_left_is_not_sent_again(seed):
     assert run(lambda: stall(seed, SHORT_S, sent=True)) == (1, [("successor", "skipped")])
 
 
-def test_planted_a_sender_that_forgets_the_gate_is_found(monkeypatch):
-    monkeypatch.setattr(Stalls, "passed", lambda self, run, mark: run.at_gate.pop(mark))
+def test_planted_a_sender_that_forgets_the_gate_is_found(bug_patch):
+    bug_patch.setattr(Stalls, "passed", lambda self, run, mark: run.at_gate.pop(mark))
     posts, _ = run(lambda: stall(0, SHORT_S, sent=True))
     assert posts == 2
 

@@ -169,8 +169,8 @@ PLANTED = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", PLANTED)
-def test_a_planted_bug_is_caught(bug, monkeypatch):
+def test_a_planted_bug_is_caught(bug, bug_patch):
     target, name, replacement, scenario, symptom = PLANTED[bug]
-    monkeypatch.setattr(target, name, replacement)
+    bug_patch.setattr(target, name, replacement)
     with pytest.raises(AssertionError, match=symptom):
         run(scenario)

@@ -59,8 +59,8 @@ def test_what_an_update_costs_a_replica_does_not_grow_with_their_number() -> Non
     assert all_60 < all_10 * 3  # which is too small for full views
 
 
-def test_without_prunes_updates_are_sent_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Broadcast, "_make_lazy", lambda self, side, mine: None)
+def test_without_prunes_updates_are_sent_again_and_again(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Broadcast, "_make_lazy", lambda self, side, mine: None)
     pushes, _ = costs(37)
     assert pushes > 2
 
@@ -81,8 +81,8 @@ def test_a_broken_tree_is_mended_before_anybody_is_missed() -> None:
     assert mended_by_grafts()
 
 
-def test_without_grafts_it_is_not(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Broadcast, "_graft", lambda self, now, mine: [])
+def test_without_grafts_it_is_not(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Broadcast, "_graft", lambda self, now, mine: [])
     assert not mended_by_grafts()
 
 
@@ -100,9 +100,9 @@ def test_what_nobody_spoke_of_shows_in_the_digests() -> None:
     assert mended_by_digests()
 
 
-def test_without_questions_it_stays_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_questions_it_stays_away(bug_patch: pytest.MonkeyPatch) -> None:
     asked = Broadcast._ask
-    monkeypatch.setattr(Broadcast, "_ask", lambda self, now: [one for one in asked(self, now) if one[1] is not Act.ASK])
+    bug_patch.setattr(Broadcast, "_ask", lambda self, now: [one for one in asked(self, now) if one[1] is not Act.ASK])
     assert not mended_by_digests()
 
 
@@ -122,8 +122,8 @@ def test_members_that_were_gone_are_found_again() -> None:
     assert found_again()
 
 
-def test_without_an_anchor_followers_remain_an_island(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(overlay, "LOST_BEATS", 1_000_000)
+def test_without_an_anchor_followers_remain_an_island(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(overlay, "LOST_BEATS", 1_000_000)
     assert not found_again()
 
 

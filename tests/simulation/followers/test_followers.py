@@ -76,9 +76,9 @@ def test_after_all_faults_followers_hold_what_members_hold(seed: int) -> None:
     run(troubled, seed)
 
 
-def test_a_follower_that_is_taken_for_a_member_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_follower_that_is_taken_for_a_member_is_found(bug_patch: pytest.MonkeyPatch) -> None:
     """A member that hands the link of a follower to the receiver for members."""
-    monkeypatch.setattr(actonce.mesh.followers.link_router, "_follows", lambda peer: False)
+    bug_patch.setattr(actonce.mesh.followers.link_router, "_follows", lambda peer: False)
 
     async def scenario() -> None:
         flock = Flock(1, 2)
@@ -375,7 +375,7 @@ def test_updates_that_a_full_queue_drops_come_all_the_same(monkeypatch: pytest.M
     run(scenario)
 
 
-def test_a_write_on_a_follower_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Ledger, "check_writes", lambda self: None)
+def test_a_write_on_a_follower_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Ledger, "check_writes", lambda self: None)
     with pytest.raises(BaseException, match="DID NOT RAISE"):
         test_a_follower_takes_nothing_in_and_says_who_does()

@@ -65,7 +65,7 @@ def tallies_are_not_archived(patch: Patch) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(fault, shows, says, catch, monkeypatch):
-    fault(monkeypatch)
+def test_a_planted_fault_is_found(fault, shows, says, catch, bug_patch, monkeypatch):
+    fault(bug_patch)
     monkeypatch.setattr(sim_run, "LIVENESS_S", 5.0)
     catch(shows, lambda seed: any(says in text for text in run_everything(seed, SHORT).violations))

@@ -111,9 +111,9 @@ def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> N
 
 
 @pytest.mark.slow
-def test_without_floors_it_would(monkeypatch: Patch) -> None:
+def test_without_floors_it_would(bug_patch: Patch) -> None:
     """The planted bug: what comes from below a floor counts like anything else."""
-    monkeypatch.setattr(horizon, "passes", lambda task, stamp, reopened, floors: True)
+    bug_patch.setattr(horizon, "passes", lambda task, stamp, reopened, floors: True)
 
     def check(long: Long) -> None:
         assert long.begun("both") == 2

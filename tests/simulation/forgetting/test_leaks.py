@@ -151,7 +151,7 @@ def test_a_mesh_that_is_over_is_freed() -> None:
     assert census() - before == Counter()
 
 
-def test_a_planted_leak_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_planted_leak_is_found(bug_patch: pytest.MonkeyPatch) -> None:
     """A ledger that remembers what it was ever told of."""
     init = Ledger.__init__
 
@@ -160,5 +160,5 @@ def test_a_planted_leak_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
         self.told = set()
         self.changed.subscribe(self.told.update)
 
-    monkeypatch.setattr(Ledger, "__init__", leaking)
+    bug_patch.setattr(Ledger, "__init__", leaking)
     assert any("ledger.told" in path for path in grown(simulate(lambda: work(2))))

@@ -85,8 +85,8 @@ def test_once(seed: int, hunt: Hunt) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "shows", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(name, shows, hunt, says, catch, monkeypatch):
-    getattr(planted_locks, name)(monkeypatch)
+def test_a_fault_is_found(name, shows, hunt, says, catch, bug_patch):
+    getattr(planted_locks, name)(bug_patch)
     catch(shows, lambda seed: any(re.search(says, violation) for violation in found(hunt, seed)))
 
 

@@ -58,14 +58,14 @@ def test_a_guarded_task_that_failed_is_tried_again_by_another(guard: GuardName) 
 
 
 @pytest.mark.slow
-def test_without_its_word_the_first_holder_keeps_a_reopened_task(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Majority, "_release_void", lambda self, task: None)
+def test_without_its_word_the_first_holder_keeps_a_reopened_task(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Majority, "_release_void", lambda self, task: None)
     assert not run(tried_again_by_another, "majority", 30.0)
 
 
 @pytest.mark.slow
-def test_without_its_epoch_the_service_calls_a_reopened_task_done(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.guards.task_locks._is_void", lambda record, hold: False)
+def test_without_its_epoch_the_service_calls_a_reopened_task_done(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr("actonce.guards.task_locks._is_void", lambda record, hold: False)
     assert not run(tried_again_by_another, "fenced", 30.0)
 
 

@@ -85,7 +85,7 @@ def test_what_the_holder_before_was_about_to_post_is_read_first(seed: int, monke
 
 
 @pytest.mark.slow
-def test_without_that_it_is_posted_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_that_it_is_posted_twice(bug_patch: pytest.MonkeyPatch, monkeypatch: pytest.MonkeyPatch) -> None:
     only_the_guard(monkeypatch)
-    planted.begun_unread(monkeypatch)
+    planted.begun_unread(bug_patch)
     assert [post[0] for post in run(posts_and_dies, 1)] == ["a", "d"]

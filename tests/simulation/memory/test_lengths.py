@@ -69,8 +69,8 @@ def test_the_length_is_the_number_of_items(seed):
     assert run(differences, seed) == []
 
 
-def test_a_length_that_ignores_unswept_deletions_is_caught(catch, monkeypatch):
-    monkeypatch.setattr(store, "_maybe_covered", lambda *_: set())
+def test_a_length_that_ignores_unswept_deletions_is_caught(catch, bug_patch):
+    bug_patch.setattr(store, "_maybe_covered", lambda *_: set())
     catch(1, lambda seed: run(differences, seed))
 
 

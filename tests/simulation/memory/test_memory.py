@@ -218,8 +218,8 @@ def counted_by_name(patch: pytest.MonkeyPatch) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(fault, shows, says, catch, monkeypatch):
-    fault(monkeypatch)
+def test_a_planted_fault_is_found(fault, shows, says, catch, bug_patch):
+    fault(bug_patch)
     catch(
         shows, lambda seed: any(re.search(says, text) for text in run_seed(seed, CRASHES, remembering_agent).violations)
     )

@@ -386,8 +386,8 @@ def swept_deletions_are_forgotten(patch: Patch) -> None:
     ids=lambda value: getattr(value, "__name__", ""),
 )
 def test_a_planted_fault_is_found(
-    fault: Callable[[Patch], None], scenario: Callable[[], None], says: str, monkeypatch: Patch
+    fault: Callable[[Patch], None], scenario: Callable[[], None], says: str, bug_patch: Patch
 ) -> None:
-    fault(monkeypatch)
+    fault(bug_patch)
     with pytest.raises(AssertionError, match=says):
         scenario()

@@ -324,16 +324,16 @@ def merged_by_all(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_planted_replaced_by_all_that_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
-    replaces_all(monkeypatch)
+def test_planted_replaced_by_all_that_is_known(bug_patch: pytest.MonkeyPatch) -> None:
+    replaces_all(bug_patch)
     made, read = third_write_during_the_merge()
     assert read == [["one", "two"]]  # "three" is lost
     assert len(made.shown) == 1
 
 
 @pytest.mark.slow
-def test_planted_merged_by_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    merged_by_all(monkeypatch)
+def test_planted_merged_by_all(bug_patch: pytest.MonkeyPatch) -> None:
+    merged_by_all(bug_patch)
     assert len(two_cut_off_writers()[0].shown) > 1
 
 
@@ -343,7 +343,7 @@ def test_planted_merged_by_all(monkeypatch: pytest.MonkeyPatch) -> None:
     [(replaces_all, "are lost"), (replaces_nothing, "still in conflict"), (read_is_seen, "are lost")],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_planted_faults_are_found_by_seeds(fault, says, catch, monkeypatch):
-    fault(monkeypatch)
+def test_planted_faults_are_found_by_seeds(fault, says, catch, bug_patch, monkeypatch):
+    fault(bug_patch)
     monkeypatch.setattr(sim_run, "LIVENESS_S", 5.0)
     catch(1, lambda seed: any(says in text for text in run_seed(seed, SPLITS, Merging(0.5).agent).violations))

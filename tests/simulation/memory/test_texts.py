@@ -175,7 +175,7 @@ def positions_as_they_were(patch: Patch) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(fault, scenario, says, catch, monkeypatch):
-    fault(monkeypatch)
+def test_a_planted_fault_is_found(fault, scenario, says, catch, bug_patch, monkeypatch):
+    fault(bug_patch)
     monkeypatch.setattr(sim_run, "LIVENESS_S", 5.0)
     catch(1, lambda seed: any(says in text for text in run_seed(seed, scenario, editing_agent).violations))

@@ -77,6 +77,6 @@ def retry_continued_turns(monkeypatch):
         (retry_continued_turns, None, "has 2 orders"),
     ],
 )
-def test_a_planted_bug_is_caught(plant, retry_for, violation, monkeypatch):
-    plant(monkeypatch)
+def test_a_planted_bug_is_caught(plant, retry_for, violation, bug_patch):
+    plant(bug_patch)
     assert any(violation in one for one in play(retry_for=retry_for, outage_s=150).violations())

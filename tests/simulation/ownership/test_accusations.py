@@ -68,8 +68,8 @@ def test_the_plan_that_found_it() -> None:
 
 
 @pytest.mark.slow
-def test_who_takes_its_accuser_in_again_gives_up_first(catch, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_who_takes_its_accuser_in_again_gives_up_first(catch, bug_patch: pytest.MonkeyPatch) -> None:
     """As it was: it gave up when it heard, began again, and answered later."""
 
-    monkeypatch.setattr(Engine, "_stand_down_for_view", lambda self, view: None)
+    bug_patch.setattr(Engine, "_stand_down_for_view", lambda self, view: None)
     catch(SHOWS, lambda seed: violations(seed, plan(seed), 12.0, 80))

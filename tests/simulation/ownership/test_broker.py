@@ -173,25 +173,25 @@ def test_a_death_during_the_outage_is_taken_over_afterwards():
     run(scenario)
 
 
-def test_planted_no_isolation_is_caught(monkeypatch):
-    monkeypatch.setattr(Isolation, "tick", lambda self: None)
+def test_planted_no_isolation_is_caught(bug_patch):
+    bug_patch.setattr(Isolation, "tick", lambda self: None)
     with pytest.raises(AssertionError, match="a task ran twice"):
         run(outage, 0, "disconnect", 2 * GIVEN_UP_S, 2 * GIVEN_UP_S)
 
 
-def test_planted_trust_in_any_direct_link_is_caught(monkeypatch):
-    monkeypatch.setattr(Isolation, "_misses_a_brokered_member", lambda self: False)
+def test_planted_trust_in_any_direct_link_is_caught(bug_patch):
+    bug_patch.setattr(Isolation, "_misses_a_brokered_member", lambda self: False)
     with pytest.raises(AssertionError, match="both sides act"):
         run(a_linked_pair_loses_it, 0, "disconnect")
 
 
-def test_planted_no_catch_up_is_caught(monkeypatch):
-    monkeypatch.setattr(Membership, "_unsettle", lambda self, why: None)
+def test_planted_no_catch_up_is_caught(bug_patch):
+    bug_patch.setattr(Membership, "_unsettle", lambda self, why: None)
     with pytest.raises(AssertionError, match="a task ran twice"):
         run(nodes_return_before_their_routes, 0)
 
 
-def test_planted_trust_in_the_brokers_refusal_is_caught(monkeypatch):
-    monkeypatch.setattr(DeathProver, "_can_refuse", lambda self, address: True)
+def test_planted_trust_in_the_brokers_refusal_is_caught(bug_patch):
+    bug_patch.setattr(DeathProver, "_can_refuse", lambda self, address: True)
     with pytest.raises(AssertionError, match="declared dead without a wait"):
         run(one_loses_it, 0)

@@ -28,8 +28,8 @@ def test_a_day_whose_only_post_is_in_doubt():
 @pytest.mark.parametrize(
     ("fault", "shows"), [("settled_at_once", 1), ("promise_not_needed", 13), ("doubt_not_asked", 12)]
 )
-def test_a_fault_is_found(fault, shows, catch, monkeypatch):
-    getattr(planted, fault)(monkeypatch)
+def test_a_fault_is_found(fault, shows, catch, bug_patch):
+    getattr(planted, fault)(bug_patch)
     catch(shows, lambda seed: connected.violations(*run(connected.one_day, seed)))
 
 

@@ -118,9 +118,12 @@ def test_a_crash_at_any_point_loses_and_doubles_nothing(
     ids=lambda value: getattr(value, "__name__", ""),
 )
 def test_a_planted_fault_shows_at_some_point(
-    fault: Callable[[pytest.MonkeyPatch], None], says: str, monkeypatch: pytest.MonkeyPatch
+    fault: Callable[[pytest.MonkeyPatch], None],
+    says: str,
+    bug_patch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     points = range(1, points_of(1) + 1)
     monkeypatch.setattr(Disk, "crash", lose_all)
-    fault(monkeypatch)
+    fault(bug_patch)
     assert any(says in violation for violation in crashed_everywhere(1, points)), f"{fault.__name__} was not found"

@@ -55,8 +55,8 @@ def test_a_heal_interrupts_no_running_task(reconnect: bool) -> None:
 
 
 @pytest.mark.slow
-def test_without_the_wait_the_sides_outbid_each_other(monkeypatch: Patch) -> None:
-    monkeypatch.setattr(MergeHolds, "defers", lambda self, task, claimants, now: False)
+def test_without_the_wait_the_sides_outbid_each_other(bug_patch: Patch) -> None:
+    bug_patch.setattr(MergeHolds, "defers", lambda self, task, claimants, now: False)
     mesh = run(lambda: healed(1, reconnect=True))
     assert min(mesh.runs().values()) > 2
 

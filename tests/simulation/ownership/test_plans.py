@@ -124,7 +124,7 @@ def test_what_is_no_plan_is_refused_with_a_sentence(text: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_planted_fault_shrinks_to_a_small_plan(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_planted_fault_shrinks_to_a_small_plan() -> None:
     """Effects that pass a gate which is always open: pauses alone show it."""
     pauses: st.SearchStrategy[Fault] = st.builds(faults.Pause, st.just(1.0), names, st.just(PAUSE_S))
     noise: st.SearchStrategy[Fault] = st.builds(faults.Burst, st.just(2.0), st.just(5))
@@ -134,13 +134,13 @@ def test_a_planted_fault_shrinks_to_a_small_plan(monkeypatch: pytest.MonkeyPatch
     def breaks(plan: Plan) -> bool:
         return run_seed(1, SMALL, planted.make_agent, plan).violations != []
 
-    planted.gate_open(monkeypatch)
-    smallest = find(
-        some,
-        breaks,
-        settings=settings(max_examples=20, derandomize=True, database=None, deadline=None),
-    )
-    monkeypatch.undo()
+    with pytest.MonkeyPatch.context() as patch:
+        planted.gate_open(patch)
+        smallest = find(
+            some,
+            breaks,
+            settings=settings(max_examples=20, derandomize=True, database=None, deadline=None),
+        )
     breaks.cache_clear()
     assert [type(fault).__name__ for fault in smallest] == ["Pause"], command(smallest, 1)
     assert not breaks(smallest), f"without the fault: {command(smallest, 1)}"

@@ -216,8 +216,8 @@ PLANTED: list[tuple[Patch, Scenario, int]] = [
 
 
 @pytest.mark.parametrize(("patch", "scenario", "shows"), PLANTED, ids=[patch.__name__ for patch, _, _ in PLANTED])
-def test_a_rule_taken_out_is_missed(patch, scenario, shows, catch, monkeypatch):
-    patch(monkeypatch)
+def test_a_rule_taken_out_is_missed(patch, scenario, shows, catch, bug_patch):
+    patch(bug_patch)
     catch(shows, lambda trial: faults(scenario, [trial]))
 
 

@@ -131,8 +131,8 @@ def found_without_a_fault(hunt: Hunt, seed: int) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize(("name", "shows", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(name, shows, hunt, says, catch, monkeypatch):
-    getattr(planted, name)(monkeypatch)
+def test_a_fault_is_found(name, shows, hunt, says, catch, bug_patch):
+    getattr(planted, name)(bug_patch)
     catch(shows, lambda seed: any(re.search(says, violation) for violation in found(hunt, seed)))
 
 

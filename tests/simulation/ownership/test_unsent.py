@@ -63,12 +63,12 @@ def test_a_successor_has_a_higher_epoch_than_an_unsent_claim(seed: int) -> None:
     assert claims[0][1] < claims[1][1]
 
 
-def test_the_number_of_the_view_alone_is_not_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_the_view_alone_is_not_enough(bug_patch: pytest.MonkeyPatch) -> None:
     """As it was."""
 
     def by_one(view: View, known: int) -> int:
         return max(view.number, known + 1)
 
-    monkeypatch.setattr(actonce.tasks.claims, "next_epoch", by_one)
+    bug_patch.setattr(actonce.tasks.claims, "next_epoch", by_one)
     found, _ = run(takeover, 0, by_one)
     assert any("ran on a and on b" in text for text in found), found

@@ -77,9 +77,9 @@ def over_limits(seed, agent, mix, rest):
 
 
 @pytest.mark.parametrize(("name", "shows", "agent", "mix", "rest"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(name, shows, agent, mix, rest, catch, monkeypatch):
+def test_a_fault_is_found(name, shows, agent, mix, rest, catch, bug_patch, monkeypatch):
     limited.short_days(monkeypatch)
-    getattr(limited, name)(monkeypatch)
+    getattr(limited, name)(bug_patch)
     catch(shows, lambda seed: over_limits(seed, agent, mix, rest))
 
 

@@ -293,6 +293,6 @@ def test_a_split_and_its_end() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
-def test_a_fault_is_found(fault: Callable[[Patch], None], monkeypatch: Patch) -> None:
-    fault(monkeypatch)
+def test_a_fault_is_found(fault: Callable[[Patch], None], bug_patch: Patch) -> None:
+    fault(bug_patch)
     assert split_and_healed() != []

@@ -45,9 +45,9 @@ FAULTS = (
 
 
 @pytest.mark.parametrize("fault", first_is_quick(FAULTS), ids=lambda fault: fault[0].__name__)
-def test_a_fault_is_found(fault, catch, monkeypatch):
+def test_a_fault_is_found(fault, catch, bug_patch, monkeypatch):
     plant, limits, shows = fault
-    plant(monkeypatch)
+    plant(bug_patch)
     limited.short_days(monkeypatch, scarce.DAY_S, scarce.SKEW_S)
     catch(shows, lambda seed: any("llm/" in text for text in scarce.violations(*scarce.run_day(seed, limits=limits))))
 

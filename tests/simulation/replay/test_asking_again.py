@@ -70,9 +70,9 @@ def test_another_price_is_asked_for_again_and_no_step_runs_again(shop, policy):
         assert len(bot.posts()) == 2
 
 
-def test_without_the_version_of_the_app_the_other_price_is_charged(shop, monkeypatch):
+def test_without_the_version_of_the_app_the_other_price_is_charged(shop, bug_patch):
     """A planted bug, with a price that is too short for the check of the action's values."""
-    monkeypatch.setattr(Matcher, "is_deployed", lambda *args: False)
+    bug_patch.setattr(Matcher, "is_deployed", lambda *args: False)
     shop.set_price(58)
     with Harness(release(shop.book)) as bot:
         task = waiting(bot)

@@ -145,8 +145,8 @@ def test_each_item_gets_its_own_outcome_or_the_task_stops(loop, edit):
 
 
 @pytest.mark.parametrize("loop", LOOPS)
-def test_a_match_by_order_is_caught(loop, monkeypatch):
-    monkeypatch.setattr(Matcher, "check_confirmed", lambda self: None)
+def test_a_match_by_order_is_caught(loop, bug_patch):
+    bug_patch.setattr(Matcher, "check_confirmed", lambda self: None)
     assert any(faults(loop, "filtered"))
 
 

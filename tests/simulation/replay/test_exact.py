@@ -57,11 +57,12 @@ def test_an_action_with_other_input_stops_the_task(world, action, key):
     assert not any(one.startswith("activate") for one in world.done)
 
 
-def test_without_the_comparison_another_voucher_is_activated(world, monkeypatch):
-    monkeypatch.setattr(Exactness, "compare", lambda *args: None)
+def test_without_the_comparison_another_voucher_is_activated(world, bug_patch):
+    bug_patch.setattr(Exactness, "compare", lambda *args: None)
     with exact(voucher_job(world, "effect")) as bot:
-        bot.submit("job").result(within="2h")
-    assert world.done == ["code-1", "activate code-2"]
+        task = bot.submit("job")
+        bot.skip("2h")
+        assert (task.state, world.done) == ("done", ["code-1", "activate code-2"])
 
 
 @pytest.mark.parametrize("policy", ["adapt", "keep", "restart"])

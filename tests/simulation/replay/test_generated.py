@@ -80,7 +80,7 @@ PLANTED = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed", "says"), PLANTED, ids=lambda value: getattr(value, "__name__", ""))
-def test_a_planted_bug_is_found(plant, seed, says, monkeypatch):
+def test_a_planted_bug_is_found(plant, seed, says, bug_patch):
     """The test above runs the same seeds without a bug."""
-    plant(monkeypatch)
+    plant(bug_patch)
     assert any(says in finding for finding in check(seed))

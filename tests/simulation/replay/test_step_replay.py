@@ -105,8 +105,8 @@ def doubts_resent(patch):
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_bug_is_found(plant, seed, says, catch, monkeypatch):
-    plant(monkeypatch)
+def test_a_planted_bug_is_found(plant, seed, says, catch, bug_patch):
+    plant(bug_patch)
     catch(seed, lambda seed: any(re.search(says, text) for text in problems(seed, CRASHES)))
 
 
@@ -171,8 +171,8 @@ def test_a_lost_claim_does_not_displace_finished_steps(seed):
     assert violations == []
 
 
-def test_it_does_if_steps_are_recorded_under_any_claim(monkeypatch):
-    monkeypatch.setattr(Membership, "is_number_spent", lambda self, number: True)
+def test_it_does_if_steps_are_recorded_under_any_claim(bug_patch):
+    bug_patch.setattr(Membership, "is_number_spent", lambda self, number: True)
     _, _, violations = run(lost_claim, 0)
     assert any("step 'two' began on" in text for text in violations)
 

@@ -36,8 +36,8 @@ def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
 @pytest.mark.parametrize(
     ("plant", "shows"), [(planted_copies.ready_without_blobs, 2), (planted_copies.leaver_does_not_wait, 10)]
 )
-def test_the_seeds_find_a_planted_loss(plant, shows, catch, monkeypatch):
-    with monkeypatch.context() as patch:
+def test_the_seeds_find_a_planted_loss(plant, shows, catch, bug_patch):
+    with bug_patch.context() as patch:
         plant(patch)
         catch(shows, lambda seed: any("is lost" in one for one in run_rollout(seed)[0]))
     assert not run_rollout(shows)[0]
@@ -175,10 +175,10 @@ TRAPS = {
 
 
 @pytest.mark.parametrize("trap", first_is_quick(TRAPS))
-def test_a_trap_is_avoided_and_its_planted_bug_is_caught(trap, monkeypatch):
+def test_a_trap_is_avoided_and_its_planted_bug_is_caught(trap, bug_patch):
     scenario, plant = TRAPS[trap]
     run(scenario)
-    plant(monkeypatch)
+    plant(bug_patch)
     with pytest.raises(AssertionError):
         run(scenario)
 

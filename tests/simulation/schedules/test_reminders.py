@@ -350,12 +350,12 @@ def test_reminders_under_faults(seed):
     ],
 )
 @pytest.mark.slow
-def test_a_planted_bug_is_caught(owner, method, bug, scenario, monkeypatch):
-    monkeypatch.setattr(owner, method, bug)
+def test_a_planted_bug_is_caught(owner, method, bug, scenario, bug_patch):
+    bug_patch.setattr(owner, method, bug)
     with pytest.raises(AssertionError):
         run(scenario)
 
 
-def test_the_search_catches_an_occurrence_after_a_deletion(catch, monkeypatch):
-    monkeypatch.setattr(Occurrences, "is_withdrawn", lambda *_: False)
+def test_the_search_catches_an_occurrence_after_a_deletion(catch, bug_patch):
+    bug_patch.setattr(Occurrences, "is_withdrawn", lambda *_: False)
     catch(1, lambda seed: run(violations, seed))

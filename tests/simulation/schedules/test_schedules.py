@@ -338,12 +338,12 @@ def test_the_mark_is_never_ahead_of_what_is_settled(monkeypatch: pytest.MonkeyPa
     [(slot_by_own_clock, 0.0), (own_clock_only, 3600.0)],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(fault, skew_s, catch, monkeypatch):
+def test_a_planted_fault_is_found(fault, skew_s, catch, bug_patch):
     def shows_bug(seed):
         cluster = run(each_second, seed, "abc", skew_s)
         slots = cluster.slots()
         is_punctual = all(0.0 <= late <= LATE_S for late in cluster.lateness())
         return not is_punctual or any(slots[slot] != 1 for slot in expected())
 
-    fault(monkeypatch)
+    fault(bug_patch)
     catch(1, shows_bug)

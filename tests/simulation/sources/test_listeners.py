@@ -106,7 +106,7 @@ def test_what_all_replicas_hear_is_answered_once(seed: int) -> None:
     assert {name for name, _ in cluster.began} == {"a", "b", "c"}
 
 
-async def _each_its_own() -> Listening:
+async def _each_its_own(patch: pytest.MonkeyPatch) -> Listening:
     cluster = Listening(1, "ab")
     hear = cluster.hear
 
@@ -121,18 +121,17 @@ async def _each_its_own() -> Listening:
     async def own(self: SourceContext, kind: str, payload: Any, *, key: str, **terms: Any) -> Any:
         return await submit(self, kind, payload, key=f"{key}-{self.replica}", **terms)
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(SourceContext, "submit", own)
-        await cluster.form()
-        cluster.room.say(1)
-        await asyncio.sleep(3.0)
+    patch.setattr(SourceContext, "submit", own)
+    await cluster.form()
+    cluster.room.say(1)
+    await asyncio.sleep(3.0)
     return cluster
 
 
 @pytest.mark.slow
-def test_a_key_that_names_the_replica_is_seen() -> None:
+def test_a_key_that_names_the_replica_is_seen(bug_patch: pytest.MonkeyPatch) -> None:
     """The planted mistake: it shows that the count above can fail."""
-    assert Counter(post.body for post in run(_each_its_own).feed.posts) == {1: 2}
+    assert Counter(post.body for post in run(_each_its_own, bug_patch).feed.posts) == {1: 2}
 
 
 async def _failing(error: BaseException) -> list[Any]:

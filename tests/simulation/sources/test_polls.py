@@ -240,9 +240,9 @@ def test_a_poll_that_raises_is_named_and_called_again(error: BaseException) -> N
 
 
 FAULTS: tuple[tuple[Callable[[pytest.MonkeyPatch], None], Callable[..., Any], Any, int, str], ...] = (
-    (planted.cursor_before_tasks, killed, 6, 2, "was lost"),
+    (planted.cursor_before_tasks, killed, 6, 3, "was lost"),
     (planted.cursor_by_arrival, away, "cut", 0, ": cursor ("),
-    (planted.cursor_by_number_only, away, "pause", 5, "polled from"),
+    (planted.cursor_by_number_only, away, "pause", 13, "polled from"),
     (planted.key_by_poller, killed, 6, 1, "was handled 2 times"),
 )
 
@@ -257,12 +257,8 @@ def test_a_planted_fault_is_found(
     how: Any,
     seed: int,
     sentence: str,
-    monkeypatch: pytest.MonkeyPatch,
+    catch: Callable[..., None],
+    bug_patch: pytest.MonkeyPatch,
 ) -> None:
-    """From the seed that found it when this was written."""
-    fault(monkeypatch)
-    for later in range(20):
-        found = run(scenario, seed + later, how).wrong
-        if any(sentence in text for text in found):
-            return
-    pytest.fail("not found in 20 seeds")
+    fault(bug_patch)
+    catch(seed, lambda seed: any(sentence in text for text in run(scenario, seed, how).wrong))

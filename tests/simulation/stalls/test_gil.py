@@ -137,8 +137,8 @@ def without_suspects_after_silence(self, members, tasks):
     ],
     ids=lambda bug: bug[1],
 )
-def test_each_rule_is_needed(bug, monkeypatch):
-    monkeypatch.setattr(*bug)
+def test_each_rule_is_needed(bug, bug_patch):
+    bug_patch.setattr(*bug)
 
     async def scenario():
         mesh = await cascade(1, growth_s=6.0)

@@ -327,14 +327,14 @@ def test_seeds(seed):
 
 @slow
 @pytest.mark.parametrize(("plant", "shows"), planted_stalls.LONG_WAITS)
-def test_the_checker_of_the_longest_wait_catches_a_planted_bug(plant, shows, catch, monkeypatch):
-    plant(monkeypatch)
+def test_the_checker_of_the_longest_wait_catches_a_planted_bug(plant, shows, catch, bug_patch):
+    plant(bug_patch)
     catch(shows, lambda seed: any("the limit is 10 s" in text for text in stall_seeds.run_any(seed).violations))
 
 
 @slow
 @pytest.mark.parametrize(("plant", "scenario"), planted_stalls.SCENARIOS)
-def test_a_scenario_catches_a_planted_bug(plant, scenario, monkeypatch):
-    plant(monkeypatch)
+def test_a_scenario_catches_a_planted_bug(plant, scenario, bug_patch):
+    plant(bug_patch)
     with pytest.raises(AssertionError):
         run(scenario)

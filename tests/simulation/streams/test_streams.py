@@ -94,8 +94,8 @@ def ended_with_the_outcome(monkeypatch):
         (ended_with_the_outcome, "without the whole generation"),
     ],
 )
-def test_a_planted_bug_is_caught(plant, expected, catch, monkeypatch):
-    plant(monkeypatch)
+def test_a_planted_bug_is_caught(plant, expected, catch, bug_patch):
+    plant(bug_patch)
     catch(1, lambda seed: any(expected in violation for violation in run_streams(seed)[0]))
 
 

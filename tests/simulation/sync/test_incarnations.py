@@ -45,6 +45,6 @@ FAULTS = [
 
 
 @pytest.mark.parametrize(("fault", "scenario", "shows", "says"), FAULTS)
-def test_a_fault_is_found(fault, scenario, shows, says, catch, monkeypatch):
-    getattr(incarnations, fault)(monkeypatch)
+def test_a_fault_is_found(fault, scenario, shows, says, catch, bug_patch):
+    getattr(incarnations, fault)(bug_patch)
     catch(shows, lambda seed: any(says in text for text in run(seed, scenario).violations))

@@ -47,7 +47,7 @@ def nobody_else_is_asked(patch: Patch) -> None:
 
 
 @pytest.mark.slow
-def test_a_transfer_that_nobody_else_may_take_over_is_found(catch, monkeypatch):
-    nobody_else_is_asked(monkeypatch)
+def test_a_transfer_that_nobody_else_may_take_over_is_found(catch, bug_patch, monkeypatch):
+    nobody_else_is_asked(bug_patch)
     says = "without an outcome"
     catch(1, lambda seed: any(says in text for text in transferred(monkeypatch, seed, FAR_DROPS).violations))

@@ -83,8 +83,8 @@ def test_a_flood_is_bounded_and_every_task_is_done_once(seed):
     assert OPEN_MAX <= run(flood, seed) <= 3 * OPEN_MAX
 
 
-def test_planted_a_check_that_admits_everything_is_found(monkeypatch):
-    monkeypatch.setattr(Admission, "check", lambda self, source=False: None)
+def test_planted_a_check_that_admits_everything_is_found(bug_patch):
+    bug_patch.setattr(Admission, "check", lambda self, source=False: None)
     assert run(flood, 0) > 3 * OPEN_MAX
 
 
@@ -178,8 +178,8 @@ def test_a_full_document_is_compacted_although_nothing_is_written(kill):
 
 
 @pytest.mark.slow
-def test_planted_compaction_that_ignores_the_limit_is_found(monkeypatch):
-    monkeypatch.setattr(Admission, "needs_compaction", False)
+def test_planted_compaction_that_ignores_the_limit_is_found(bug_patch):
+    bug_patch.setattr(Admission, "needs_compaction", False)
     assert not run(lambda: full_document(kill=False))
 
 
@@ -251,7 +251,7 @@ def test_a_poll_waits_and_loses_no_item(seed):
 
 
 @pytest.mark.slow
-def test_planted_a_cursor_that_passes_refused_items_is_found(monkeypatch):
+def test_planted_a_cursor_that_passes_refused_items_is_found(bug_patch):
     scan = Polls.scan
 
     def drop_refused(self):
@@ -259,7 +259,7 @@ def test_planted_a_cursor_that_passes_refused_items_is_found(monkeypatch):
             self._held = [(one, poll, replace(batch, items=()), reply) for one, poll, batch, reply in self._held]
         scan(self)
 
-    monkeypatch.setattr(Polls, "scan", drop_refused)
+    bug_patch.setattr(Polls, "scan", drop_refused)
     assert len(run(held_poll, 0)) < 20
 
 

@@ -163,8 +163,8 @@ def test_no_chat_waits_for_another_after_one_kill():
     assert run(takeover_s) < TURN_S / 2
 
 
-def test_turns_after_one_kill_would_delay_the_takeover(monkeypatch):
-    monkeypatch.setattr(Poison, "_has_died_before", lambda *_: True)
+def test_turns_after_one_kill_would_delay_the_takeover(bug_patch):
+    bug_patch.setattr(Poison, "_has_died_before", lambda *_: True)
     assert run(takeover_s) > 2 * TURN_S
 
 
@@ -220,9 +220,9 @@ def test_a_trial_that_an_older_release_began_after_one_kill_convicts_no_chat(see
     assert lab.given_up == []
 
 
-def test_a_verdict_from_two_deaths_is_caught(catch, monkeypatch):
+def test_a_verdict_from_two_deaths_is_caught(catch, bug_patch, monkeypatch):
     begin_trials_after_one_death(monkeypatch)
-    monkeypatch.setattr(poison, "DEATHS_MAX", 2)
+    bug_patch.setattr(poison, "DEATHS_MAX", 2)
     catch(1, lambda seed: run(two_kills, seed, "abc", 12, 0.0).given_up)
 
 
@@ -374,8 +374,8 @@ def test_a_poison_task_is_found_among_ten_times_as_many_chats_that_finish_steps(
 
 
 @pytest.mark.slow
-def test_a_poison_task_kills_more_processes_without_turns(catch, monkeypatch):
-    monkeypatch.setattr(trials, "TURNS_S_MAX", 0.0)
+def test_a_poison_task_kills_more_processes_without_turns(catch, bug_patch):
+    bug_patch.setattr(trials, "TURNS_S_MAX", 0.0)
     catch(1, lambda seed: run(among_busy_chats, seed, "a", "after_step", 12) > KILLS_MAX)
 
 
@@ -449,8 +449,8 @@ def test_a_conviction_clears_the_other_suspects():
 
 
 @pytest.mark.parametrize(("name", "bug"), [("is_explained", False), ("_advanced_leads", lambda *_: [])])
-def test_the_next_poison_task_convicts_a_chat_without_each_rule(name, bug, monkeypatch):
-    monkeypatch.setattr(Poison, name, bug)
+def test_the_next_poison_task_convicts_a_chat_without_each_rule(name, bug, bug_patch):
+    bug_patch.setattr(Poison, name, bug)
     assert not run(outlives_poison_tasks)
 
 

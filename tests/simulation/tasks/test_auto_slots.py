@@ -162,8 +162,8 @@ def test_work_queues_while_the_handler_loop_lags():
 
 
 @pytest.mark.parametrize(("threshold", "finding"), [("QUICK_LAG_S", "until the loop lags"), ("SLOW_LAG_S", "shrinks")])
-def test_planted_bug_of_ignoring_the_lag_is_caught(monkeypatch, threshold, finding):
-    monkeypatch.setattr(slots, threshold, math.inf)
+def test_planted_bug_of_ignoring_the_lag_is_caught(bug_patch, threshold, finding):
+    bug_patch.setattr(slots, threshold, math.inf)
     with pytest.raises(AssertionError, match=finding):
         run(overloaded)
 
@@ -189,8 +189,8 @@ def test_a_busy_replica_lets_a_peer_catch_up():
     run(beside_a_peer_that_falls_behind)
 
 
-def test_planted_bug_of_ignoring_the_peers_is_caught(monkeypatch):
-    monkeypatch.setattr(slots, "PEER_LAG_SHARE", math.inf)
+def test_planted_bug_of_ignoring_the_peers_is_caught(bug_patch):
+    bug_patch.setattr(slots, "PEER_LAG_SHARE", math.inf)
     with pytest.raises(AssertionError, match="adds no work"):
         run(beside_a_peer_that_falls_behind)
 
@@ -211,8 +211,8 @@ def test_heartbeats_of_a_busy_replica_do_not_wait_for_its_tick():
     run(with_a_late_tick)
 
 
-def test_planted_bug_of_waiting_for_the_tick_is_caught(monkeypatch):
-    monkeypatch.setattr(Engine, "_beat_if_overdue", lambda self: None)
+def test_planted_bug_of_waiting_for_the_tick_is_caught(bug_patch):
+    bug_patch.setattr(Engine, "_beat_if_overdue", lambda self: None)
     with pytest.raises(AssertionError, match="it answers"):
         run(with_a_late_tick)
 

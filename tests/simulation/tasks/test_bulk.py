@@ -273,9 +273,9 @@ def test_a_batch_whose_answer_is_lost_does_not_retry_what_has_failed_again():
     assert run(runs_after_lost_answers) == {2}
 
 
-def test_a_batch_that_ignores_which_failure_was_selected_is_caught(monkeypatch):
-    monkeypatch.setattr(BulkAction, "_is_applied", lambda self, ref, state: False)
-    monkeypatch.setattr(BulkAction, "_reason_to_skip", lambda self, ref, state: None)
+def test_a_batch_that_ignores_which_failure_was_selected_is_caught(bug_patch):
+    bug_patch.setattr(BulkAction, "_is_applied", lambda self, ref, state: False)
+    bug_patch.setattr(BulkAction, "_reason_to_skip", lambda self, ref, state: None)
     assert run(runs_after_lost_answers) == {3}
 
 

@@ -111,8 +111,8 @@ PLANTED = ((blind_to_replicas, 3), (blind_to_time, 1), (blind_to_what_was_taken,
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed"), PLANTED)
-def test_planted(plant: Any, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    plant(monkeypatch)
+def test_planted(plant: Any, seed: int, bug_patch: pytest.MonkeyPatch, monkeypatch: pytest.MonkeyPatch) -> None:
+    plant(bug_patch)
     audit = Audit(monkeypatch)
     run_seed(seed, SCENARIO, agent)
     assert audit.wrong != []

@@ -159,9 +159,9 @@ def test_a_takeover_stays_in_the_trace(traceparent, version):
     run(scenario)
 
 
-def test_ids_that_depend_on_the_replica_are_caught(monkeypatch):
+def test_ids_that_depend_on_the_replica_are_caught(bug_patch):
     derive = Telemetry._derived_context
-    monkeypatch.setattr(Telemetry, "_derived_context", lambda self, task: derive(self, task + self.replica))
+    bug_patch.setattr(Telemetry, "_derived_context", lambda self, task: derive(self, task + self.replica))
     with pytest.raises(ValueError, match="too many values"):
         test_a_takeover_stays_in_the_trace("", version=2)
 

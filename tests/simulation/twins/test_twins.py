@@ -266,7 +266,7 @@ def test_the_check_holds(scenario):
 
 
 @pytest.mark.parametrize(("scenario", "plant", "says"), TWINS)
-def test_a_planted_bug_is_caught(scenario, plant, says, monkeypatch):
-    plant(monkeypatch)
+def test_a_planted_bug_is_caught(scenario, plant, says, bug_patch):
+    plant(bug_patch)
     with pytest.raises(AssertionError, match=says):
         run(scenario)

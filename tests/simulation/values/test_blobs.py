@@ -310,8 +310,8 @@ def test_a_trap_is_avoided(scenario):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "plant"), PLANTED)
-def test_a_planted_bug_is_caught(scenario, plant, monkeypatch):
-    plant(monkeypatch)
+def test_a_planted_bug_is_caught(scenario, plant, bug_patch):
+    plant(bug_patch)
     assert not run(scenario)
 
 

@@ -59,8 +59,8 @@ def test_generated_values_pass_a_step_and_its_replay(seeds):
     check_step_and_replay(seeds)
 
 
-def test_the_check_notices_values_without_notes(monkeypatch):
-    monkeypatch.setattr(payloads, "write_notes", lambda value, plain: b"")
+def test_the_check_notices_values_without_notes(bug_patch):
+    bug_patch.setattr(payloads, "write_notes", lambda value, plain: b"")
     with pytest.raises(AssertionError):
         check_step_and_replay(range(10))
 
@@ -146,8 +146,8 @@ def test_notes_are_written_only_once_every_replica_can_read_them(size):
     assert values_with_notes({"a": 3, "b": 3}, size) == {"Task", "Step", "Receipt", "Signal", "Cell", "Done"}
 
 
-def test_the_check_notices_notes_in_a_mixed_mesh(monkeypatch):
-    monkeypatch.setattr(Blobs, "keeps_notes", True)
+def test_the_check_notices_notes_in_a_mixed_mesh(bug_patch):
+    bug_patch.setattr(Blobs, "keeps_notes", True)
     assert values_with_notes({"a": 3}, 1)
 
 

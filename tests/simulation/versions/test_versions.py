@@ -53,8 +53,8 @@ def test_a_mesh_of_three_releases_rises_by_one_version_at_a_time():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("bug", "scenario"), BUGS, ids=named)
-def test_a_planted_bug_is_caught(bug, scenario, monkeypatch):
-    bug(monkeypatch)
+def test_a_planted_bug_is_caught(bug, scenario, bug_patch):
+    bug(bug_patch)
     with pytest.raises((AssertionError, JournalTooNew)):
         run(scenario, 1)
 

@@ -429,7 +429,7 @@ PLANTED = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "owner", "name", "result"), PLANTED, ids=[one[2] for one in PLANTED])
-def test_a_planted_bug_is_caught(scenario, owner, name, result, monkeypatch):
-    monkeypatch.setattr(owner, name, lambda *args: result)
+def test_a_planted_bug_is_caught(scenario, owner, name, result, bug_patch):
+    bug_patch.setattr(owner, name, lambda *args: result)
     with pytest.raises(AssertionError):
         simulate(scenario)

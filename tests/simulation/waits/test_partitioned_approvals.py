@@ -123,9 +123,9 @@ def test_different_drafts_are_asked_once_more_and_the_last_one_is_sent(seed, set
         assert office.sent("mail", task) == [last]
 
 
-def test_a_yes_goes_to_either_draft_if_the_other_side_is_overlooked(monkeypatch):
+def test_a_yes_goes_to_either_draft_if_the_other_side_is_overlooked(bug_patch):
     """A planted bug."""
-    monkeypatch.setattr(OtherSide, "has_sent_otherwise", lambda *args: False)
+    bug_patch.setattr(OtherSide, "has_sent_otherwise", lambda *args: False)
     with pytest.raises(AssertionError, match="Draft"):
         run(after_two_yeses, Office(in_one_post))
 

@@ -804,7 +804,7 @@ PLANTED = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
-def test_a_planted_bug_is_caught(plant, monkeypatch):
-    plant(monkeypatch)
+def test_a_planted_bug_is_caught(plant, bug_patch):
+    plant(bug_patch)
     with pytest.raises(AssertionError):
         simulate(PLANTED[plant])

@@ -94,18 +94,18 @@ def test_no_request_of_a_user_reaches_another_chat(user, victims):
     assert run(lambda: leaks_to_a_user(user, *victims)) == []
 
 
-def test_a_chat_id_that_stays_outside_the_namespace_is_caught(monkeypatch):
-    monkeypatch.setattr(conversation, "check_owner", lambda call, conversation: None)
+def test_a_chat_id_that_stays_outside_the_namespace_is_caught(bug_patch):
+    bug_patch.setattr(conversation, "check_owner", lambda call, conversation: None)
     real = user_keys.chat_key
-    monkeypatch.setattr(
+    bug_patch.setattr(
         conversation, "chat_key", lambda kind, prefix, chat: chat if user_of(chat) else real(kind, prefix, chat)
     )
     found = run(lambda: leaks_to_a_user("ada", "adam"))
     assert {("GET", f"/chat/reply/{key_of('adam', '1')}"), "changed"} <= set(found)
 
 
-def test_a_turn_that_is_not_checked_for_its_user_is_caught(monkeypatch):
-    monkeypatch.setattr(Grant, "opens", lambda grant, conversation: conversation.startswith("reply/ada"))
+def test_a_turn_that_is_not_checked_for_its_user_is_caught(bug_patch):
+    bug_patch.setattr(Grant, "opens", lambda grant, conversation: conversation.startswith("reply/ada"))
     assert "changed" in run(lambda: leaks_to_a_user("ada", "adam"))
 
 
