@@ -4,11 +4,14 @@ import pytest
 from benchmarks.turns.counts import IN_FLIGHT, RATE, count
 from tests.budgets.limits import BUDGETS, check
 
+from actonce.engine.engine import Engine
 from actonce.lab.sim.cluster import simulate
 from actonce.storage.ledger import Ledger
 
 TURNS = 480
 """Enough for several passes of the archiving."""
+FEW_TURNS = IN_FLIGHT
+"""With fewer, the heartbeats' calls alone exceed the budget."""
 PREFIX = "turn: "
 HINT = f"`python -m benchmarks.turns.counts --turns {TURNS} --functions` lists the calls: compare before and after."
 
@@ -33,13 +36,25 @@ def test_a_guarded_turn_stays_within_its_budgets():
     check(budgeted(found, "guarded turn: "), f"{HINT} Add --guarded.")
 
 
-def test_a_planted_second_copy_of_each_entry_exceeds_them(monkeypatch):
+def test_a_planted_second_copy_of_each_entry_exceeds_the_budgets_of_bytes(bug_patch):
     add = Ledger._add
 
     def twice(self, record, data):
         add(self, record, data)
         add(self, record, data)
 
-    monkeypatch.setattr(Ledger, "_add", twice)
-    with pytest.raises(pytest.fail.Exception, match=r"(?s)Python calls.*journal rows.*messages.*limits\.py"):
-        check_turn(turns=4)
+    bug_patch.setattr(Ledger, "_add", twice)
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)journal rows.*messages.*limits\.py"):
+        check_turn(turns=FEW_TURNS)
+
+
+def test_planted_idle_passes_of_the_engine_exceed_the_budget_of_calls(bug_patch):
+    pump = Engine._pump
+
+    def repeated(self):
+        for _ in range(8):
+            pump(self)
+
+    bug_patch.setattr(Engine, "_pump", repeated)
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)Python calls.*limits\.py"):
+        check_turn(turns=FEW_TURNS)

@@ -55,15 +55,17 @@ def test_a_missing_internal_module_is_excused_while_most_tests_run():
 
 
 @pytest.mark.slow
-def test_a_planted_change_is_caught_by_the_releases_own_test(monkeypatch, capsys):
+def test_a_planted_change_is_caught_by_the_releases_own_test(bug_patch, monkeypatch, capsys):
     def assemble(release, folder, assemble=command.assemble):
         assemble(release, folder)
         with open(folder / "runtime/actonce/server/http/chats/agui_runs.py", "a") as file:
             file.write("\n_approves = lambda entry: True\n")
 
     old_release(LATEST)  # which skips without its source
-    monkeypatch.setattr(command, "assemble", assemble)
-    monkeypatch.setitem(DIFFERENCES["releases"][LATEST], "selected", ["tests/simulation/chats/test_agui.py"])
+    bug_patch.setattr(command, "assemble", assemble)
+    one_file = {LATEST: {"selected": ["tests/simulation/chats/test_agui.py"], "passing": 1}}
+    for table, entries in (NONE | {"releases": one_file}).items():  # a listed test that does not run would fail it too
+        monkeypatch.setitem(DIFFERENCES, table, entries)
     with pytest.raises(SystemExit) as stopped:
         command.main([LATEST])
     assert stopped.value.code

@@ -357,13 +357,14 @@ def suspects_not_apart(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("fault", [attempt_not_replicated, death_not_counted], ids=lambda fault: fault.__name__)
 def test_a_poison_task_goes_round_for_ever_without_the_rule(
-    fault: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+    fault: Callable[[pytest.MonkeyPatch], None], bug_patch: pytest.MonkeyPatch
 ) -> None:
-    fault(monkeypatch)
+    fault(bug_patch)
 
     async def scenario() -> None:
         cluster = Office(4, "abc")
         await cluster.meet()
+        await anyio.sleep(1.0)  # a replica that has not acted yet misses the first death, which costs one more
         for name in "abc":
             cluster.submit(name, "kills", 0.0, "k")
         await cluster.until(lambda: len(cluster.suicides) > DEATHS_MAX + UNHEARD, 60.0)
@@ -372,8 +373,8 @@ def test_a_poison_task_goes_round_for_ever_without_the_rule(
     run(scenario)
 
 
-def test_the_innocent_are_given_up_without_the_rule(monkeypatch: pytest.MonkeyPatch) -> None:
-    deaths_of_the_innocent(monkeypatch)
+def test_the_innocent_are_given_up_without_the_rule(bug_patch: pytest.MonkeyPatch) -> None:
+    deaths_of_the_innocent(bug_patch)
 
     async def scenario() -> None:
         cluster = Office(1, "a")
@@ -387,8 +388,8 @@ def test_the_innocent_are_given_up_without_the_rule(monkeypatch: pytest.MonkeyPa
     run(scenario)
 
 
-def test_a_poison_task_hides_among_others_without_the_rule(monkeypatch: pytest.MonkeyPatch) -> None:
-    suspects_not_apart(monkeypatch)
+def test_a_poison_task_hides_among_others_without_the_rule(bug_patch: pytest.MonkeyPatch) -> None:
+    suspects_not_apart(bug_patch)
 
     async def scenario() -> None:
         cluster = Office(1, "a")
@@ -407,8 +408,8 @@ def cancelled_effects_leave(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_a_cancelled_effect_that_leaves_is_found(catch, monkeypatch):
-    cancelled_effects_leave(monkeypatch)
+def test_a_cancelled_effect_that_leaves_is_found(catch, bug_patch):
+    cancelled_effects_leave(bug_patch)
     says = "left .* after .* had read that it was cancelled"
     catch(0, lambda seed: any(re.search(says, text) for text in broken(run(cancelled, seed))))
 
