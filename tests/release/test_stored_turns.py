@@ -27,7 +27,10 @@ from actonce_crdt import VERSION
 
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
-WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5, RELEASE_0_4: 17, RELEASE_0_5: 27}
+WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5, RELEASE_0_4: 18, RELEASE_0_5: 28}
+FINDINGS = {RELEASE_0_4: {"stuck/1": "diverges", "rounds/1": "differs"}}
+"""The verdicts of `actonce check`, other than "fits". The posts of `rounds/1` hold the time."""
+FINDINGS[RELEASE_0_5] = FINDINGS[RELEASE_0_4] | {"rent/1": "asks"}
 WAITING_FOR_GO = ("caught/1", "hotel/timer", "hotel/option", "basket/1", "tier/1", "trip/1")
 USER_CHATS = (("ada", "trip"), ("ada", "notes"), ("bob~%", "trip"), ("eve", "diary"), ("gone", "papers"))
 OLDER = [message(f"old{one}", f"note {one} ü " * 160, role=("user", "assistant")[one % 2]) for one in range(700)]
@@ -238,6 +241,13 @@ def continue_work(rig):
     return found | {"ran": sorted(rig.trace())}
 
 
+def wait_for_tasks_that_end_unasked(rig):
+    """A held task fits the code again, and a reminder has fallen due. Another reminder waits for its conversation."""
+    rig.outcome("healed/1")
+    rig.until("the due reminder", lambda: any(line.startswith("post nudge/") for line in rig.trace()))
+    rig.until("its end", lambda: sum(row["state"] != "done" for row in rig.get("a", "/tasks?kind=nudge")) == 1)
+
+
 @pytest.mark.slow
 def test_the_folders_continue_as_a_mesh(rig):
     rig.unpack_data()
@@ -248,11 +258,12 @@ def test_the_folders_continue_as_a_mesh(rig):
         rig.start(name, "--preset=wan", join=NAMES)  # on a busy machine, a stall must not pass for a partition
     rig.wait_for_route("/readyz")
     held = expected(rig, "mesh").get("held", [])
+    if held:
+        wait_for_tasks_that_end_unasked(rig)
     at = f"--at=127.0.0.1:{rig.ports['a']}"
     report = json.loads(rig.cli("check", "agent.py:agent", "--json", at, status=1 if held else 0))
-    findings = {one["task"] for one in report["findings"]} - {"rounds/1"}  # its posts have the time
-    assert findings == {*held, *["rent/1"] * (rig.fixtures == RELEASE_0_5)}
-    assert report["checked"] >= WAITING_TASKS[rig.fixtures]  # a held task or a reminder may have ended by now
+    findings = {one["task"]: one["verdict"] for one in report["findings"]}
+    assert (findings, report["checked"]) == (FINDINGS.get(rig.fixtures, {}), WAITING_TASKS[rig.fixtures])
     assert continue_work(rig) == expected(rig, "mesh")
 
 
