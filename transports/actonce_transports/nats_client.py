@@ -30,6 +30,7 @@ GREETING_S = 0.25
 """A server that is silent for this long may have `handshake_first`, and wait for TLS."""
 TOO_FEW_NODES = (10005, 10074)
 """JetStream's error codes for more copies than a cluster has nodes, and for several on a single server."""
+WITHOUT_TLS = "it does not ask for TLS, so there would be none: see `tls` in its configuration"
 
 
 class NatsClient(Client):
@@ -77,7 +78,7 @@ class NatsClient(Client):
     def _connect_command(self) -> bytes:
         server = self._current_server
         if server is not None and server.uri.scheme == "tls" and not self._server_info.get("tls_required"):
-            raise nats.errors.Error("it does not ask for TLS, so there would be none: see `tls` in its configuration")
+            raise nats.errors.Error(WITHOUT_TLS)
         return super()._connect_command()
 
 
@@ -176,6 +177,8 @@ async def _connect(
             failures.append(ConnectionError("it closed the connection; it may want a client certificate"))
         except nats.errors.NoServersError:
             pass  # the callback has the cause
+        except nats.errors.SecureConnWantedError:  # from nats-py 2.17 on, before `NatsClient` can refuse
+            failures.append(nats.errors.Error(WITHOUT_TLS))
         except NATS_ERRORS as error:
             failures.append(error)
         raise _most_telling(failures)
