@@ -49,6 +49,9 @@ def connect() -> None:
         if not hasattr(original, _MARK):
             setattr(owner, name, _in_scope(original, durable))
     vars(agents.tool)["asyncio"] = _AsyncioOfTools()
+    run_sync_tool = getattr(agents.tool, "run_sync_tool", None)  # later releases call it in place of `to_thread`
+    if run_sync_tool is not None and not hasattr(run_sync_tool, _MARK):
+        vars(agents.tool)["run_sync_tool"] = _hooking(run_sync_tool)
     runner = get_default_agent_runner()
     if not isinstance(runner, ScopingRunner):
         set_default_agent_runner(ScopingRunner(runner))
@@ -61,7 +64,17 @@ class _AsyncioOfTools:
         return getattr(asyncio, name)
 
     def to_thread(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        return asyncio.to_thread(function if is_effect(function) else hooked(function), *args, **kwargs)
+        return _hooking(asyncio.to_thread)(function, *args, **kwargs)
+
+
+def _hooking(in_thread: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a function that calls a sync tool in a thread, so that the tool runs inside the agent's hooks."""
+
+    def wrapper(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        return in_thread(function if is_effect(function) else hooked(function), *args, **kwargs)
+
+    setattr(wrapper, _MARK, True)
+    return wrapper
 
 
 def _in_scope(original: Callable[..., Any], durable: Callable[..., Any]) -> Callable[..., Any]:
