@@ -21,6 +21,8 @@ _UNIX = re.compile(r"\d{10,}(?:\.\d+)?")
 """Shorter numbers in text are more often years or dates, such as 2026 or 20261121."""
 _OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?", re.IGNORECASE)
 _WITH_ZONE = re.compile(r"(\d{4}\S+(?: \d\S*)?)(?: +([^\d\s].*)|\[(.+)\])")
+_WITHOUT_SECONDS = re.compile(r"(?<=\d[T ])(\d\d)(?::?(\d\d))?(?=[.,]\d)")
+"""A fraction after the hour or the minute. Python 3.11 takes it for that of a second, and 3.15 refuses it."""
 _MAIL_DATE = re.compile(r"(?:[A-Za-z]{3}, )?\d\d? [A-Za-z]{3} \d{4} [\d:]+ (?:GMT|UTC?|[+-]\d{4})")
 _REGIONS = {
     "America/New_York": ("ET", "EST", "EDT"),
@@ -156,8 +158,9 @@ def _in_named_zone(local: datetime, name: object) -> datetime:
 
 
 def _read_iso(text: str) -> datetime | None:
+    text = _WITHOUT_SECONDS.sub(lambda found: f"{found[1]}:{found[2] or '00'}:00", text.upper())
     try:
-        return datetime.fromisoformat(text.upper())
+        return datetime.fromisoformat(text)
     except ValueError:
         return None
 

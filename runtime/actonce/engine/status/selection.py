@@ -50,7 +50,7 @@ class Cursor(NamedTuple):
             PayloadInvalid: there is none.
         """
         try:
-            data = base64.urlsafe_b64decode(text + "==")
+            data = base64.b64decode(text.replace("-", "+").replace("_", "/") + "==")  # `urlsafe_` would warn of a "/"
             return cls._make(msgspec.msgpack.decode(data, type=tuple[_Stamp, str, _Stamp, str]))
         except (ValueError, msgspec.MsgspecError):
             raise PayloadInvalid(f"cursor={text!r} is not a cursor: use the Link header of the previous page") from None
