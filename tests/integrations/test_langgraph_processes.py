@@ -31,6 +31,7 @@ def script(request):
 @pytest.fixture(scope="module")
 def mesh(tmp_path_factory):
     require("langgraph")
+    require("langchain_openai")
     preload = ["langchain_openai", "openai.resources.chat", "actonce.integrations.langgraph"]
     agent_file = Path(__file__).with_name("langgraph_agent.py")
     with (
