@@ -9,6 +9,8 @@ from tests.marks import require
 
 from actonce.testing import Harness
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bot(load):
