@@ -1,0 +1,163 @@
+"""Counts the points of a run, and injects a plan's faults there. It knows no types of entries.
+
+At most one fault is in force at a time, so a majority can always go on.
+"""
+
+import random
+from dataclasses import dataclass
+from functools import partial
+from itertools import product
+
+from tests.simulation.history.search.plans import Fault, Heal, Kind, Place, Point
+
+from actonce.lab.sim.process import Crash
+
+DELIVERY_S = 0.0025
+"""Just above the longest delay of a frame."""
+REJOIN_S = 0.5
+HEAL_AFTER_S = {Heal.EARLY: 0.15, Heal.SUCCESSOR: 2.5, Heal.NEXT_TURN: 5.0, Heal.END: 5.0}
+"""When a fault ends at the latest."""
+
+
+@dataclass(eq=False)
+class Outage:
+    """A fault that is in force."""
+
+    fault: Fault
+    minority: list[str]
+    heal: Heal
+    turn: int
+    """The turn in which it began."""
+
+
+class Faults:
+    def __init__(self, mesh, plan_at):
+        """`plan_at` gets the number of each point, until it returns the plan that begins there."""
+        self.mesh = mesh
+        self.plan_at = plan_at
+        self.plan = None
+        self.points = []
+        self.is_armed = False
+        self.outage = None
+        self.strikes = 0
+        self.successor_points = 0
+        self.points_since_heal = 0
+        self.slow_until = 0.0
+        """Steps take until then, so that a healed replica's entries arrive while the task is open."""
+
+    @property
+    def minority(self):
+        return self.outage.minority if self.outage else ()
+
+    def kind_at(self, name):
+        return self.outage.fault.kind if name in self.minority else None
+
+    def watch(self, engine):
+        """Make a point of each append to the journal of this process."""
+        world = engine.world
+        append = world.journal.append
+        clock = engine.ledger.next_clock
+
+        def strike(fault, then):
+            self.strike(world, fault, fault.reach)
+            if world.dead:
+                raise Crash
+            then()
+
+        def watched(rows, durable, archive=None):
+            nonlocal clock
+            place = Place.COPY if clock == engine.ledger.next_clock else Place.WRITE
+            clock = engine.ledger.next_clock
+            fault = self.pass_point(world, place) if rows or archive else None
+            if fault is None:
+                append(rows, durable, archive)
+            elif fault.reach is None:
+                strike(fault, partial(append, rows, durable, archive))
+            else:
+                append(rows, partial(strike, fault, durable), archive)
+
+        world.journal.append = watched
+
+    def pass_point(self, world, place):
+        """Count a point, and return the fault that is due there, if any."""
+        if not self.is_armed or world.dead:
+            return None
+        is_holder = world.name == self.mesh.holder
+        if self.plan is None:
+            self.plan = self.plan_at(len(self.points))
+            self.points.append(Point(world.name, place, is_holder))
+            return self.plan.first if self.plan else None
+        if self.strikes != 1 or not is_holder or place is Place.COPY or world.name in self.minority:
+            return None
+        if self.outage is not None:
+            self.successor_points += 1
+            if self.plan.heal is not Heal.SUCCESSOR or self.successor_points <= self.plan.heal_after:
+                return None
+            self.slow_until = self.mesh.loop.time() + REJOIN_S
+            self.mesh.loop.call_soon(self.end, self.outage)
+        self.points_since_heal += 1
+        return self.plan.second if self.points_since_heal == self.plan.second_after + 1 else None
+
+    def strike(self, world, fault, reach=None):
+        """Begin a fault. What the replica sends now still gets to `reach` peers, but their answers are cut off."""
+        if not self.is_armed:
+            return
+        mesh = self.mesh
+        previous = self.outage
+        peers = [name for name in mesh.names if name != world.name]
+        random.Random(fault.seed).shuffle(peers)
+        companions = peers[:1] if fault.has_companion and fault.kind is not Kind.CRASH else []
+        self.strikes += 1
+        heal = self.plan.heal if self.strikes == 1 or not peers else Heal.NEXT_TURN
+        outage = Outage(fault, [world.name, *companions], heal, mesh.turn)
+        self.outage = outage
+        mesh.evidence.has_faults = True
+        mesh.note(f"FAULT at {' and '.join(outage.minority)}: {fault.kind}, reach {fault.reach}")
+        reached = peers[: reach or 0]
+        for source, target in self.links_across(outage):
+            if source != world.name or target not in reached:
+                mesh.cut(source, target)
+        if previous is not None:
+            mesh.loop.call_soon(self.restore, previous)
+        if reached:
+            mesh.loop.call_later(DELIVERY_S, self.complete, outage)
+        else:
+            self.complete(outage)
+        mesh.loop.call_later(HEAL_AFTER_S[heal], self.end, outage)
+
+    def links_across(self, outage):
+        majority = [name for name in self.mesh.names if name not in outage.minority]
+        return [*product(outage.minority, majority), *product(majority, outage.minority)]
+
+    def complete(self, outage):
+        if outage is not self.outage:
+            return
+        mesh = self.mesh
+        if outage.fault.kind is not Kind.CRASH:
+            for link in self.links_across(outage):
+                if link not in mesh.network.cuts:
+                    mesh.cut(*link)
+            return
+        mesh.kill(outage.minority[0])
+        for link in self.links_across(outage):  # frames that were held back die with the process
+            mesh.loop.call_soon(mesh.network.drop, *link)
+        mesh.loop.call_soon(mesh.heal)
+
+    def turn_ended(self, turn):
+        if self.outage and self.outage.heal is not Heal.END and turn > self.outage.turn:
+            self.end(self.outage)
+
+    def end(self, outage):
+        """End this outage, if it is still in force."""
+        if outage is not None and outage is self.outage:
+            self.outage = None
+            self.restore(outage)
+
+    def restore(self, outage):
+        mesh = self.mesh
+        mesh.note(f"HEAL of {' and '.join(outage.minority)}")
+        kept = self.links_across(self.outage) if self.outage else ()
+        for link in sorted(mesh.network.cuts.difference(kept)):
+            mesh.uncut(*link)
+        if outage.fault.kind is Kind.CRASH and not mesh.is_up(outage.minority[0]):
+            mesh.start(outage.minority[0])

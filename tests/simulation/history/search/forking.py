@@ -1,0 +1,65 @@
+"""Runs a program's trials as forks of one run, so that the part before each fault is simulated only once."""
+
+import asyncio
+import gc
+import os
+import pickle
+import traceback
+
+from tests.runtime.harness import run
+
+
+class Forks:
+    """Forks at each plan's point. The parent waits for the child's trial, and then goes on without faults."""
+
+    def __init__(self, subject, plans):
+        self.subject = subject
+        self.plans = plans
+        self.reports = {}
+        self.pipe_to_parent = None
+
+    def plan_at(self, point):
+        loop = asyncio.get_running_loop()
+        for number, plan in self.plans.items():
+            if plan.point != point:
+                continue
+            reader, writer = os.pipe()
+            child = os.fork()
+            if child == 0:
+                gc.disable()  # a collection would copy every page
+                asyncio._set_running_loop(loop)  # asyncio forgets it in a fork
+                os.close(reader)
+                self.pipe_to_parent = writer
+                return plan
+            os.close(writer)
+            with open(reader, "rb") as pipe:
+                self.reports[number] = pipe.read()
+            os.waitpid(child, 0)
+        return None
+
+    async def play(self):
+        try:
+            self.report(await self.subject.play(self.plan_at))
+        except Exception:
+            traceback.print_exc()
+            raise
+        finally:
+            if self.pipe_to_parent is not None:  # before the loop closes, since the parent shares its selector
+                os._exit(0)
+
+    def report(self, trial):
+        if self.pipe_to_parent is None:
+            assert trial.points == self.subject.without_faults.points, "the simulation is not deterministic"
+            return
+        with open(self.pipe_to_parent, "wb") as pipe:
+            pickle.dump(trial, pipe)
+
+
+def forked_trials(subject, plans):
+    """Return the same as `subject.trials(plans)`. The calling process must have no other threads."""
+    forks = Forks(subject, plans)
+    if plans:
+        run(forks.play)
+    broken = [number for number in plans if not forks.reports[number]]
+    assert not broken, f"the search itself failed in trials {broken}"
+    return {number: pickle.loads(forks.reports[number]) for number in plans}

@@ -1,0 +1,14 @@
+"""Generated guarded handlers have one history under cuts and crashes. See the package `search`."""
+
+import pytest
+from tests.simulation.history.search.trials import search
+
+
+@pytest.mark.seeds(quick=[6, 8, 12])
+def test_a_few_faults_leave_one_history(seed):
+    assert search(seed, 3, voters=3) == []
+
+
+@pytest.mark.seeds(slow=[3, 4], soak=range(5, 305))
+def test_many_faults_leave_one_history(seed):
+    assert search(seed) == []
