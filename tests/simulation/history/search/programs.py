@@ -168,7 +168,9 @@ class Generator:
             lines += self.writes(REMOVALS)
         if number == 0 or (number == 1 and self.rng.random() < 0.4):
             lines += self.rng.choice((self.caught_step, self.caught_step, self.caught_effect, self.step))()
-        lines += self.block(self.rng.randint(1, 3) if number == 0 else self.rng.randint(0, 1))
+        lines += self.block(self.rng.randint(1, 2) if number == 0 else self.rng.randint(0, 1))
+        if number == 0 and self.rng.random() < 0.3:  # a replay after an action, which may meet late entries
+            lines += [*self.post(), f"await ctx.sleep({UNLOADING_SLEEP_S})"]
         lines += [*self.writes(ADDITIONS), *self.common_write(), "return [last, seen]"]
         return [f"async def turn{number}(ctx):", *indented(lines)]
 
@@ -202,7 +204,7 @@ class Generator:
     def caught(self, call, errors):
         """Put a call into `try`. Both arms may begin with an action of the same key, but with another body."""
         key = f"key{next(self.numbers)}"
-        action = self.rng.choice((None, None, None, self.post, self.child, self.tolerated_effect))
+        action = self.rng.choice((None, None, None, self.post, self.child, self.tolerated_effect, self.tolerated_step))
         success = self.arm(["seen.append(last)", *(action(key) if action else ())])
         self.has_caught = True
         self.open_except_arms += 1
@@ -222,9 +224,10 @@ class Generator:
     def key(self):
         return self.rng.choice((None, f"key{next(self.numbers)}"))
 
-    def step_call(self):
-        name = self.rng.choice(("ask", f"ask{next(self.numbers)}"))
-        failing_calls = self.rng.choice(((), (), (), (), (), (1,), (1,), (2,), (1, 2, 3)))
+    def step_call(self, name=None):
+        """Make a step, some of whose calls fail without a fault. The second call is usually a successor's."""
+        name = name or self.rng.choice(("ask", f"ask{next(self.numbers)}"))
+        failing_calls = self.rng.choice(((), (), (), (), (1,), (1,), (2,), (2,), (2,), (1, 2, 3)))
         return f'last = await ctx.step("{name}", ask, {self.word()}, {list(failing_calls)})'
 
     def effect_call(self, key=None):
@@ -243,6 +246,10 @@ class Generator:
 
     def caught_effect(self):
         return self.caught(self.effect_call(), "(OSError, EffectInDoubt)")
+
+    def tolerated_step(self, name):
+        self.has_caught = True
+        return ["try:", f"    {self.step_call(name)}", "except OSError:", '    seen.append("failed")']
 
     def tolerated_effect(self, key):
         self.has_caught = True
