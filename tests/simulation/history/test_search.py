@@ -4,7 +4,7 @@ import pytest
 from tests.simulation.history.search.trials import search
 
 
-@pytest.mark.seeds(quick=[6, 8, 12])
+@pytest.mark.seeds(quick=[6, 8, 14])
 def test_a_few_faults_leave_one_history(seed):
     assert search(seed, 3, voters=3) == []
 
