@@ -65,8 +65,9 @@ FAILED = "failed "
 @click.option(
     "--only",
     multiple=True,
-    type=click.Choice(["crash", "pause", "leave", "disk", "partition", "links", "clocks", "bursts", "none"]),
-    help="Only these kinds of fault; may be given several times. Default: all of them.",
+    type=click.Choice(["crash", "pause", "leave", "disk", "partition", "links", "clocks", "bursts", "offline", "none"]),
+    help="Only these kinds of fault; may be given several times. Default: all but offline, which cuts a replica off "
+    "from its peers and also fails its sinks, for as long as a partition.",
 )
 @click.option("--crash", is_flag=True, help="Short for --only crash.")
 @click.option(
@@ -103,6 +104,7 @@ def simulate(target: str, payloads: tuple[str, ...], plan: str | None, as_json: 
     Example:
     actonce simulate runtime/examples/reply_agent.py:agent --seeds 1000
     actonce simulate agent.py:agent --replicas 3-7 --partition 10s --loss 0.05
+    actonce simulate agent.py:agent --only offline --only crash --partition 10s
     """
     order = make_order(target, payloads, plan, options)
     seeds = range(options["first"], options["first"] + options["seeds"])
@@ -130,6 +132,7 @@ def make_order(target: str, payloads: tuple[str, ...], plan: str | None, options
     if only:
         wanted = {kind for name in only for kind in KINDS_OF[name]}
         weights = tuple((kind, weight if kind in wanted else 0) for kind, weight in weights)
+        weights += tuple((kind, weight) for kind, weight in ON_REQUEST if kind in wanted)
     partition_s = Mix().partition_s
     if options["partition"] is not None:
         longest = parse_duration_s(options["partition"])
@@ -166,8 +169,11 @@ KINDS_OF = {
     "links": ("SlowLink", "CutLink", "SlowPeer", "DropLink"),
     "clocks": ("Skew", "Drift"),
     "bursts": ("Burst",),
+    "offline": ("Offline",),
     "none": (),
 }
+ON_REQUEST = (("Offline", 3),)
+"""Weights of the faults that only `--only` selects. Failing sinks can fail the tasks of a correct agent."""
 
 
 def parse_replicas(text: str) -> tuple[int, int]:

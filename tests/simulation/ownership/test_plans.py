@@ -25,9 +25,9 @@ SHORT_S = 1.2
 """Cuts are shorter than suspicion and grace: nothing may double."""
 SCENARIO = scenario(SECONDS, 30, (0.1, 1.5))
 SMALL = scenario(4.0, 50, (0.1, 1.0), connect_s=1.0, delay_s=(0.05, 0.2))
-NOT_HERE = {"Wipe", "Vote", "Damage", "Order", "HungDisk", "HungBlobs", "BlockedLoop"}
+NOT_HERE = {"Wipe", "Vote", "Damage", "Order", "HungDisk", "HungBlobs", "BlockedLoop", "Offline"}
 """Drawn in `test_majority`, `test_disks`, `test_control`: two copies of a task do not survive the loss of two disks.
-Stalls take longer than these runs, and are drawn in `test_stalls`."""
+Stalls take longer than these runs, and are drawn in `test_stalls`. `Offline` is drawn in `test_offline`."""
 PAUSE_S = 2.4
 """Just long enough to be given up."""
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import anyio
 
+from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.lab.sim.provider import Provider
 from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
@@ -36,6 +38,8 @@ class Feed:
     posts: list[Posted] = field(default_factory=list)
     on_publish: Callable[[SimWorld, str, int, Json], None] = lambda world, key, fence, body: None
     """Told of each request at the moment it passes the gate."""
+    offline: Counter[str] = field(default_factory=Counter)
+    """The replicas that cannot reach it, each with the number of faults that cause this."""
 
     def arrive(self, post: Posted, window_s: float) -> None:
         """Carry it out, unless the sink still refuses its key."""
@@ -59,6 +63,7 @@ class FeedSink:
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
         await self._world.alive()
+        self._fail_if_offline(SinkRefused)
         gate()
         self._feed.on_publish(self._world, key, fence, body)
         travel_s = self._feed.rng.uniform(*self._feed.delay_s)
@@ -66,14 +71,20 @@ class FeedSink:
         self._world.loop.call_later(travel_s, self._feed.arrive, post, self.dedupe_window_s)
         await anyio.sleep(2 * travel_s)
         await self._world.alive()
+        self._fail_if_offline(SinkUnknown)
         return {"at": post.at}
 
     async def lookup(self, key: str) -> Json | None:
         await self._world.alive()
         await anyio.sleep(self._feed.rng.uniform(*self._feed.delay_s))
         await self._world.alive()
+        self._fail_if_offline(SinkUnknown)
         times: list[Json] = [{"at": post.at} for post in self._feed.posts if post.key == key]
         return times[0] if times else None
+
+    def _fail_if_offline(self, error: type[SinkRefused | SinkUnknown]) -> None:
+        if self._world.name in self._feed.offline:
+            raise error(f"replica {self._world.name} is offline")
 
     async def aclose(self) -> None:
         """Nothing to close."""

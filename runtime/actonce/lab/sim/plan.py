@@ -53,6 +53,11 @@ class Partition:
 
 
 @dataclass(frozen=True, slots=True)
+class Offline(_ReplicaFault):
+    """A replica reaches neither its peers nor its sinks. A post that is under way arrives, but loses its answer."""
+
+
+@dataclass(frozen=True, slots=True)
 class OneWay:
     """Nothing arrives from `source` at `target`; the other way works."""
 
@@ -228,6 +233,7 @@ Fault = (
     | Pause
     | Suspend
     | Partition
+    | Offline
     | OneWay
     | SlowLink
     | CutLink
@@ -325,6 +331,8 @@ def _draw_one(rng: random.Random, kind: str, names: Sequence[str], at: float, mi
         case "Partition":
             side = rng.sample(sorted(names), rng.randint(1, len(names) - 1))
             return Partition(at, tuple(sorted(side)), some(mix.partition_s))
+        case "Offline":
+            return Offline(at, name, some(mix.partition_s))
         case "OneWay":
             return OneWay(at, name, other, some(mix.partition_s))
         case "SlowLink":

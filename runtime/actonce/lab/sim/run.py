@@ -163,6 +163,8 @@ class Run:
         self.cluster.slack_s = slowest + 0.4 * bool(scenario.loss)
         self.healing = False
         self.numbers = 0
+        self._cuts = Counter[tuple[str, str]]()
+        """By link, the faults other than `Offline` that cut it now."""
         self._background: set[asyncio.Task[None]] = set()
         self._waits = WaitDriver(self.cluster, scenario.signals, self._spawn)
 
@@ -332,6 +334,8 @@ class Run:
             case faults.Partition():
                 others = set(self.names) - set(fault.side)
                 await self._cut({(a, b) for a in fault.side for b in others}, both=True, for_s=fault.for_s)
+            case faults.Offline():
+                await self._go_offline(fault)
             case faults.OneWay():
                 await self._cut({(fault.source, fault.target)}, both=False, for_s=fault.for_s)
             case faults.SlowLink():
@@ -454,14 +458,36 @@ class Run:
         for part in parts:
             part.end()
 
+    async def _go_offline(self, fault: faults.Offline) -> None:
+        if self.healing:
+            return
+        feed = self.cluster.feed
+        feed.offline += Counter([fault.replica])
+        pairs = {(fault.replica, other) for other in self.names if other != fault.replica}
+        links = sorted(pairs | {(target, source) for source, target in pairs})
+        for link in links:
+            if link not in self.cluster.network.cuts:
+                self.cluster.cut(*link)
+        await asyncio.sleep(fault.for_s)
+        feed.offline -= Counter([fault.replica])
+        self._uncut([link for link in links if not self._cuts[link]])
+
     async def _cut(self, pairs: set[tuple[str, str]], *, both: bool, for_s: float) -> None:
         pairs = pairs | {(b, a) for a, b in pairs} if both else pairs
         fresh = sorted(pairs - self.cluster.network.cuts)
         for source, target in fresh:
             self.cluster.cut(source, target)
+        self._cuts.update(pairs)
         await asyncio.sleep(for_s)
-        for source, target in fresh:
-            self.cluster.uncut(source, target)
+        self._cuts.subtract(pairs)
+        left_over = {link for link in pairs & self.cluster.network.cuts if not self._cuts[link]}
+        self._uncut(sorted(left_over.union(fresh)))
+
+    def _uncut(self, links: list[tuple[str, str]]) -> None:
+        """Restore these links, except those of a replica that is still offline."""
+        for link in links:
+            if self.cluster.feed.offline.keys().isdisjoint(link):
+                self.cluster.uncut(*link)
 
     def _heal(self) -> None:
         """All faults end; every replica that ever was is started again."""
@@ -472,6 +498,7 @@ class Run:
             self._spawn(ordering.resume_all(cluster))
         for source, target in sorted(cluster.network.cuts):
             cluster.uncut(source, target)
+        cluster.feed.offline.clear()
         cluster.network.slow_s.clear()
         cluster.network.slow_peers_s.clear()
         cluster.locks.end_faults()
