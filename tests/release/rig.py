@@ -25,7 +25,9 @@ RELEASE_0_4 = HERE / "release-0.4.0"
 """The same for that release and format 4. Its agent also imports that of 0.3.0 as `previous`."""
 RELEASE_0_5 = HERE / "release-0.5.0"
 """The same for that release and format 5. Its agent also imports that of 0.4.0 as `fourth`."""
-RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5)
+RELEASE_0_6 = HERE / "release-0.6.0"
+"""What that release added within format 5, and its whole surface. Its agent imports no other."""
+RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6)
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400
@@ -88,6 +90,11 @@ class Rig:
         for process in self.processes.values():
             process.wait()
         self.processes.clear()
+
+    def stop(self, name):
+        self.processes[name].terminate()
+        assert self.processes[name].wait(WAIT_S) == 0
+        del self.processes[name]
 
     def start(self, name, *flags, join=(), program=CURRENT, **variables):
         """No replica advertises an address, so the journals hold none that a later run would dial."""

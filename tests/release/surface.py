@@ -225,7 +225,7 @@ def served(rig):
     rig.outcome("spend/1")
     rig.until("an in-doubt effect", lambda: rig.get("a", "/doubts"))
     found = {"routes": routes(rig), "metrics": metrics(rig.get("a", "/metrics") or "")}
-    found["routes"] |= chat_routes(rig.folder / "chat")
+    found["routes"] |= chat_routes(rig.folder / "chat") | failed_chat_routes(rig.folder / "failing")
     return found
 
 
@@ -268,6 +268,35 @@ def user_routes(rig):
     for method, path, body in USER_REQUESTS:
         with rig.request("a", method, path, body) as response:
             found[f"{method} {path}"] = [f"status {response.status}", *sorted(json.load(response))]
+    return found
+
+
+def failed_chat_routes(folder):
+    """The JSON keys of the routes that select tasks, act on many at once, and rename or delete a chat."""
+    found = {}
+
+    def ask(method, path, body=None, *, rows=None):
+        with rig.request("a", method, path, body) as response:
+            answer = json.load(response)
+        first = answer[0] if isinstance(answer, list) else answer
+        row = first[rows][0] if rows else {}
+        keys = [*first, *(f"{rows}.{key}" for key in row)]
+        found[f"{method} {path}"] = [f"status {response.status}", *sorted(keys)]
+        return row
+
+    folder.mkdir()
+    with Rig(fixtures=HERE / "failing", folder=folder) as rig:
+        rig.start("a", "--new")
+        rig.wait_for_route("/readyz")
+        token = rig.post("a", "/user-tokens", {"kind": "reply", "user": "ada"})["token"]
+        rig.call("a", "/ai-sdk/reply", {"id": "trip", "messages": [HELLO_IN_PARTS]}, token=token)
+        ask("GET", "/dead/groups", rows="groups")
+        ask("GET", "/select/tasks?kind=reply&since=2h", rows="rows")
+        refs = [ask("GET", "/select/retry?user=ada&error=ZeroDivisionError", rows="rows")["ref"]]
+        ask("POST", "/bulk/retry", {"refs": refs, "dry_run": True, "skip_continued": True, "accept_differences": False})
+        ask("POST", "/bulk/drop", {"refs": refs})
+        ask("POST", "/chat-title/reply/trip?user=ada", {"title": "Rome"})
+        ask("DELETE", "/chat/reply/trip?user=ada")
     return found
 
 

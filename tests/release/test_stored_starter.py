@@ -1,9 +1,12 @@
-"""The project that `actonce init --web` of release 0.5.0 wrote still works, unedited, and continues its stored chats.
+"""The projects that `actonce init --web` of each release wrote still work, unedited, and continue their stored chats.
 
-Its replica was killed. A guest has a placed order, two open ones, and a reminder that fell due in the meantime.
+Their replicas were killed. A guest has a placed order, two open ones, and a reminder that fell due in the meantime. The
+project of 0.6.0 adds three guarded replicas, a shop, a backup, and a renamed and a deleted chat.
 """
 
 import json
+import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -12,7 +15,9 @@ import pytest
 from tests.marks import require
 from tests.release.page import Page, without_additions
 from tests.release.program import CURRENT
-from tests.release.rig import RELEASE_0_5, WAIT_S, Rig
+from tests.release.rig import NAMES, RELEASE_0_5, RELEASE_0_6, WAIT_S, Rig
+
+from actonce.lab.processes import free_port
 
 pytestmark = pytest.mark.slow
 
@@ -22,41 +27,65 @@ REMINDER = "Reminder: stretch"
 
 
 class ProjectRig(Rig):
-    """The bot is replica a, and its backend is b."""
-
     target = "app.bot:agent"
 
     def copy_program(self):
         shutil.copytree(self.fixtures / "project", self.folder, dirs_exist_ok=True)
 
-    def start_backend(self):
-        command = [sys.executable, "-m", "uvicorn", "app.backend:app", f"--port={self.ports['b']}"]
-        self.spawn("b", command, CURRENT.environment(ACTONCE_AT=f"127.0.0.1:{self.ports['a']}"))
+    def address(self, name):
+        return f"127.0.0.1:{self.ports[name]}"
+
+    def serve(self, name):
+        self.ports[name] = free_port()
+        command = [sys.executable, "-m", "uvicorn", f"app.{name}:app", f"--port={self.ports[name]}"]
+        self.spawn(name, command, CURRENT.environment(**self.variables))
+
+    def run_module(self, *arguments, stdin=b"", **variables):
+        command = [sys.executable, "-m", *arguments]
+        env = CURRENT.environment(**self.variables | variables)
+        done = subprocess.run(command, cwd=self.folder, env=env, input=stdin, capture_output=True, timeout=WAIT_S)
+        assert done.returncode == 0, (done.stdout + done.stderr).decode(errors="replace")
+        return done.stdout
+
+    def log_in(self):
+        """Wait until every process is ready, and return the guest's token."""
+        paths = {"shop": "/health", "backend": "/api/health"}
+        self.until("all parts", lambda: all(self.get(name, paths.get(name, "/readyz")) for name in self.processes))
+        with self.request("backend", "POST", "/api/token", headers={"Cookie": COOKIE}) as response:
+            return json.load(response)["token"]
 
 
 @pytest.fixture
-def rig(tmp_path, monkeypatch):
+def rig(release, tmp_path, monkeypatch):
     require("openai")
     for variable in ("OPENAI_API_KEY", "OPENAI_BASE_URL"):  # without them, its stand-in answers
         monkeypatch.delenv(variable, raising=False)
-    with ProjectRig(fixtures=RELEASE_0_5 / "starter", folder=tmp_path) as rig:
+    for variable in ("SHOP_URL", "SHOP_DATABASE", "VOLUMES"):  # they would name a real project's data
+        monkeypatch.delenv(variable, raising=False)
+    with ProjectRig(fixtures=release / "starter", folder=tmp_path) as rig:
         yield rig
 
 
-def test_the_projects_own_tests_pass(rig):
-    command = [sys.executable, "-m", "pytest", "-q", "tests"]
-    environment = CURRENT.environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_ADDOPTS="")
-    done = subprocess.run(command, cwd=rig.folder, env=environment, capture_output=True, text=True, timeout=WAIT_S)
-    assert (done.returncode, "3 passed" in done.stdout) == (0, True), done.stdout + done.stderr
+@pytest.mark.parametrize(("release", "count"), [(RELEASE_0_5, 3), (RELEASE_0_6, 4)], ids=["0.5.0", "0.6.0"])
+def test_the_projects_own_tests_pass(rig, count):
+    output = rig.run_module("pytest", "-q", "tests", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_ADDOPTS="")
+    assert f"{count} passed" in output.decode()
 
 
+@pytest.mark.parametrize("release", [RELEASE_0_6], ids=["0.6.0"])
+def test_an_upgrade_gives_the_project_a_new_wheel(rig):
+    rig.cli("init", "--upgrade")
+    [wheel] = set(re.findall(r"vendor/\S+\.whl", (rig.folder / "pyproject.toml").read_text()))
+    assert (rig.folder / wheel).exists()
+
+
+@pytest.mark.parametrize("release", [RELEASE_0_5], ids=["0.5.0"])
 def test_a_guest_finds_the_stored_chats_and_each_order_is_placed_once(rig):
     rig.unpack_data()
     rig.start("a", "--preset=wan", ORDERS_FILE="orders.jsonl")
-    rig.start_backend()
-    rig.until("the bot and its backend", lambda: rig.get("a", "/readyz") and rig.get("b", "/api/health"))
-    with rig.request("b", "POST", "/api/token", headers={"Cookie": COOKIE}) as response:
-        token = json.load(response)["token"]
+    rig.variables["ACTONCE_AT"] = rig.address("a")
+    rig.serve("backend")
+    token = rig.log_in()
     breakfast, lunch, dinner, later = (Page(rig, token=token, kind="reply", chat=chat) for chat in CHATS)
 
     found = {"shown": [page.shown() for page in (breakfast, lunch, dinner)], "list": sorted(lunch.chats())}
@@ -67,3 +96,41 @@ def test_a_guest_finds_the_stored_chats_and_each_order_is_placed_once(rig):
 
     expected = json.loads((rig.fixtures / "expected.json").read_text())["starter"]
     assert without_additions(found, expected) == expected
+
+
+@pytest.mark.parametrize("source", ["data", "backup"])
+@pytest.mark.parametrize("release", [RELEASE_0_6], ids=["0.6.0"])
+def test_three_replicas_continue_the_chats_and_the_shop_gets_each_order_once(rig, source):
+    def reminders():
+        return json.dumps(pages["later"].messages()).count(REMINDER)
+
+    expected = json.loads((rig.fixtures / "expected.json").read_text())
+    rig.variables |= {"ACTONCE_AT": ",".join(map(rig.address, NAMES)), "DAILY_MODEL_CALLS": "1000"}
+    cures = []
+    if source == "data":
+        rig.unpack_data()
+    else:
+        output = rig.run_module("app.backups", "restore", stdin=(rig.fixtures / "backup.tar.gz").read_bytes())
+        cures = [shlex.split(cure) for cure in re.findall(r"^  actonce (.*)", output.decode(), re.MULTILINE)]
+        rig.variables["RESTORED_AT"] = "1"
+    rig.serve("shop")
+    rig.serve("backend")
+    flags = ("--preset=wan", "--bootstrap-expect=3", "--forget-after=2d")
+    for name in NAMES:
+        rig.start(name, f"--data=actonce-data/{name}", *flags, join=NAMES, SHOP_URL=f"http://{rig.address('shop')}")
+    rig.until("three voters", lambda: all(len((rig.get(at, "/roster") or {}).get("voters", ())) == 3 for at in NAMES))
+    token = rig.log_in()
+    pages = {chat: Page(rig, token=token, kind="reply", chat=chat, at="b") for chat in (*CHATS, "deleted")}
+    stored = {"list": sorted(pages["lunch"].chats()), "chats": {chat: page.shown() for chat, page in pages.items()}}
+    assert without_additions(stored, expected["stored"]) == expected["stored"]
+
+    answers = pages["lunch"].answer(True), pages["dinner"].answer(False), pages["breakfast"].say("m9", "Thanks")
+    found = {"answers": [answer.partition("\n")[0] for answer in answers], "cures": [cure[:2] for cure in cures]}
+    for cure in cures:
+        found["reminders while held back"] = reminders()
+        rig.cli(*cure, f"--at={rig.address('a')}")
+    rig.until("the reminder", reminders)
+    rig.run_module("app.backups", "check", stdin=rig.run_module("app.backups", "save"))
+    found["orders"] = [json.loads(line) for line in rig.run_module("app.shop").splitlines()]
+    found["posts to the shop"] = len(re.findall(r"POST /orders.* 20[01]", (rig.folder / "shop.log").read_text()))
+    assert found | {"reminders": reminders()} == expected[source]

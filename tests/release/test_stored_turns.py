@@ -19,7 +19,7 @@ import pytest
 from tests.marks import require
 from tests.nats_cluster import NatsCluster
 from tests.release.page import Page, message, renewed, without_additions
-from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_FOLDERS
+from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5
 
 from actonce import Agent, Replica
 from actonce.lab.processes import free_port
@@ -37,7 +37,7 @@ OLDER = [message(f"old{one}", f"note {one} ü " * 160, role=("user", "assistant"
 """The messages of Ada's trip that only her client has."""
 
 
-@pytest.fixture(params=RELEASE_FOLDERS, ids=lambda folder: folder.name)
+@pytest.fixture(params=[RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5], ids=lambda folder: folder.name)
 def fixtures(request, tmp_path):
     for library in ("langgraph", "pydantic_ai", "agents"):
         require(library)
