@@ -23,7 +23,7 @@ jobs:
           - run simulations
           - run processes
           - run frameworks system manual promise
-          - run seeds newest matrix lab
+          - run seeds newest lab
     runs-on: ubuntu-latest
     timeout-minutes: 30
     container: &container
