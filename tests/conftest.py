@@ -11,6 +11,8 @@
 - Hypothesis has no deadlines, because a busy machine is no failure, and prints how to repeat a failure.
 """
 
+import contextlib
+import fcntl
 import gc
 import signal
 from collections.abc import Generator, Iterator
@@ -46,6 +48,17 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
 def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
     """One more than there are cores, since a third of the tests' time is spent waiting for sockets and processes."""
     return (yield) + 1
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Let one worker at a time import a test file, so that the first compiles it and the others find its bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as file:
+        with contextlib.suppress(OSError):  # NFS refuses this lock
+            fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(wrapper=True)

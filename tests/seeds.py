@@ -56,8 +56,11 @@ def pytest_generate_tests(metafunc):
         return
     if mark.args or not mark.kwargs or not mark.kwargs.keys() <= TIERS.keys():
         pytest.fail(f"{metafunc.definition.nodeid}: the mark `seeds` takes quick=, slow= and soak=", pytrace=False)
-    given = metafunc.config.option.seeds
-    tiers = {"soak": given} if given else mark.kwargs
+    option = metafunc.config.option
+    given = option.seeds
+    tiers = {"soak": given} if given else dict(mark.kwargs)
+    if len(tiers) > 1 and "soak" not in option.markexpr and not option.without_bugs:
+        tiers.pop("soak", None)  # every worker would make thousands of cases, only to deselect them
     name, split = ("seeds", batches) if "seeds" in metafunc.fixturenames else ("seed", list)
     cases = [pytest.param(one, id=label(one), marks=TIERS[tier]) for tier in tiers for one in split(tiers[tier])]
     metafunc.parametrize(name, cases)

@@ -13,7 +13,7 @@ SUITE = """
 import pytest
 
 @pytest.mark.seeds(quick=[1], slow=[2], soak=[3])
-def test_one(seed):
+def test_one(seed, bug_patch):
     assert seed != 8
 
 @pytest.mark.seeds(slow=range(1, 3))
@@ -49,6 +49,7 @@ def printed(tmp_path, monkeypatch):
         ("", "one[1] plain"),
         ("-m slow", "one[2] batch[1-2]"),
         ("-m soak", "one[3] bug"),
+        ("--without-bugs", "one[1] one[2] one[3]"),
         ("--seeds 5-6", "one[5] one[6] batch[5-6] bug"),
     ],
 )
