@@ -4,7 +4,7 @@
 
 The source comes from the history of this checkout, or from `ACTONCE_RELEASE_SOURCE`: a git repository that has the
 commit, its unpacked source, or a folder with that source under the version's name. Tests that use it need git, so they
-are marked `slow`.
+are marked `slow`, or `soak` if they run an earlier release than the latest.
 """
 
 import hashlib
@@ -18,7 +18,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.marks import others_soak
 from tests.release.program import ROOT, SOURCE_ROOTS, Program
+
+from actonce_crdt import VERSION
 
 SOURCE_VARIABLE = "ACTONCE_RELEASE_SOURCE"
 
@@ -28,30 +31,42 @@ class Release:
     commit: str
     digest: str
     """`source_digest` of that commit."""
+    mesh_version: int
 
 
 RELEASES = {
     "0.1.0": Release(
         commit="82a33069787200570e0d6259f61b0ea10aed7808",
         digest="fc5944f6f875541c6787d8173c1d2bd64d6d8389ad5674954b3e7be13c5bc409",
+        mesh_version=1,
     ),
     "0.2.0": Release(
         commit="eef1cd40226df278861d600809b68fec900ab768",
         digest="f6cce29732d990291b86340ef5818507fb9a6c5c0c94f63a02caa0dc7df2c473",
+        mesh_version=2,
     ),
     "0.3.0": Release(
         commit="f601e1a912d07dcea7b302326de14d5ed8c52ac6",
         digest="74795ed4462d4acb9048278e3fbe2407bec99dfd27905f60e6856582986f1811",
+        mesh_version=3,
     ),
     "0.4.0": Release(
         commit="00536a92d4bd763cb20d7adbeef63a042244fb7b",
         digest="afa689411853413e7983724febde863af833be7a3d7c1f0fd79412de45e0c06f",
+        mesh_version=4,
     ),
     "0.5.0": Release(
         commit="38795f062406b678f1bd1add56897cace4216033",
         digest="f91a8da9740e30402714e996d2d67d8023e5fb2f6674bd294c9b7b1c47ca8517",
+        mesh_version=5,
+    ),
+    "0.6.0": Release(
+        commit="17af78991cc487758793fa99b9d48da3fb95b598",
+        digest="146249452003ce404b77fef0e4b3cf6aafd07dcb38a31b17b5fc4b6fc0a6dfb2",
+        mesh_version=5,
     ),
 }
+LATEST = list(RELEASES)[-1]
 
 
 class ReleaseUnavailable(Exception):
@@ -72,6 +87,24 @@ def old_release(version="0.1.0"):
     if named:
         pytest.fail(reason)
     pytest.skip(reason)
+
+
+def releases_from(first):
+    """This release and all later ones, as the values of a parameter. All but the latest are marked `soak`."""
+    names = list(RELEASES)
+    return others_soak(names[names.index(first) :], but=[LATEST])
+
+
+def start_at_version_of(rig, release):
+    """Leave replica a running alone, on the current code, in a mesh that can still return to the release."""
+    if RELEASES[release].mesh_version == VERSION:
+        rig.start("a", "--new")
+    else:
+        rig.start("b", "--new", program=old_release(release))
+        rig.start("a", join="b")
+        rig.wait_for_route("/readyz")
+        rig.stop("b")  # it is remembered, so it holds the version back
+    rig.wait_for_route("/readyz")
 
 
 def find_unpacked(origin, version):

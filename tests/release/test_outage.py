@@ -3,7 +3,7 @@
 from itertools import pairwise
 
 import pytest
-from tests.release.old_release import old_release
+from tests.release.old_release import old_release, start_at_version_of
 from tests.release.rig import HERE, WAIT_S, Rig
 
 pytestmark = pytest.mark.slow
@@ -18,7 +18,6 @@ def rig(tmp_path):
 
 def fail_twice(rig):
     """That is one attempt more than `retries` allows."""
-    rig.start("a", "--new")
     rig.wait_for_route("/readyz")
     rig.submit("reply/1", "hi")
     rig.until("two failures", lambda: any(row["retries"] >= 2 for row in rig.get("a", "/tasks")))
@@ -26,6 +25,7 @@ def fail_twice(rig):
 
 def test_the_turn_of_a_worker_process_obeys_retry_after_through_a_kill(rig):
     rig.variables["EXECUTOR"] = "process"
+    rig.start("a", "--new")
     fail_twice(rig)
     rig.submit("reply/2", "durable", delay=3600)  # its answer shows that the failure is on disk
     rig.kill()
@@ -36,7 +36,9 @@ def test_the_turn_of_a_worker_process_obeys_retry_after_through_a_kill(rig):
     assert min(later - earlier for earlier, later in pairwise(times[:3])) >= 4
 
 
+@pytest.mark.soak
 def test_after_a_rollback_a_waiting_turn_is_a_dead_letter_that_a_retry_answers(rig):
+    start_at_version_of(rig, "0.5.0")
     fail_twice(rig)
     rig.processes["a"].terminate()
     assert rig.processes.pop("a").wait(WAIT_S) == 0

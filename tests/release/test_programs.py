@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.release.old_release import RELEASES, old_release
+from tests.release.old_release import old_release, releases_from
 from tests.release.program import CURRENT
 from tests.release.programs.generator import generate
 from tests.release.rig import HERE, WAIT_S
@@ -37,7 +37,7 @@ def actions(report, seed):
 
 
 @pytest.mark.seeds(slow=range(40), soak=range(40, 240))
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", releases_from("0.1.0"))
 def test_a_program_acts_as_on_its_release(release, seeds, tmp_path):
     for seed in seeds:
         (tmp_path / f"seed{seed}.py").write_text(generate(release, seed))

@@ -4,12 +4,15 @@ import json
 from collections import Counter
 
 import pytest
-from tests.release.old_release import old_release
+from tests.marks import others_soak
+from tests.release.old_release import RELEASES, old_release, releases_from, start_at_version_of
 from tests.release.rig import FORMATS, HERE, WAIT_S, Rig
 
 from actonce_crdt import VERSION
 
 pytestmark = pytest.mark.slow
+
+REFUSING = [name for name, release in RELEASES.items() if 3 <= release.mesh_version < VERSION]
 
 
 @pytest.fixture
@@ -23,7 +26,7 @@ def run_a_task(rig, key):
     assert rig.outcome(rig.submit(f"reply/{key}", key)["task"])["ok"]
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+@pytest.mark.parametrize("release", others_soak(REFUSING, but=REFUSING[-1:]))
 def test_the_folders_of_a_founder_a_joiner_and_an_import_are_refused(rig, release):
     rig.start("a", "--new")
     rig.start("b", join="a")
@@ -37,7 +40,7 @@ def test_the_folders_of_a_founder_a_joiner_and_an_import_are_refused(rig, releas
         assert f"has format {VERSION}" in (rig.folder / f"{name}.log").read_text()
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", releases_from("0.3.0"))
 def test_a_folder_that_joined_an_old_mesh_can_be_rolled_back(rig, release):
     rig.start("a", "--new", program=old_release(release))
     rig.start("b", join="a")
@@ -50,16 +53,16 @@ def test_a_folder_that_joined_an_old_mesh_can_be_rolled_back(rig, release):
 
 
 @pytest.mark.parametrize("source", ["folder", "export"])
-def test_the_release_of_this_mesh_version_continues_a_waiting_turn_of_a_new_mesh(source, tmp_path):
-    release = old_release(f"0.{VERSION}.0")
+@pytest.mark.parametrize("name", releases_from("0.5.0"))
+def test_a_release_continues_a_turn_that_began_to_wait_at_its_mesh_version(name, source, tmp_path):
+    release = old_release(name)
     with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
 
         def answer(value):
             rig.wait_for_route("/readyz")
             rig.post("a", "/signal", {"task": "order/1", "name": "answer", "value": value})
 
-        rig.start("a", "--new")
-        rig.wait_for_route("/readyz")
+        start_at_version_of(rig, name)
         rig.submit("order/1", {"number": 1, "price": "19.90"})
         answer("1.1")
         rig.until("the second question and two parcels", lambda: len(rig.trace()) == 6)

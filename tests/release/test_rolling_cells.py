@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from tests.nats_cluster import NatsCluster
-from tests.release.old_release import old_release
+from tests.release.old_release import old_release, releases_from
 from tests.release.rig import RELEASE_0_4, WAIT_S, Rig
 from tests.simulation.cells.chatting import MOVING
 
@@ -16,8 +16,9 @@ CELLS = {"a": "home", "b": "two"}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("release", "signing"), [("0.4.0", ["home"]), ("0.5.0", ["home", "two"])])
-def test_cells_are_upgraded_one_at_a_time_and_a_lost_one_is_founded_again(release, signing, tmp_path):
+@pytest.mark.parametrize("release", releases_from("0.4.0"))
+def test_cells_are_upgraded_one_at_a_time_and_a_lost_one_is_founded_again(release, tmp_path):
+    signing = ["home"] if release == "0.4.0" else ["home", "two"]
     old = old_release(release)
     config = f"authorization {{ user: cells, password: {PASSWORD} }}"
     with (

@@ -1,13 +1,18 @@
-"""Three real processes of a release are replaced one by one, under load and while turns wait."""
+"""Three real processes of a release are replaced one by one, under load and while turns wait.
+
+A guarded mesh first upgrades its majority and rolls that back, which it can while one replica holds the version back.
+"""
 
 import itertools
 import json
+import math
 import threading
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 import pytest
-from tests.release.old_release import old_release
+from tests.release.old_release import LATEST, RELEASES, old_release
+from tests.release.program import CURRENT
 from tests.release.rig import HERE, NAMES, WAIT_S, Rig
 
 from actonce_crdt import VERSION
@@ -16,10 +21,11 @@ pytestmark = pytest.mark.slow
 
 FLAGS = ("--preset=wan",)
 """On a busy machine, a stall must not pass for a partition."""
-TURNS_PER_STAGE = 24
+TURNS_MIN = 96
 UNASKED_MAX = 6
 """New turns that have not come to their first wait. It fits the load to the machine."""
-LAST_STAGE = len(NAMES) + 1
+LAST_STAGE = math.inf
+"""No turn begins, and every question is answered."""
 ACTIONS = Counter(["working", "working", "question 1", "question 2", "charge", "done"])
 ACTIONS.update(["parcel 1", "parcel 2", "parcel 3"])
 
@@ -78,8 +84,8 @@ class People:
             self.has_answered_all = self.stage == LAST_STAGE and all(turn.answered == 2 for turn in self.turns)
 
     def _begin(self, number):
-        first = min(LAST_STAGE, self.stage + number // 2 % 4)
-        turn = Turn(number, ("order", "chat")[number % 2], (first, min(LAST_STAGE, first + number // 8 % 3)))
+        first = self.stage + number // 2 % 4
+        turn = Turn(number, ("order", "chat")[number % 2], (first, first + number // 8 % 3))
         self.turns.append(turn)
         self._send("/submit", kind=turn.kind, key=str(number), payload={"number": number, "price": "19.90"})
 
@@ -97,16 +103,14 @@ class People:
             if self._stopping.wait(0.02):
                 return
 
-    def wait_for_more(self):
-        wanted = len(self.turns) + TURNS_PER_STAGE
+    def wait_for_more(self, count):
+        wanted = len(self.turns) + count
         self._rig.until("more turns", lambda: len(self.turns) >= wanted)
 
 
-def replace(rig, name):
-    process = rig.processes.pop(name)
-    process.terminate()
-    assert process.wait(WAIT_S) == 0
-    rig.start(name, *FLAGS, join=NAMES)
+def replace(rig, name, program):
+    rig.stop(name)
+    rig.start(name, *FLAGS, join=NAMES, program=program)
     rig.wait_for_route("/readyz")
 
 
@@ -118,26 +122,34 @@ def ran_on_both_releases(actions):
 @pytest.mark.parametrize(
     ("release", "is_guarded"),
     [
-        *(pytest.param(release, False, id=release) for release in ("0.2.0", "0.3.0", "0.4.0", "0.5.0")),
-        pytest.param("0.5.0", True, id="0.5.0-guarded"),
+        pytest.param(name, is_guarded, id=name + "-guarded" * is_guarded, marks=[pytest.mark.soak] * (name != LATEST))
+        for name, release in RELEASES.items()
+        for is_guarded in (False, True)
+        if release.mesh_version >= (5 if is_guarded else 2)
     ],
 )
 def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, is_guarded, tmp_path):
+    old, old_version = old_release(release), RELEASES[release].mesh_version
+    replacements = [("a", CURRENT), ("b", CURRENT), ("a", old), ("b", old)] if is_guarded else []
+    replacements += [(name, CURRENT) for name in NAMES]
+    turns_per_stage = TURNS_MIN // (len(replacements) + 1)
     with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
         if is_guarded:
             rig.variables |= {"KIT_GUARDED": "1", "ACTONCE_ROSTER": ",".join(NAMES)}
         for name in NAMES:
-            rig.start(name, *FLAGS, *["--new"] * (name == "a"), join=NAMES, program=old_release(release))
+            rig.start(name, *FLAGS, *["--new"] * (name == "a"), join=NAMES, program=old)
         rig.wait_for_route("/readyz")
         if is_guarded:
             rig.until("three voters", lambda: len(rig.get("a", "/roster")["voters"]) == len(NAMES))
         with People(rig) as people:
-            for name in NAMES:
-                people.wait_for_more()
+            for name, program in replacements:
+                people.wait_for_more(turns_per_stage)
+                assert {rig.get(at, "/upgrade")["mesh_version"] for at in NAMES} == {old_version}
+                rig.until("an open approval", lambda: rig.get("a", "/tasks?waiting_for=signal"))
                 people.stage += 1  # its answers arrive while the replica leaves
-                replace(rig, name)
+                replace(rig, name, program)
             rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in NAMES))
-            people.wait_for_more()
+            people.wait_for_more(turns_per_stage)
             people.stage = LAST_STAGE
             rig.until("all answers", lambda: people.has_answered_all)
         results = {turn.number: rig.outcome(turn.task)["result"] for turn in people.turns}
@@ -146,8 +158,8 @@ def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, is_guarded, tmp
         assert rig.get("a", "/dead") == []
         assert not any(rig.get(name, "/status")["gossip"].get("refused") for name in NAMES)
         rig.kill()
-        rig.start("a", *FLAGS, program=old_release(release))
-        if release == f"0.{VERSION}.0":
+        rig.start("a", *FLAGS, program=old)
+        if old_version == VERSION:
             assert rig.until("the rollback", lambda: rig.get("a", "/memory/finished"))["value"] == finished
         else:
             assert rig.processes["a"].wait(WAIT_S) != 0

@@ -1,6 +1,6 @@
 """Run the own tests and guide examples of releases, unedited, against the current code.
 
-    python -m tests.release.old_tests [RELEASE...]
+    python -m tests.release.old_tests [--short] [RELEASE...]
 
 It needs the extras `dev` and `integration-tests`, and the releases' source as `old_release.py` finds it.
 """
@@ -14,8 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.release.old_release import SOURCE_VARIABLE, ReleaseUnavailable, copy_of_release
-from tests.release.old_tests.verdict import DIFFERENCES, judge
+from tests.release.old_release import LATEST, SOURCE_VARIABLE, ReleaseUnavailable, copy_of_release
+from tests.release.old_tests.verdict import DIFFERENCES, GUIDES, judge
 from tests.release.program import ROOT, SOURCE_ROOTS, Program
 
 HERE = Path(__file__).parent
@@ -46,7 +46,7 @@ def run(folder, tests):
     return json.loads(report.read_text())
 
 
-def check(release):
+def check(release, *, only_guides):
     """Run the release's tests, print the verdict, and return whether it is good."""
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch) / "release"
@@ -54,11 +54,12 @@ def check(release):
             assemble(release, folder)
         except ReleaseUnavailable as error:
             sys.exit(f"The tests of {release} are not available: {error}. Set {SOURCE_VARIABLE}.")
-        outcomes = run(folder, DIFFERENCES["releases"][release]["selected"])
+        selected = DIFFERENCES["releases"][release]["selected"]
+        outcomes = run(folder, [path for path in selected if path.startswith(GUIDES) or not only_guides])
         failed_tests = [test for test in judge(release, outcomes).failed if "::" in test]
         if 0 < len(failed_tests) <= REPEATED_MAX:
             outcomes |= run(folder, failed_tests)
-    verdict = judge(release, outcomes)
+    verdict = judge(release, outcomes, only_guides=only_guides)
     for label, errors in (("excused", verdict.excused), ("FAILED", verdict.failed)):
         for test, error in errors.items():
             print(f"{label} {test}\n    {error.splitlines()[0][:200]}")
@@ -75,10 +76,12 @@ def main(arguments=None):
     known = list(DIFFERENCES["releases"])
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("releases", nargs="*", default=known, metavar="RELEASE", help=f"default: {' '.join(known)}")
-    releases = parser.parse_args(arguments).releases
+    parser.add_argument("--short", action="store_true", help=f"before {LATEST}, run only the guide examples")
+    options = parser.parse_args(arguments)
+    releases = options.releases
     if unknown := [release for release in releases if release not in known]:
         parser.error(f"differences.toml selects no tests of {unknown[0]}: name {' or '.join(known)}")
-    failing = [release for release in releases if not check(release)]
+    failing = [release for release in releases if not check(release, only_guides=options.short and release != LATEST)]
     sys.exit(f"The tests of {' and '.join(failing)} fail." if failing else 0)
 
 

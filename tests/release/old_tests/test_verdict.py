@@ -1,12 +1,11 @@
 """Only listed differences pass the check of a release's own tests, and it cannot pass without running them."""
 
 import pytest
-from tests.release.old_release import RELEASES, old_release
+from tests.release.old_release import LATEST, RELEASES, old_release
 from tests.release.old_tests import __main__ as command
 from tests.release.old_tests.verdict import DIFFERENCES, judge
 from tests.release.program import ROOT
 
-LATEST = list(RELEASES)[-1]
 NONE = {"releases": {release: {"passing": 10} for release in RELEASES}, "waivers": [], "internals": []}
 WAIVED = NONE | {"waivers": [{"change": "It asks again.", "tests": {LATEST: ["asks"]}}]}
 PASSED = {f"test {number}": {"passed": True} for number in range(10)}
@@ -42,6 +41,12 @@ def test_a_listed_test_must_fail():
     assert judge(LATEST, PASSED | {"asks": {"passed": True}}, WAIVED).faults == ["asks is listed, and does not fail"]
 
 
+def test_a_run_of_the_guides_needs_their_count_and_no_other_listed_test():
+    differences = WAIVED | {"releases": {LATEST: {"passing": 100, "passing_guides": 10}}}
+    assert judge(LATEST, PASSED, differences, only_guides=True).faults == []
+    assert "only 0 of the release's 10 tests pass" in judge(LATEST, {}, differences, only_guides=True).faults[0]
+
+
 @pytest.mark.parametrize("module", ["actonce", "actonce_crdt", "actonce.testing", "actonce.integrations", "langgraph"])
 def test_a_missing_public_module_or_library_is_a_failure(module):
     assert list(judge(LATEST, PASSED | {"file": failure(module)}, NONE).failed) == ["file"]
@@ -67,6 +72,6 @@ def test_a_planted_change_is_caught_by_the_releases_own_test(bug_patch, monkeypa
     for table, entries in (NONE | {"releases": one_file}).items():  # a listed test that does not run would fail it too
         monkeypatch.setitem(DIFFERENCES, table, entries)
     with pytest.raises(SystemExit) as stopped:
-        command.main([LATEST])
+        command.main(["--short", LATEST])
     assert stopped.value.code
     assert "FAILED tests/simulation/chats/test_agui.py::test_an_interrupt_takes_one_clear" in capsys.readouterr().out

@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.release.rig import HERE
 
 DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
+GUIDES = "tests/docs/"
 PASSING_SHARE_MIN = 0.9
 """Of the tests that pass on the release itself. Below that, too few still guard it."""
 
@@ -40,10 +41,12 @@ def listed_tests(release, differences):
     return {test: excuse for one, excuse in entries for test in one.get("tests", {}).get(release, ())}
 
 
-def judge(release, outcomes, differences=DIFFERENCES):
+def judge(release, outcomes, differences=DIFFERENCES, *, only_guides=False):
     public = public_modules(release)
     listed = listed_tests(release, differences)
-    passing = differences["releases"][release]["passing"]
+    if only_guides:
+        listed = {test: excuse for test, excuse in listed.items() if test.startswith(GUIDES)}
+    passing = differences["releases"][release]["passing_guides" if only_guides else "passing"]
     verdict = Verdict()
     for test, outcome in outcomes.items():
         if outcome["passed"]:

@@ -44,6 +44,8 @@ STATEMENTS = {
     "0.4.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
     "0.5.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
 }
+SAME_HANDLERS = {"0.6.0": "0.5.0"}
+"""Releases that add no statement, and whose handlers they get."""
 LOOPS = (
     "for turn in range(3):",
     'turn = -1\nwhile (turn := await ctx.step("next", int, turn + 1)) < 3:',
@@ -52,6 +54,7 @@ LOOPS = (
 
 def generate(release, seed):
     """The source of `handler`, which uses only what this release has."""
+    release = SAME_HANDLERS.get(release, release)
     rng = random.Random(f"{release} {seed}")
     blocks = []  # (text, whether what follows it is in a loop)
     for _ in range(rng.randint(2, 4)):
