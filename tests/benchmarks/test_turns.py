@@ -38,6 +38,7 @@ async def test_a_duplicate_post_fails_the_run(tmp_path):
             await measure(deployment, turns=2)
 
 
+@pytest.mark.soak
 def test_the_release_gets_a_row_and_a_missing_system_a_note(monkeypatch):
     monkeypatch.setenv(RELEASE_VARIABLE, str(old_release().source))
     missing = replace(BY_KEY["dbos"], packages=("no-such-engine",))

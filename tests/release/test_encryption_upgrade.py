@@ -12,7 +12,7 @@ from tests.transports.middle import Middle
 from actonce import Tls
 from actonce_transports.handshake import TLS_REQUIRED
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.soak]
 
 AGENT = """
 from actonce import Agent

@@ -58,7 +58,7 @@ def archive_first_turn(rig):
         rig.outcome(f"filler/{number}")
 
 
-@pytest.mark.parametrize("first_release", ["0.2.0", "current"])
+@pytest.mark.parametrize("first_release", [pytest.param("0.2.0", marks=pytest.mark.soak), "current"])
 def test_no_route_and_no_file_holds_the_marker(first_release, tmp_path):
     pytest.importorskip("langgraph")
     with Rig(fixtures=HERE / "erasure", folder=tmp_path) as rig, SyncClient(f"127.0.0.1:{rig.ports['a']}") as client:

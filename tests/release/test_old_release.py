@@ -8,7 +8,7 @@ from tests.release.program import CURRENT
 from tests.release.rig import WAIT_S
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_release_and_the_current_code_share_a_mesh(rig):
     rig.start("a", "--new", program=old_release())
     rig.start("b", join=["a"])

@@ -10,7 +10,7 @@ from tests.release.rig import HERE, NAMES, WAIT_S, Rig
 
 from actonce_crdt import VERSION
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 FLAGS = ("--preset=wan",)
 """On a busy machine, a stall must not pass for a partition."""

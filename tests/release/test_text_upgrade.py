@@ -8,7 +8,7 @@ from tests.release.rig import WAIT_S, Rig
 
 from actonce_crdt import VERSION
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 FLAGS = ("--preset=wan",)
 AGENT = """

@@ -11,7 +11,7 @@ from tests.runtime.server.exact_agent import Change
 from actonce import SyncClient
 from actonce_crdt import VERSION
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 FLAGS = ("--preset=wan",)
 """On a busy machine, a stall must not pass for a partition."""

@@ -100,6 +100,7 @@ def test_a_stream_goes_on_when_its_replica_freezes(replicas):
     assert read_and_freeze(task, owner, *others) == [actonce.StreamReset(1), b"first", b"second"]
 
 
+@pytest.mark.soak
 def test_a_replica_of_the_release(replicas):
     replicas.start("a", program=old_release())
     with actonce.SyncClient(replicas.addresses["a"]) as client:

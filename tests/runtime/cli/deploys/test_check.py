@@ -165,6 +165,7 @@ def test_another_agent_is_refused(shop):
     )
 
 
+@pytest.mark.soak
 def test_a_mesh_of_release_0_2_0(tmp_path):
     with Shop(tmp_path) as shop:
         shop.deploy("old", names=["a"], program=old_release("0.2.0"))

@@ -56,6 +56,7 @@ def test_what_the_old_release_stored_is_restored(tmp_path):
     ]
 
 
+@pytest.mark.soak
 def test_the_old_release_restores_what_it_can_and_stops_for_the_rest(tmp_path):
     tasks = ["change/plain", "isolated/plain", "catch/1", "change/typed", "change/slots"]
     *done, typed, slots = taken_over(tmp_path, tasks, first=CURRENT, second=old_release("0.4.0"), is_mixed=True)
