@@ -82,6 +82,7 @@ from .fields import (
     VOTERS_MAX,
     name_is_valid,
 )
+from .history.entries import HISTORY_VERSION, Proposal, Seal
 from .horizon.entries import Cut, Floor, FloorPage
 from .horizon.state import Unfinished, is_kept, next_floor, next_paged_floor
 from .indexes import EntryId
@@ -151,6 +152,7 @@ __all__ = [
     "ERASED",
     "ERASURE_VERSION",
     "FIRST_VERSION",
+    "HISTORY_VERSION",
     "LAYOUT_KEY",
     "LOOSE_EPOCH",
     "MODES",
@@ -219,6 +221,7 @@ __all__ = [
     "Origin",
     "Passed",
     "Policy",
+    "Proposal",
     "QuotaRecord",
     "QuotaState",
     "Receipt",
@@ -228,6 +231,7 @@ __all__ = [
     "Roster",
     "RosterState",
     "Rules",
+    "Seal",
     "Share",
     "Shut",
     "Signal",

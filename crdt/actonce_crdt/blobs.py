@@ -18,6 +18,7 @@ from msgspec.msgpack import Decoder, Encoder
 
 from .entries import Done, Intent, Receipt, Record, Step, Task
 from .facts import Count
+from .history.entries import Proposal
 from .memory.entries import Cell
 from .values import has_notes, sorted_digest, sorted_form
 from .waits.entries import Signal
@@ -36,6 +37,7 @@ VALUE_FIELDS: Final = {
     Receipt: attrgetter("receipt"),
     Cell: attrgetter("value"),
     Signal: attrgetter("value"),
+    Proposal: attrgetter("reference"),
 }
 """The entry types that may refer to a blob, and how to get the field that does."""
 

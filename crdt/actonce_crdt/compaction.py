@@ -67,6 +67,7 @@ from .entries import (
     encode,
 )
 from .erasure.entries import Erase, Origin
+from .history.entries import Proposal, Seal
 from .horizon.entries import Cut, Floor, FloorPage
 from .horizon.state import is_kept
 from .indexes import EntryId
@@ -148,7 +149,7 @@ def rewrite(
         if first in seen:
             continue
         seen.add(first)
-        task = _task_of(state, record)
+        task = state.task_of(record)
         if task not in goes or not state.entries_of_task(task):  # else it goes, or stays, with its task
             goes[task] = is_forgotten(state, record, rules)
         if goes[task] and isinstance(record, Roster | Departure):
@@ -201,11 +202,12 @@ def is_forgotten(state: State, record: Record, rules: Rules) -> bool:
             | Origin()
         ):
             return bool(state.floors) and _task_is_forgotten(state, record.key, rules)
-        case Step() | Signal() | Written() | Intent() | Receipt() | Doubt():
-            task = _task_of(state, record)
+        case Step() | Signal() | Written() | Seal() | Proposal() | Intent() | Receipt() | Doubt():
+            task = state.task_of(record)
             if task and state.entries_of_task(task):
                 return bool(state.floors) and _task_is_forgotten(state, task, rules)
-            open_effect = not isinstance(record, Step | Signal | Written) and not is_settled(state.effects[record.key])
+            effect = state.effects.get(record.key) if isinstance(record, _EFFECTS) else None
+            open_effect = effect is not None and not is_settled(effect)
             return not open_effect and _is_old(state, task, state.beside(record).values(), rules)
         case Roster():
             return rules.archived is not None and 0 < number_of(record.key) < oldest_kept(state.rosters)
@@ -222,17 +224,6 @@ def is_forgotten(state: State, record: Record, rules: Rules) -> bool:
             return token_is_obsolete(state.tokens[record.key], state.floors)
         case _:
             assert_never(record)
-
-
-def _task_of(state: State, record: Record) -> str:
-    """The task that an entry speaks of; "" if that is not known."""
-    if isinstance(record, Step | Signal):
-        return record.task
-    if isinstance(record, (*_TASKS, Written)):
-        key: str = record.key
-        return key
-    raised = state.effects.get(record.key) if isinstance(record, Intent | Receipt | Doubt) else None
-    return raised.intent.task if raised is not None and raised.intent is not None else ""
 
 
 def _task_is_forgotten(state: State, task: str, rules: Rules) -> bool:

@@ -30,6 +30,9 @@ On the wire an entry is the msgpack array ``[code, key, stamp, author, ...fields
     "departure" replica     *, roster, cause                  why it no longer votes (see `departures`)
     "step"      step key    task, epoch, number, base_epoch, base_author, base_number, name, before, result
                                                               a part of the handler returned this
+    "seal"      task id     epoch, base, until                what this run inherits (see `history`)
+    "proposal"  part key    task, epoch, part, data,          entries that wait for a majority
+                            reference
     "mark"      schedule    slot, rhythm                      all occurrences up to this one are handled
     "cursor"    source      epoch, number, value              all up to here has become tasks
     "gift"      resource    giver, to, total, late            total permits transferred
@@ -102,6 +105,7 @@ from .facts import (
     Voters,
     rules,
 )
+from .history.entries import Proposal, Seal
 from .horizon.entries import Cut, Floor, FloorPage
 from .layout.entries import CellLayout
 from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
@@ -354,9 +358,10 @@ ControlRecord: TypeAlias = Switch | Shut
 VersionRecord: TypeAlias = MeshVersion | Upgrade
 _Mesh: TypeAlias = Roster | Departure | CellLayout
 _Other: TypeAlias = QuotaRecord | MemoryRecord | ControlRecord | _Mesh | Step | Mark | Cursor | Floor | Cut | Token
-Record: TypeAlias = TaskRecord | EffectRecord | VersionRecord | Written | Signal | FloorPage | _Other | Unknown
+_BesideTask: TypeAlias = Written | Signal | Seal | Proposal
+Record: TypeAlias = TaskRecord | EffectRecord | VersionRecord | _BesideTask | FloorPage | _Other | Unknown
 
-_Known: TypeAlias = TaskRecord | EffectRecord | VersionRecord | Written | Signal | FloorPage | _Other
+_Known: TypeAlias = TaskRecord | EffectRecord | VersionRecord | _BesideTask | FloorPage | _Other
 _HEADER: Final = ("key", "stamp", "author")
 _TYPES: Final[dict[object, type[_Known]]] = {kind.__struct_config__.tag: kind for kind in _Known.__args__}
 _RULES: Final[dict[type[_Known], tuple[tuple[str, Rule], ...]]] = {kind: tuple(rules(kind)) for kind in _TYPES.values()}

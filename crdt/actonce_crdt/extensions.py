@@ -11,6 +11,7 @@ from typing import Final
 from .entries import EffectRecord, Intent, Record, Step, TaskRecord, Unknown
 from .facts import Fact
 from .fields import KEY_BYTES_MAX
+from .history.entries import Proposal, Seal
 from .memory.entries import Written
 from .packing import unpack_tuple
 from .waits.entries import Signal
@@ -33,9 +34,9 @@ def _codes(*types: type[Fact]) -> frozenset[object]:
 
 
 _KNOWN: Final = _codes(*(kind for kind in Record.__args__ if kind is not Unknown))
-_KEYED_BY_TASK: Final = _codes(*TaskRecord.__args__, Written)
+_KEYED_BY_TASK: Final = _codes(*TaskRecord.__args__, Written, Seal)
 _KEYED_BY_EFFECT: Final = _codes(*EffectRecord.__args__)
-_TASK_IN_FIRST_FIELD: Final = _codes(Intent, Step, Signal)
+_TASK_IN_FIRST_FIELD: Final = _codes(Intent, Step, Signal, Proposal)
 
 
 def read_header(data: bytes) -> Header:

@@ -2,10 +2,10 @@
 
 The view is a pure function of the *set* of entries, independent of their order, sender and duplication. `State.fold`
 computes it from scratch; adding and removing entries one by one gives the same result. Tasks submitted below a floor
-appear as *late*: see `overdue`.
+appear as *late*: see `overdue`. Entries that a seal leaves out are present, but *ignored*: see `history.seals`.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any
@@ -47,6 +47,9 @@ from .entries import (
     encode,
 )
 from .erasure.entries import Erase, Origin
+from .history.entries import Proposal, Seal
+from .history.proposals import ProposalIndex
+from .history.seals import IgnoredEntries, chain_of, ignored_among, is_dismissal, is_left_out
 from .horizon.entries import Cut, Floor, FloorPage
 from .horizon.state import Unfinished
 from .indexes import CellIndex, EntryId, Index, PartIndex, QuotaIndex, TallyIndex
@@ -79,6 +82,7 @@ _MEMORY_WRITES = frozenset({Cell, Tally, Clear})
 # `isinstance` with a union asks the structs' metaclass once for each member. No entry type has subclasses.
 _TASK_TYPES = frozenset(TaskRecord.__args__)
 _EFFECT_TYPES = frozenset(EffectRecord.__args__)
+_NAMING_TASK = frozenset({Step, Intent, Signal, Proposal})
 _NO_EFFECT = EffectState()
 
 _EVIDENCE = (Claim, Try, Done, Intent, Receipt, Doubt)
@@ -113,6 +117,11 @@ class State:
         self._clears = Index[ClearState](clears.lift_clear, clears.join_clears, ClearState.records)
         self._written = Index[frozenset[Written]](lambda one: frozenset((one,)), frozenset.union, _sorted_by_stamp)
         self._erasures = Index[frozenset[Erase]](lambda one: frozenset((one,)), frozenset.union, _sorted_by_stamp)
+        self._seals = Index[frozenset[Seal]](lambda one: frozenset((one,)), frozenset.union, _sorted_by_stamp)
+        self._chains: dict[str, list[Seal]] = {}
+        """Task id -> its seals that count."""
+        self._ignored = IgnoredEntries()
+        self._proposals = ProposalIndex()
         self._cuts = Index[None](_nothing, lambda a, b: None, lambda state: ())
         self._unknown = Index[frozenset[Unknown]](lambda one: frozenset((one,)), frozenset.union, lambda state: state)
         self._indexes: dict[type[Record], Index[Any]] = {
@@ -129,6 +138,8 @@ class State:
             Ticket: self._tasks,
             Origin: self._tasks,
             Erase: self._erasures,
+            Seal: self._seals,
+            Proposal: self._proposals,
             Token: self._tokens,
             CellLayout: self._layouts,
             **{MeshVersion: self._versions, Upgrade: self._upgrades, Departure: self._departures},
@@ -173,6 +184,13 @@ class State:
         """Name in memory (`memory.clears.clear_key`) -> its deletions: a live, read-only view."""
         self.erasures: Mapping[str, frozenset[Erase]] = self._erasures.states
         """Key -> the entries of a conversation's erasures, which the archive joins: a live, read-only view."""
+        self.unpublished: Mapping[str, dict[str, Proposal]] = self._proposals.unpublished
+        """Task id -> key -> a part of a proposal that counts, and is not marked as published. Do not change it.
+
+        The parts of a task that has succeeded may be left out.
+        """
+        self.ignored: Mapping[str, dict[EntryId, Record]] = self._ignored.by_task
+        """Task id -> its entries that a seal leaves out. Do not change it."""
         self.writers: Writers = {}
         """The latest writes to memory among all entries that were ever added. Not a part of the view."""
         self.disputes = Disputes(self.tasks, self.effects)
@@ -206,13 +224,21 @@ class State:
                     self._new_blobs.append(digest)
             if kind in ABOUT_EFFECTS:
                 self.disputes.after(record)
+            if type(record) is Done and record.ok and not record.how:
+                self._proposals.unpublished.pop(record.key, None)
+            if self._chains or kind is Seal:
+                for task_id in self._sealed_tasks(record):
+                    self._apply_seals(task_id)
         elif present != record:
             raise ValueError(f"entry {entry_id} is already present with another record")
 
     def add_copy(self, entry_id: EntryId, record: Record) -> None:
         """As `add`, for a new id and a record that is present under another one. That needs no join."""
         self._present[entry_id] = record
-        self._indexes[type(record)].entries[record.key][entry_id] = record
+        if record.key in self._ignored.by_key and (task_id := self._ignored.task_of(record)):
+            self._ignored.add(task_id, entry_id, record)
+        else:
+            self._indexes[type(record)].entries[record.key][entry_id] = record
         if self.blobs:
             for digest in blob_refs(record):
                 self.blobs[digest] += 1
@@ -224,7 +250,13 @@ class State:
         """
         record = self._present.pop(entry_id, None)
         if record is not None:
-            self._indexes[type(record)].remove(entry_id, record)
+            sealed = self._sealed_tasks(record) if self._chains else ()
+            if sealed and entry_id in self._ignored.by_key.get(record.key, ()):
+                self._ignored.remove(entry_id, record)
+            else:
+                self._indexes[type(record)].remove(entry_id, record)
+            for task_id in sealed:
+                self._apply_seals(task_id)
             if self.blobs:
                 self._release_blobs(record)
             if type(record) in ABOUT or record.key in self.disputes.disputed:
@@ -232,7 +264,11 @@ class State:
 
     def remove_keys(self, records: Iterable[Record]) -> None:
         """Take away every entry that shares its key and key space with one of these. Cheaper than one by one."""
-        for record in list(records):
+        records = list(records)
+        sealed = {self.task_of(record) for record in records} & self._chains.keys() if self._chains else ()
+        for task_id in sealed:
+            self._ignore_only(task_id, ())
+        for record in records:
             index = self._indexes[type(record)]
             entries = index.entries.pop(record.key, None)
             if entries is not None:
@@ -242,33 +278,80 @@ class State:
                         self._release_blobs(gone)
                 index.fold(record.key)
                 self.disputes.after(record)
+        for task_id in sealed:
+            self._apply_seals(task_id)
+
+    def _sealed_tasks(self, record: Record) -> Collection[str]:
+        """Find the tasks whose ignored entries may change when this entry comes or goes."""
+        tasks = set(self._ignored.by_key.get(record.key, {}).values())
+        task_id = record.task if type(record) is Intent else self.task_of(record)
+        if type(record) is Seal:
+            tasks.add(task_id)
+        elif chain := self._chains.get(task_id):
+            affected = self.beside(record).values() if type(record) in _EFFECT_TYPES else (record,)
+            if any(is_left_out(one, chain) or (is_dismissal(one) and task_id in self.ignored) for one in affected):
+                tasks.add(task_id)
+        return tasks
+
+    def _apply_seals(self, task_id: str) -> None:
+        if seals := self._seals.states.get(task_id):
+            self._chains[task_id] = chain_of(seals)
+        else:
+            self._chains.pop(task_id, None)
+        records = list(self.entries_about(task_id).values())
+        for record in self.ignored.get(task_id, _NOTHING).values():  # a receipt names no task
+            records += self._effects.entries.get(record.key, _NOTHING).values() if type(record) is Intent else ()
+        self._ignore_only(task_id, ignored_among(records))
+
+    def _ignore_only(self, task_id: str, records: Collection[Record]) -> None:
+        """Take these entries of a task out of their joins, and put its other entries back."""
+        for entry_id, record in list(self.ignored.get(task_id, _NOTHING).items()):
+            if record not in records:
+                index = self._indexes[type(record)]
+                self.disputes.before(record, index.entries)
+                index.add(entry_id, record)
+                self._ignored.remove(entry_id, record)
+                self.disputes.after(record)
+        for record in _sorted_by_stamp(records):
+            index = self._indexes[type(record)]
+            for entry_id in [one for one, known in index.entries.get(record.key, _NOTHING).items() if known == record]:
+                self._ignored.add(task_id, entry_id, record)
+                index.remove(entry_id, record)
+                self.disputes.after(record)
 
     def task_of(self, record: Record) -> str:
         """The task that an entry belongs to. Empty for other entries, and for an effect whose intent is not known."""
         index = self._indexes[type(record)]
-        if index is self._tasks or index is self._written:
+        if index is self._tasks or index is self._written or index is self._seals:
             return record.key
         if index is self._effects:
             known = self.effects.get(record.key)
             if known is not None and known.intent is not None:
                 return known.intent.task
-        return record.task if type(record) is Step or type(record) is Intent or type(record) is Signal else ""
+            if type(record) is Doubt:
+                return self._ignored.task_of(record)
+        return record.task if type(record) in _NAMING_TASK else ""  # type: ignore[union-attr]
 
     def knows(self, task_id: str) -> bool:
         """Whether any entry of this task, its effects or its steps is present."""
         if task_id in self._tasks.entries or task_id in self._written.entries:
+            return True
+        if task_id in self._seals.entries or task_id in self._proposals.of_task:
             return True
         return task_id in self._steps.of_task or task_id in self._effects.of_task or task_id in self._signals.of_task
 
     def known_tasks(self) -> list[str]:
         """The tasks for which `knows` is true."""
         parts = [*self._steps.of_task, *self._effects.of_task, *self._written.entries, *self._signals.of_task]
-        return list(dict.fromkeys([*self._tasks.entries, *parts]))
+        return list(dict.fromkeys([*self._tasks.entries, *parts, *self._seals.entries, *self._proposals.of_task]))
 
     def entries_about(self, task_id: str) -> dict[EntryId, Record]:
-        """All entries present for a task, its effects, its steps and the lists of its memory writes: a copy."""
+        """All entries present for a task, its effects, its steps and all else that belongs to it: a copy."""
         found = {**self._tasks.entries.get(task_id, _NOTHING), **self._written.entries.get(task_id, _NOTHING)}
-        for index in (self._effects, self._steps, self._signals):
+        if task_id in self._chains:
+            found.update(self._seals.entries[task_id])
+            found.update(self.ignored.get(task_id, _NOTHING))
+        for index in (self._effects, self._steps, self._signals, self._proposals):
             for key in sorted(index.of_task.get(task_id, ())):
                 found.update(index.entries[key])
         return found
@@ -319,7 +402,12 @@ class State:
         return self._present.get(entry_id)
 
     def beside(self, record: Record) -> Mapping[EntryId, Record]:
-        """All entries present for the key of `record` in its key space, itself included: a live, read-only view."""
+        """All entries present for the key of `record` in its key space, itself included: a live, read-only view.
+
+        The ignored entries of a task count as one key, here and in `joined`, so compaction keeps them all.
+        """
+        if record.key in self._ignored.by_key and (task_id := self._ignored.task_of(record)):
+            return MappingProxyType(self.ignored[task_id])
         return MappingProxyType(self._indexes[type(record)].entries.get(record.key, _NOTHING))
 
     def entries_of_task(self, task_id: str) -> Mapping[EntryId, Record]:
@@ -328,6 +416,8 @@ class State:
 
     def joined(self, record: Record) -> list[Record]:
         """Entries whose join is the state of the key of `record`, late ones included: enough to write it down again."""
+        if record.key in self._ignored.by_key and (task_id := self._ignored.task_of(record)):
+            return _sorted_by_stamp(set(self.ignored[task_id].values()))
         return self._indexes[type(record)].joined(record.key)
 
     def evidence(self, record: Record) -> list[Record]:
@@ -428,6 +518,10 @@ def fold_task(records: Iterable[Record]) -> tuple[TaskState, dict[str, EffectSta
     """The state of one task, and of its effects by key, from its entries. Cheaper than a `State`, and never late."""
     state = TaskState()
     effects: dict[str, EffectState] = {}
+    records = list(records)
+    if Seal in map(type, records):
+        ignored = ignored_among(records)
+        records = [record for record in records if record not in ignored]
     for record in records:
         if type(record) in _TASK_TYPES:
             state = task.absorb(state, record)  # type: ignore[arg-type]

@@ -44,6 +44,10 @@ class Note(Enum):
     """The task stopped because its code did not fit, so an operator's retry releases no error before this."""
     REWOUND = "rewound"
     """Begins a claim that only shortens the lineage, for an operator who has the task run again from a step."""
+    CONTINUED = "continued"
+    """Begins a claim that only chooses the lineage: that of the side of a partition which has not failed."""
+    OVERRULED = "overruled"
+    """Loose: no operator has asked for the retry with this epoch. It holds the epoch of the last one that did."""
     BEGAN = "began"
     """Loose: the record of an operation, by which a rerun finds it."""
     READ = "read"
@@ -62,6 +66,8 @@ class Note(Enum):
     """Loose: an operator wants this effect made again, under a new key."""
     BARRED = "barred"
     """Loose: whether this effect, which a tool has left in doubt, keeps the task from beginning effects like it."""
+    SKIPPED = "skipped"
+    """Loose: this post has returned without a receipt, and does so in a replay even if one has arrived since."""
     ACCEPTED = "accepted"
     """Loose: an operator lets an exact agent's task differ from the records before this."""
     VOIDED = "voided"
@@ -122,6 +128,9 @@ class Note(Enum):
 
 _NOTES = {note.value: note for note in Note}
 _DIAGNOSTIC = tuple(_NOTE_MARK + note.value for note in (Note.CALL_BEGAN, Note.CALL_ENDED, Note.TRACEBACK, Note.TRIAL))
+_BY_USERS = (Note.REPLIED, Note.SENT, Note.REASON, Note.UNHEARD, Note.REPLACED, Note.ACCEPTED)
+_BY_OTHER_TURNS = (Note.TAKEN, Note.REMOVED, Note.OUTDATED)
+_OUTSIDE_RUNS = _DIAGNOSTIC + tuple(_NOTE_MARK + note.value for note in _BY_USERS + _BY_OTHER_TURNS)
 
 
 def note_fields(note: Note, subject: str, before: str) -> tuple[str, str]:
@@ -140,6 +149,11 @@ def read_note(step: Step) -> tuple[Note | None, str, str]:
 def is_diagnostic(step: Step) -> bool:
     """Whether this note only helps to find a fault. It must not affect how its task's handler is replayed."""
     return step.name.endswith(_DIAGNOSTIC)
+
+
+def is_part_of_run(step: Step) -> bool:
+    """Whether this entry records the course of a run. Diagnostics do not, nor do notes by users and other turns."""
+    return not step.name.endswith(_OUTSIDE_RUNS)
 
 
 def join(a: Step, b: Step) -> Step:

@@ -27,6 +27,7 @@ from pycrdt import Doc, Subscription, Text, TextEvent, TransactionEvent
 from .drafts import Piece, Track, changes, difference
 from .errors import DocumentPoisoned, UpdateInvalid
 from .ranges import Ranges
+from .text_forks import TextFork, apply_changes, utf8_size
 from .text_updates import (
     BLOCKS_MAX,
     CLIENTS_MAX,
@@ -83,7 +84,7 @@ class _Root:
             return 0
         self.deltas.append(_read_delta(before, now, raw))
         self.version = Version(now, self.version.number + 1)
-        return _size(now) - _size(before)
+        return utf8_size(now) - utf8_size(before)
 
     def hash(self, name: str) -> bytes:
         """Of the text and its name."""
@@ -183,14 +184,19 @@ class TextDocument:
         self._check_sound()
         root = self._root(name)
         with self._doc.transaction():
-            for change in changes(base, pieces, root.track(number, base)):
-                at = _size(root.version.text[: change.at])
-                if change.delete:
-                    size = _size(root.version.text[change.at : change.at + change.delete])
-                    del root.text[at : at + size]
-                if change.insert:
-                    root.text.insert(at, change.insert)
+            apply_changes(root.text, root.version.text, changes(base, pieces, root.track(number, base)))
         return self._own([name])
+
+    def edit_fork(self, fork: TextFork, name: str, base: str, number: int, pieces: Sequence[Piece]) -> tuple[int, int]:
+        """As `edit`, but change only the fork. Returns what `TextDelta.added` and `taken` would."""
+        self._check_sound()
+        root = self._root(name)
+        before = root.version.text
+        made = changes(base, pieces, root.track(number, base))
+        fork.edit(self._doc, name, before, made)
+        added = "".join(change.insert for change in made)
+        deleted = "".join(before[change.at : change.at + change.delete] for change in made)
+        return len(added), len(deleted.encode("utf-16-le")) // 2
 
     def _own(self, names: list[str]) -> TextDelta:
         """What the last transaction of our own did."""
@@ -282,11 +288,6 @@ def merge_text_updates(deltas: Sequence[TextDelta]) -> TextDelta:
             deleted[client] = deleted.get(client, Ranges()) | ranges
     blocks = tuple(block for delta in deltas for block in delta.blocks)
     return TextDelta(blocks, deleted, encode_text_update(blocks, deleted))
-
-
-def _size(text: str) -> int:
-    """As UTF-8: the unit of the library's positions."""
-    return len(text) if text.isascii() else len(text.encode())
 
 
 def _read_delta(before: str, after: str, raw: Sequence[Sequence[Mapping[str, Any]]]) -> list[tuple[str, int]]:

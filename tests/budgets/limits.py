@@ -8,9 +8,9 @@ BUDGETS = {
     "turn: bytes of journal rows": 34_000,
     "turn: bytes of archive rows": 21_000,
     "turn: bytes of messages": 22_500,
-    "guarded turn: Python calls": 5_400,
-    "guarded turn: journal appends that are awaited": 3,
-    "guarded turn: messages: Kept": 1.2,
+    "guarded turn: Python calls": 5_850,
+    "guarded turn: journal appends that are awaited": 3.3,
+    "guarded turn: messages: Kept": 1.4,
     # A turn of the generated app with its page open, summed over three replicas, beyond what they do when idle.
     "generated app: calls in Actonce": 23_500,
     "generated app: bytes of journal rows": 16_700,

@@ -140,6 +140,8 @@ FIELDS: dict[str, tuple[Rule, ...]] = {
     "page": (maybe(is_key), flag, is_key, number, stamp, is_marks),
     "waiting": (maybe(is_key), flag, count, rows(is_key, maybe(is_key), stamp, count, count), flag, is_keys),
     "signal": (maybe(is_key), flag, is_key, is_key, flag, count, blob),
+    "seal": (count, count, stamp),
+    "proposal": (is_key, count, count, blob, blob),
     "policy": (maybe(is_key), flag, stamp, flag, maybe(is_key), flag),
     "ticket": (maybe(is_key), flag, number, count, count, flag),
     "origin": (maybe(is_key), flag, is_key),

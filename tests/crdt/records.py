@@ -29,11 +29,13 @@ from actonce_crdt import (
     Origin,
     Passed,
     Policy,
+    Proposal,
     Receipt,
     Record,
     Release,
     Reopen,
     Roster,
+    Seal,
     Share,
     Shut,
     Signal,
@@ -141,6 +143,8 @@ def waitings(keys: st.SearchStrategy[str] = task_keys) -> st.SearchStrategy[Wait
 signals = st.builds(
     Signal, step_keys, stamps, names, task_keys, st.just(True), names, names, st.booleans(), small, blobs
 )
+seals = st.builds(Seal, st.just("sealed"), stamps, names, small, small, stamps)  # test_history.py adds their runs
+proposals = st.builds(Proposal, step_keys, stamps, names, task_keys, small, small, blobs, blobs)
 
 ballots = st.just((0, "")) | st.tuples(small, names)
 journals = st.sampled_from(["j1", "j2"])
@@ -281,7 +285,7 @@ control_records = st.one_of(switches(), shuts())
 records: st.SearchStrategy[Record] = st.one_of(
     *(task_records, effect_records, quota_records, control_records, rosters(), steps(), marks, unknowns),
     *(cells(), tallies(), cursors, floors, cuts, mesh_versions, upgrades, voids, losts, clears, writtens),
-    *(waitings(), signals, pages, tokens, layouts, departures, erasures()),
+    *(waitings(), signals, seals, proposals, pages, tokens, layouts, departures, erasures()),
 )
 
 

@@ -23,11 +23,13 @@ from actonce_crdt import (
     Origin,
     Passed,
     Policy,
+    Proposal,
     Receipt,
     Record,
     Release,
     Reopen,
     Rules,
+    Seal,
     Signal,
     State,
     Step,
@@ -325,6 +327,8 @@ GOES = {
     Policy,
     Ticket,
     Origin,
+    Seal,
+    Proposal,
 }
 """What goes when it is old, and nothing else is known of its task. An open task, and what may have been sent, does not;
 what belongs to no task lives for ever."""

@@ -9,6 +9,7 @@ from collections import ChainMap
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import actonce_crdt
@@ -19,6 +20,7 @@ from actonce.mesh.wire import anti_entropy_messages, messages, overlay_messages,
 from actonce.mesh.wire.bootstrap_messages import Candidacy, Proposal
 from actonce.mesh.wire.compatibility import VERSION_1_FIELDS, encode_for_version_1
 from actonce.mesh.wire.copy_messages import CopyAsk, CopyKept, CopyState
+from actonce.storage.proposals import Body
 
 RELEASED = (1, 2, 3, 4, 5)
 DIGEST = bytes(range(16))
@@ -69,6 +71,8 @@ ENTRIES = (
     actonce_crdt.Departure("b/1", 1, "a", "", False, 2, "retired"),
     actonce_crdt.Waiting("t", 1, "a", "t", True, 2, (("signal", "go", 3, 4, 5),), True, ("u",)),
     actonce_crdt.Signal("!1", 1, "a", "t", True, "go", "k", True, 2, b"v"),
+    actonce_crdt.Seal("t", 1, "a", 3, 2, 4),
+    actonce_crdt.Proposal("?a.1.0", 1, "a", "t", 2, 0, msgspec.msgpack.encode(Body([b"e"], b"x", True, ("s",))), b"r"),
     actonce_crdt.FloorPage("floor", 1, "a", "", True, "a/1", 2, 3, bytes(16)),
     actonce_crdt.Turn("k/t", 1, "a", "k/t", True, "k/c", 2, "k/s", 3),
     actonce_crdt.Trace("t", 1, "a", "t", False, "p", "s"),

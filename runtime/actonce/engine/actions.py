@@ -24,7 +24,7 @@ from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
 from actonce.tasks.values import Hold, check_reads, reserve
-from actonce_crdt import same_value, unpack_value
+from actonce_crdt import Note, same_value, unpack_value
 
 CHILD_GAP_MAX = 16
 """Earlier releases left no list of a task's children. The search for them ends after this many unused numbers."""
@@ -166,10 +166,15 @@ class Actions:
         )
         ended = history.ended.get(effect.key, BEGINNING) if effect.key in history.answered else None
         try:
-            return await self.carry_out(operation, effect.perform, ended=ended, is_repeat=is_repeat)
+            receipt = await self.carry_out(operation, effect.perform, ended=ended, is_repeat=is_repeat)
         except BaseException:
             self._raised[post] = operation.id
             raise
+        if effect.key in history.skipped:
+            return None
+        if effect.lacks_receipt and self._run.spec.guard == "majority":
+            replay.note(Note.SKIPPED, effect.key, b"")
+        return receipt
 
     async def _match_post(self, operation: Operation) -> None:
         replay = self._replay
@@ -223,7 +228,7 @@ class Actions:
                     is_known = await self.other_slots.has_child(task, terms)
                 operation.record.has_acted = is_known
 
-        def add(stored: bytes, reply: Callable[[int], None]) -> None:
+        def add(stored: bytes, reply: Callable[[], None]) -> None:
             check_run(self._run)
             services.inbox.check_begun(kind)
             is_guarded = self._run.spec.declared_guard != "available"
@@ -231,7 +236,8 @@ class Actions:
                 services.steps.warn_of_unguarded_child(self._run, kind)
             if terms.with_parent:
                 services.children.check_attachable()
-            reply(services.inbox.add(task, kind, stored, replace(terms, parent=self._run.task)))
+            write = partial(services.inbox.add, task, kind, stored, replace(terms, parent=self._run.task))
+            services.commits.commit(self._run, write, reply)
 
         def check_key(payload: bytes) -> None:
             if key is not None and not same_value(self._payloads.setdefault(task, payload), payload):
@@ -249,7 +255,8 @@ class Actions:
                     check_key(stored)
                 if terms.conversation:
                     await services.wait(partial(services.conversations.when_writable, self._run))
-                await services.ask(partial(add, stored))
+                with self._steps.deadline.for_others(services.gate, self._run):
+                    await services.wait(partial(add, stored))
 
         await self.carry_out(operation, submit, ended=BEGINNING if is_known else None)
         return task

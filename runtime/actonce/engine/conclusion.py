@@ -69,12 +69,13 @@ async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step)
     with Hold() as hold:
         stored = await services.values.store(payload, run, steps.deadline, hold=hold)
         await services.wait(partial(services.conversations.when_writable, run))
-        await services.ask(partial(_add_turn, services, run, task, stored, terms))
+        with steps.deadline.for_others(services.gate, run):
+            await services.wait(partial(_add_turn, services, run, task, stored, terms))
     steps.replay.report(f"it consumed the message {consumed} but did not use it, so that is queued again as {task}")
 
 
 def _add_turn(
-    services: HandlerServices, run: Run, task: str, payload: bytes, terms: Terms, reply: Callable[[int], None]
+    services: HandlerServices, run: Run, task: str, payload: bytes, terms: Terms, reply: Callable[[], None]
 ) -> None:
     check_run(run)
-    reply(services.inbox.add(task, run.spec.kind, payload, terms))
+    services.commits.commit(run, partial(services.inbox.add, task, run.spec.kind, payload, terms), reply)

@@ -273,6 +273,7 @@ class Engine(Parts):
         self.gate.until = self.membership.act_until()
         self.erasures.confirm()  # before anything can start, since the last turn may have asked for an erasure
         self.erasures.queue.pump()
+        has_texts = not (self.late_edits.updates or self.late_edits.sessions) or self.late_edits.catch_up()
         self.majority.tick()
         self.fenced.tick()
         self.executor.refresh("fenced")
@@ -291,7 +292,8 @@ class Engine(Parts):
                 self.merges.scan()
                 self.deletions.queue.pump()
                 self.cancellations.pump()
-                self.claims.pump()
+                if has_texts:
+                    self.claims.pump()
         if self.membership.settled_durably:
             self.listeners.begin()
             settled = self._wait_settled
@@ -300,6 +302,8 @@ class Engine(Parts):
                 reply()
         self.barrier.pump()
         self.inbox.pump()
+        if self.intake.unconfirmed:
+            self.intake.confirm()
         self.intake.turns.pump(self.watchdog.refusal)
         self.confirmations.pump()
         self.ledger.batch.pump()

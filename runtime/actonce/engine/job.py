@@ -51,7 +51,7 @@ from actonce.tasks.executor import Finished
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_terms import with_functions
 from actonce.tasks.values import check_reads
-from actonce_crdt import Note, pack_value, unpack_value
+from actonce_crdt import HISTORY_VERSION, Note, pack_value, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
@@ -84,6 +84,8 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
             with anyio.move_on_after(MISSING_BLOB_WAIT_S):
                 await services.values.load(run.missing_blob.encode(), run)
             ended = READ_AGAIN
+        if run.spec.guard == "majority" and run.writes and services.memory.mesh_version < HISTORY_VERSION:
+            await services.wait(partial(services.barrier.when_safe, run))
         if _is_effect(run) and not services.gate.is_open(run):
             await services.wait(lambda reply: services.barrier.when_open(run, reply))
         how = ended  # not earlier: who is cancelled while it waits has written nothing

@@ -31,6 +31,7 @@ from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
+from actonce.tasks.commits import Commits
 from actonce.tasks.executor import Executor
 from actonce.tasks.readiness import Terms
 from actonce.tasks.values import Values
@@ -82,6 +83,7 @@ class HandlerServices(ThreadBridge):
     agent: Agent
     gate: Gate
     barrier: ReplicationBarrier
+    commits: Commits
     executor: Executor
     steps: Steps
     inbox: Submissions

@@ -47,6 +47,7 @@ from actonce.features.effects.outbox import Outbox
 from actonce.features.effects.resends import Resends
 from actonce.features.effects.stalls import Stalls
 from actonce.features.endings.api import EndingServices
+from actonce.features.endings.overruling import Overruling
 from actonce.features.endings.service import Endings
 from actonce.features.memory.corrector import Corrector
 from actonce.features.memory.merges import Merges
@@ -97,6 +98,7 @@ from actonce.mesh.followers.dissemination import Dissemination
 from actonce.mesh.followers.link_router import LinkRouter
 from actonce.mesh.gossip import Gossip
 from actonce.mesh.isolation import Isolation
+from actonce.mesh.late_edits import LateEdits
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.routes import Routes
@@ -119,6 +121,7 @@ from actonce.tasks.cancellations import Cancellations
 from actonce.tasks.children import Children
 from actonce.tasks.claims import Claims
 from actonce.tasks.commands import TaskCommands
+from actonce.tasks.commits import Commits
 from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls
@@ -130,6 +133,7 @@ from actonce.tasks.intake import Intake
 from actonce.tasks.minority import Minority
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Terms
+from actonce.tasks.sealing import Sealing
 from actonce.tasks.slots import ShortageLog
 from actonce.tasks.stall_holds import StallHolds
 from actonce.tasks.throughput import Throughput
@@ -257,6 +261,14 @@ class Parts:
             texts=self.texts,
             versions=self.versions,
             note=self.note,
+        )
+        self.late_edits = LateEdits(
+            now=self.world.now,
+            ledger=self.ledger,
+            texts=self.texts,
+            membership=self.membership,
+            gossip=self.gossip,
+            archive_sync=self.archive_sync,
         )
         self.routes = Routes(
             world=self.world,
@@ -414,6 +426,9 @@ class Parts:
             stalls=self.engine_stalls,
             kinds=self.agent.tasks,
         )
+        self.commits = Commits(
+            world=self.world, ledger=self.ledger, texts=self.texts, barrier=self.barrier, electorate=self.electorate
+        )
         self.executor = Executor(
             world=self.world,
             settings=self.settings,
@@ -426,6 +441,8 @@ class Parts:
             barrier=self.barrier,
             turns=self.turns,
             stalls=self.engine_stalls,
+            commits=self.commits,
+            sealing=Sealing(ledger=self.ledger, barrier=self.barrier, majority=self.majority),
         )
         self.claims = Claims(
             world=self.world,
@@ -494,6 +511,8 @@ class Parts:
             ledger=self.ledger,
             confirmations=self.confirmations,
             watchdog=self.watchdog,
+            agent=self.agent,
+            minority=self.minority,
         )
         self.values = Values(world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor)
         self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
@@ -614,7 +633,9 @@ class Parts:
         )
         self._build_conversations()
         self.taking = Taking(ledger=self.ledger, queues=self.turns, steps=self.steps)
-        self.messages = Messages(ledger=self.ledger, queues=self.turns, waits=self.waits, taking=self.taking)
+        self.messages = Messages(
+            ledger=self.ledger, queues=self.turns, waits=self.waits, taking=self.taking, commits=self.commits
+        )
         self.signals = Signals(
             world=self.world,
             settings=self.settings,
@@ -683,6 +704,7 @@ class Parts:
             schedules=self.schedules,
             steps=self.steps,
             barrier=self.barrier,
+            commits=self.commits,
             confirmations=self.confirmations,
             limit_s=self.settings.submit_timeout_s,
         )
@@ -716,6 +738,15 @@ class Parts:
             commands=self.commands,
             memory=self.memory,
             conversations=self.conversations,
+        )
+        self.overruling = Overruling(
+            wall=self.world.wall,
+            agent=self.agent,
+            ledger=self.ledger,
+            executor=self.executor,
+            sleepers=self.claims.sleepers,
+            steps=self.steps,
+            note=self.note,
         )
         self.expiry_notices = ExpiryNotices(
             agent=self.agent, ledger=self.ledger, store=self.memory.store, default_s=self.settings.retention_s
@@ -822,6 +853,7 @@ class Parts:
             agent=self.agent,
             gate=self.gate,
             barrier=self.barrier,
+            commits=self.commits,
             executor=self.executor,
             steps=steps,
             inbox=self.inbox,
@@ -858,7 +890,9 @@ class Parts:
                 values=self.values,
                 telemetry=self.telemetry,
             ),
-            for_endings=EndingServices(world=self.world, endings=self.endings, barrier=self.barrier),
+            for_endings=EndingServices(
+                world=self.world, endings=self.endings, barrier=self.barrier, commits=self.commits
+            ),
             for_messages=MessageServices(
                 world=self.world, messages=self.messages, taking=self.taking, values=self.values
             ),
@@ -1012,12 +1046,17 @@ class Parts:
         self.majority.granted.subscribe(self.claims.granted)
         self.majority.vouched.subscribe(partial(self.executor.refresh, "majority"))
         self.barrier.needs_majority.subscribe(self.keepers.want)
+        if self._guarded and not self.follow:
+            self.ledger.edit_read.subscribe(self.late_edits.edit_read)
+            self.gossip.archive_needed.subscribe(self.late_edits.archive_needed)
         self.keepers.asking.subscribe(self.gossip.ask_kept)
         self.fenced.granted.subscribe(self.claims.granted)
         self.fenced.lock_lost.subscribe(lambda task: self.claims.changed([task]))
 
         # Tasks
         self.admission.pause_changed.subscribe(self.control.pause_for_disk)
+        self.commits.concluded.subscribe(self.executor.published)
+        self.commits.stalled.subscribe(self.executor.commit_stalled)
         self.executor.slot_freed.subscribe(wake)
         self.executor.starting.subscribe(self.streams.run_started)
         self.claims.taking_over.subscribe(self.poison.taken_over)
@@ -1027,6 +1066,7 @@ class Parts:
 
         # Features
         self.corrector.work_found.subscribe(wake)
+        self.ledger.failures_read.subscribe(self.overruling.failures_read)
         self.ledger.correcting.subscribe(self._correct_memory)
         self.services.steps.recorded.subscribe(self.streams.step_recorded)
         self.services.steps.replayed.subscribe(self.streams.step_replayed)
@@ -1041,6 +1081,7 @@ class Parts:
             partial(warn_of_long_history, world=self.world, ledger=self.ledger, steps=self.steps)
         )
         self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self._rescan_reminders))
+        self.executor.failing.subscribe(self.endings.task_failing)
         self.executor.ended.subscribe(self.taking.task_ended)
         self.executor.ended.subscribe(self.endings.task_ended)
         self.executor.ended.subscribe(self.replacements.task_ended)

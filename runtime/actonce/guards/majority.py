@@ -332,6 +332,16 @@ class Majority:
         contacts = [self._contacts.get(voter, -math.inf) for voter in map(voter_of, grants) if voter not in closed]
         return sorted(contacts)[-version.majority] if len(contacts) >= version.majority else -math.inf
 
+    def readers_of(self, clocks: Mapping[int, int]) -> frozenset[Member]:
+        """Return the other voters' processes that have read these clocks."""
+        return frozenset(peer.member for peer in self._electorate.open_peers().values() if peer.covers(clocks))
+
+    def is_kept_by(self, members: frozenset[Member], clock: int) -> bool:
+        """Whether we and those of these processes that have confirmed this clock of ours are a majority."""
+        electorate = self._electorate
+        count = sum(peer.member in members and peer.kept >= clock for peer in electorate.open_peers().values())
+        return electorate.version is not None and count + electorate.counts_itself >= electorate.version.majority
+
     def _count_kept(self, version: Version, clock: int, others: Mapping[int, int]) -> int:
         count = int(self._electorate.counts_itself and self._ledger.durable_clock >= clock)
         for peer in self._electorate.open_peers().values():

@@ -138,6 +138,9 @@ class Voting:
         others = [(granted, grant) for granted, grant in known if holder(grant) != member]
         name, journal = self._electorate.me
         over = max([self._turns.previous_epoch(state, member), *(grant.epoch for _, grant in others)])
+        for grant in state.grants:  # this grant replaces one under which the claimant may not have caught up
+            if state.waiting is None or state.waiting.epoch < grant.epoch:
+                over = max(over, grant.over)
         stamp = self._ledger.stamp()
         self.refused.pop(task, None)
         clock = self._ledger.clock_after_write

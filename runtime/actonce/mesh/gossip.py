@@ -155,6 +155,8 @@ class Gossip:
         """Traffic since the start: frames and bytes sent, updates refused, gaps, asks, overflows."""
         self._acks: dict[str, None] = {}
         self.discovery = Discovery(world, membership, metadata.address)
+        self.archive_needed: Event[[PeerSession]] = Event()
+        """An update of this peer waits until we have read its archive."""
         self._kept: dict[int, int] = {}
         self.request: GuardedAppend | None = None
         """The message whose update is being integrated, if it says which reply its sender needs."""
@@ -431,6 +433,7 @@ class Gossip:
         except UpdateSkips:
             if not text:  # else it is a push that overtook others, and anti-entropy brings it again
                 self.archive_sync.hold(session, lambda: self._release(session, update))
+                self.archive_needed.emit(session)
             return
         except UpdateGap:
             self.counts["gaps"] += 1

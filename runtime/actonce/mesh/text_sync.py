@@ -99,6 +99,12 @@ class TextSync:
         self._peer(session).is_read = False
         self.digest(session, theirs)
 
+    def read_again(self, session: PeerSession) -> None:
+        """Make `lacks` true until our texts equal the peer's, or it has answered a request for them."""
+        self._peer(session).is_read = False
+        if self.lacks(session):
+            self.ask(session)
+
     def answered(self, session: PeerSession) -> None:
         """The peer's answer to a `TextAsk` was integrated."""
         self._peer(session).is_read = True

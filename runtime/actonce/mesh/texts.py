@@ -6,20 +6,25 @@ keeps both or neither. A ledger entry records who edited, when and for which tas
 edit, and the history holds earlier ones until they are compacted.
 
 Not guaranteed: that both arrive together by anti-entropy on a new link, where the entries come first. If the only
-replica with the edit dies in between, the edit is missing until that replica returns.
+replica with the edit dies in between, the edit is missing until that replica returns. `late_edits.py`
+closes that gap for guarded tasks.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
+from hashlib import blake2b
 
 from actonce.core.journal import TEXT, Row
 from actonce.mesh.wire.messages import Edit, Push
 from actonce.storage.ledger import Ledger
+from actonce.storage.proposals import Staged
 from actonce.storage.scopes import scope_of_name
 from actonce.storage.slots import slot_of_scope
-from actonce_crdt import TextDelta, TextDocument, UpdateGap, Version, merge_text_updates
+from actonce_crdt import TextDelta, TextDocument, UpdateGap, UpdateInvalid, Version, merge_text_updates
 from actonce_crdt.drafts import Piece
+from actonce_crdt.text_forks import TextFork
+from actonce_crdt.wire import CLIENT_MAX
 
 GENERATION = "\x01"
 """In the document, a text of an erased conversation has this and `Erase.until` behind its name. Characters have no
@@ -36,6 +41,10 @@ class Texts:
         """Of this turn: not on the way to the disk yet."""
         self._going: dict[bytes, bytes] = {}
         """Update of the ledger -> what changed in the texts with it, on the way to the disk."""
+        self.is_integrating = False
+        """The entries that the ledger is reading have come with their edits."""
+        self._idle_forks: list[TextFork] = []
+        """The forks whose edits are all published. One whose edit we never publish is dropped, with its client id."""
 
     def read(self, name: str) -> Version:
         """A text as it is now."""
@@ -58,6 +67,7 @@ class Texts:
 
     def empty_erased(self, scopes: Container[str]) -> Iterator[None]:
         """Empty the erased texts in these scopes, and yield after each. The caller takes a snapshot next."""
+        self._idle_forks.clear()
         for stored in [name for name in self.document.names if scope_of_name(name) in scopes or self._is_foreign(name)]:
             version = self.document.read(stored)
             if version.text and self._is_erased(stored):
@@ -73,6 +83,29 @@ class Texts:
         delta = self.document.edit(self._stored_name(name), base, number, tuple(pieces))
         self._fresh.append(delta)
         return delta
+
+    def stage(self, staged: Staged, name: str, base: str, number: int, pieces: Iterable[Piece]) -> tuple[int, int]:
+        """Prepare an edit for `publish`. Returns how much it adds and deletes."""
+        if staged.fork is None:
+            staged.fork = self._idle_forks.pop() if self._idle_forks else TextFork(self._new_client_id())
+        return self.document.edit_fork(staged.fork, self._stored_name(name), base, number, tuple(pieces))
+
+    def _new_client_id(self) -> int:
+        unique = f"{self._ledger.client_id}.{self._ledger.stamp()}".encode()
+        return 1 + int.from_bytes(blake2b(unique, digest_size=8).digest()) % CLIENT_MAX
+
+    def publish(self, staged: Staged) -> bool:
+        """Make the edits of a proposal, as `edit` does. Returns False if they do not fit the texts that we have."""
+        if staged.body.text:
+            try:
+                delta = self.document.parse(staged.body.text)
+            except (UpdateGap, UpdateInvalid):
+                return False
+            self._screen(self.document.take(delta))
+            self._fresh.append(delta)
+        if staged.fork is not None:
+            self._idle_forks.append(staged.fork)
+        return True
 
     def replace(self, stored: str, text: str) -> bool:
         """As `edit`, for a whole text by its name in the document. Returns whether it has changed."""
@@ -121,5 +154,9 @@ class Texts:
             UpdateInvalid, UpdateGap, DocumentPoisoned: as of `Ledger.integrate`.
         """
         delta = self.document.parse(text)
-        self._ledger.integrate(update, [Row(TEXT, delta.update)] if delta else [])
+        self.is_integrating = True
+        try:
+            self._ledger.integrate(update, [Row(TEXT, delta.update)] if delta else [])
+        finally:
+            self.is_integrating = False
         self._screen(self.document.take(delta))

@@ -23,13 +23,34 @@ from actonce.model.home_only import IMPORT_MARKERS, HomeOnly, HomeUses
 from actonce.model.outages import Outage
 from actonce.model.schedule import STORED_MARK
 from actonce.model.writes import Write
-from actonce_crdt import BlobRef, EffectState, Policy, State, Step, TaskState, Turn, is_diagnostic
+from actonce_crdt import (
+    BlobRef,
+    EffectState,
+    Note,
+    Policy,
+    State,
+    Step,
+    TaskState,
+    Turn,
+    is_diagnostic,
+    read_note,
+    unpack_value,
+)
 
 
 def is_reminder(state: TaskState) -> bool:
     """Whether a turn is the occurrence of a schedule. A message has no start time, whatever its key."""
     task = state.task
     return task is not None and bool(task.not_before_ms) and task.key.startswith(task.kind + STORED_MARK)
+
+
+def retried_epoch(task: TaskState, state: State) -> int:
+    """Return the epoch up to which an operator has asked for a retry, or -1. Only that relaxes a replay."""
+    if task.reopen is None:
+        return -1
+    overruled = (Note.OVERRULED, str(task.reopen.epoch))
+    notes = (step for step in state.steps_of(task.reopen.key) if read_note(step)[:2] == overruled)
+    return next((unpack_value(note.result) for note in notes), task.reopen.epoch)
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
@@ -66,6 +87,8 @@ class Run:
     steps: Sequence[Step] = field(default=(), kw_only=True)
     effects: Sequence[EffectState] = field(default=(), kw_only=True)
     """With `steps`: what earlier runs had recorded when this one began."""
+    is_history_shared: bool = field(default=False, kw_only=True)
+    """Every member in play has read its claim and all that it inherits, since its seal has waited for that."""
     turn: Turn | None = field(default=None, kw_only=True)
     """Set if the task belongs to a conversation."""
     conversation: str = field(default="", kw_only=True)
@@ -80,6 +103,8 @@ class Run:
     """For `Finished.unseen_steps`. Written by the handler loop."""
     revoked: bool = False
     """Another replica has the task: no further effect may be sent."""
+    is_last: bool = field(default=False, kw_only=True)
+    """It has ended or was cancelled, and this replica is committing the task's outcome."""
     unloaded: bool = False
     """It was revoked because it only waited. The same attempt is replayed when the wait ends."""
     gathered: dict[str, None] = field(default_factory=dict)
@@ -193,6 +218,10 @@ class Gate:
         """Whether the claim still wins, contact is fresh, and no emergency stop applies."""
         ordered = self.halted or run.spec.kind in self.halted_kinds
         return not run.revoked and not self.shut and not ordered and self._now() < min(self.until, run.until)
+
+    def has_lease(self, run: Run) -> bool:
+        """Whether the run's guard cannot have given its task to another replica yet."""
+        return self._now() < run.until
 
     def enter(self, effect: object, run: Run) -> None:
         """Register an effect that is about to be sent; it is in flight until `arrived`.

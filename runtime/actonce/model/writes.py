@@ -56,9 +56,17 @@ class Wipe:
     upto: str = ""
     tallies: tuple[Tally, ...] = ()
     """The totals of the counter under that name, as they were read."""
+    spared: Context = ()
+    """Author and stamp of each write that `seen` covers, but that nobody could read because it was only proposed."""
 
 
 Write = Put | Count | Revision | Wipe
+
+
+def seen_before(seen: Context, writes: Context) -> Context:
+    """Lower the stamps in `seen` until they cover none of the writes with these authors and stamps."""
+    first = dict(sorted(writes, reverse=True))
+    return tuple((author, min(stamp, first[author] - 1) if author in first else stamp) for author, stamp in seen)
 
 
 def only_adds(write: Write) -> bool:

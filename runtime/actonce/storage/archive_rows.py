@@ -2,7 +2,8 @@
 
 A row's data is the msgpack array `[damaged_at, *entries]`, with the encoded entries in sorted order, so replicas that
 hold the same entries hold the same bytes. A task's row is the set of all its entries, including those that lost: they
-are its history. A memory row holds only the entries that make up the joined state of its key.
+are its history. Only spent proposals are left out. A memory row holds only the entries that make up the joined state of
+its key.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ from actonce_crdt.blobs import all_blob_refs
 from actonce_crdt.entries import reencode
 from actonce_crdt.erasure.state import ERASE_PREFIX, join_erasures
 from actonce_crdt.hashing import feed
+from actonce_crdt.history.proposals import spent_parts
 from actonce_crdt.memory.clears import lift_clears
 from actonce_crdt.memory.state import lift_cell, lift_cells, lift_tallies
 
@@ -136,6 +138,11 @@ class Contents:
     def join(self, other: Contents) -> Contents:
         """The union with another replica's row. A complete row repairs an incomplete one."""
         return Contents({**self.entries, **other.entries}, min(self.damaged_at, other.damaged_at))
+
+    def without_spent_proposals(self) -> Contents:
+        """Drop the proposals that are over, so that a row keeps no second copy of results, payloads and memory."""
+        spent = spent_parts(self.records)
+        return Contents({data: one for data, one in self.entries.items() if one not in spent}, self.damaged_at)
 
     def view(self) -> State:
         """The entries folded into a state of their own."""

@@ -27,6 +27,7 @@ from actonce.storage.batching import Batch
 from actonce.storage.dormant import DormantTasks
 from actonce.storage.eraser import Eraser
 from actonce.storage.expiry import Expiry
+from actonce.storage.proposals import Staged
 from actonce.storage.residency import Residency
 from actonce.storage.retention import Retention, RetentionRules
 from actonce.storage.slots import HeldSlots, slot_of_task
@@ -38,9 +39,11 @@ from actonce_crdt import (
     LAYOUT_KEY,
     VERSION,
     VERSION_KEY,
+    Cell,
     Change,
     Cut,
     Document,
+    Done,
     Doubt,
     EntryId,
     EntryInvalid,
@@ -49,6 +52,7 @@ from actonce_crdt import (
     HybridClock,
     Intent,
     MeshVersion,
+    Proposal,
     Receipt,
     Record,
     Reopen,
@@ -66,7 +70,7 @@ from actonce_crdt import (
 from actonce_crdt.buckets import Standing
 from actonce_crdt.erasure.stubs import has_stub
 
-_PROGRESS = frozenset({Step, Intent, Receipt, Doubt})
+_PROGRESS = frozenset({Step, Intent, Receipt, Doubt, Proposal})
 
 
 class SideRows(Protocol):
@@ -123,6 +127,12 @@ class Ledger:
         """The keys of steps, effects and expected grants: most entries, and of concern to few. Follows `changed`."""
         self.integrated: Event[[bytes, tuple[int, ...]]] = Event()
         """A peer's update that brought entries, and the client ids of their authors. Precedes `changed`."""
+        self.failures_read: Event[[list[str], frozenset[str]]] = Event()
+        """The tasks of which a peer has brought a failure, and those that were dormant until then. Precedes `changed`,
+        and subscribers may write."""
+        self._failed: list[str] = []
+        self.edit_read: Event[[Cell]] = Event()
+        """An update has brought this record of a task's edit of a text. Subscribers must not write."""
         self.correcting: Event[[]] = Event()
         """A peer's update has been read. Follows `changed`, and subscribers may write."""
         self.integration_lock = world.new_mutex()
@@ -185,6 +195,8 @@ class Ledger:
         self.batch = Batch(world, self.flush)
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
         self.client_id = client_id
+        self.staged: Staged | None = None
+        """Set during `stage`."""
 
     # Own entries
 
@@ -197,8 +209,11 @@ class Ledger:
             above = max(above, self.archive.head.erased_until(self.name))
         return self.clock.tick(self._world.wall(), above)
 
-    def write(self, record: Record) -> int:
+    def write(self, record: Record, data: bytes = b"") -> int:
         """Add an entry of ours. Returns the clock that must be durable, or acknowledged, for it to be so.
+
+        Args:
+            data: the record's bytes, if they are known to be valid.
 
         Raises:
             NotAMember: this replica only follows.
@@ -206,9 +221,13 @@ class Ledger:
         """
         self.check_writes()
         try:
-            data = encode(record)
+            data = data or encode(record)
         except EntryInvalid as error:
             raise PayloadInvalid(f"this cannot be stored: {error}") from None
+        if self.staged is not None and type(record) is not Step:
+            self.staged.records.append(record)
+            self.staged.body.entries.append(data)
+            return self.next_clock
         self._declare_version()
         self.residency.prepare(record)
         is_progress = type(record) in _PROGRESS or (type(record) is Grant and self._is_expected(record))
@@ -225,6 +244,15 @@ class Ledger:
         else:
             self._announce([record.key, *self.state.take_flipped()], [])
         return self.next_clock
+
+    def stage(self, write: Callable[[], object], staged: Staged) -> Staged:
+        """Call `write`, and collect its entries instead of adding them. Only steps and notes are added as usual."""
+        self.staged = staged
+        try:
+            write()
+        finally:
+            self.staged = None
+        return staged
 
     def _is_expected(self, grant: Grant) -> bool:
         """Whether a grant that is about to be added is for an open task's standing claim, as all its others are."""
@@ -250,6 +278,15 @@ class Ledger:
             self.changed.emit(keys)
         if progress:
             self.progressed.emit(progress)
+
+    def _announce_failures(self, keys: list[str]) -> list[str]:
+        """Emit `failures_read`. Returns the keys with those of the loaded tasks, which no subscriber must announce."""
+        failed = self._failed
+        self._failed = []
+        were_dormant = frozenset(self.residency.loaded)
+        keys = self._with_loaded(keys)
+        self.failures_read.emit(failed, were_dormant)
+        return keys
 
     def _add(self, record: Record, data: bytes) -> None:
         self.batch.add(data)
@@ -564,6 +601,9 @@ class Ledger:
         for key, contents in parsed:
             if not is_task_key(key) and (erasure := erasure_in(contents)) is not None:
                 self.eraser.learn(erasure)
+            if any(type(record) is Done and not record.ok for record in contents.entries.values()):
+                self.residency.load(subject(key))
+                self._failed.append(subject(key))
             repairs = key in self.archive.incomplete
             if repairs or not (is_task_key(key) and self.expiry.may_forget(subject(key), contents)):
                 keys += self.residency.merge(key, contents, horizon)
@@ -575,6 +615,7 @@ class Ledger:
         self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.wall())
         self.archive.commit()
         self.archive.referenced.emit([digest for _, contents in parsed for digest in contents.blobs])
+        keys = self._announce_failures(keys)
         self.changed.emit(self._with_loaded(keys))
         if self.eraser.news:
             self.erasure_read.emit()
@@ -605,6 +646,8 @@ class Ledger:
             self.journal_bytes += len(change.update)
             self.forgotten += [entry.log for entry in change.added].count(self.name)
             self.integrated.emit(change.update, change.advanced)
+            if self._failed:
+                keys = self._announce_failures(keys)
             self._announce(keys, progress)
             self.correcting.emit()
         if self.eraser.news:
@@ -647,11 +690,16 @@ class Ledger:
             is_progress = type(record) in _PROGRESS or (type(record) is Grant and self._is_expected(record))
             add(entry.id, record)
             added.append(record)
+            if type(record) is Done and not record.ok and not replayed:
+                self._failed.append(record.key)
             if not is_progress:
                 keys[record.key] = None
             elif record.key not in keys or type(record) is not Grant:
                 progress[record.key] = None
         self.clock.observe(newest, wall)
+        for record in added:  # after the loop above, since its proposal may be in a later chain
+            if type(record) is Cell and record.task and record.key.startswith("t:"):
+                self.edit_read.emit(record)
         if VERSION_KEY in keys:
             self._follow_version()
         removed: dict[EntryId, Record] = {}

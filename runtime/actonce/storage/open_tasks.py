@@ -70,12 +70,13 @@ def _due_ms(state: TaskState, records: Iterable[Record]) -> int:
         return state.task.not_before_ms
     signals = [one for one in records if type(one) is Signal and one.stamp > state.task.stamp]
     conditions = state.suspended.waits if state.suspended is not None else []
-    if any(_may_have_ended(condition, signals) for condition in conditions):
+    if any(may_have_ended(condition, signals) for condition in conditions):
         return 0
     return min((condition.until_ms or NEVER for condition in conditions), default=0)
 
 
-def _may_have_ended(condition: Condition, signals: list[Signal]) -> bool:
+def may_have_ended(condition: Condition, signals: list[Signal]) -> bool:
+    """Whether a wait may have ended by something other than its deadline or a message."""
     if condition.source == AWAITS_SIGNAL:
         return len({one.id for one in signals if one.name == condition.name}) > condition.mark
     return condition.source not in ("sleep", "message")

@@ -17,6 +17,7 @@ from actonce.core.archive import ArchiveRow, OpenOrder, OpenTask
 from actonce.core.errors import ArchiveDamaged
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import (
+    DONE,
     NO_CLIENT,
     OPEN,
     Contents,
@@ -38,6 +39,7 @@ from actonce_crdt import (
     EntryId,
     Floor,
     MemoryRecord,
+    Proposal,
     Receipt,
     Record,
     State,
@@ -47,6 +49,7 @@ from actonce_crdt import (
     is_settled,
 )
 from actonce_crdt.erasure.stubs import stub
+from actonce_crdt.history.proposals import spent_parts
 from actonce_crdt.horizon.state import passes
 
 _MEMORY = MemoryRecord.__args__
@@ -225,8 +228,12 @@ class Residency:
         if row.state == OPEN:
             self.idle[task] = None
         ids = self._archived_ids.setdefault(task, {})
-        for record in contents.records:
-            if record not in ids:
+        records = contents.records
+        spent = spent_parts(records) if Proposal in map(type, records) else set()
+        for record in spent & ids.keys():
+            self._state.remove(ids.pop(record))
+        for record in records:
+            if record not in ids and record not in spent:
                 entry_id = ids[record] = (NO_CLIENT, next(self._ids))
                 if record in present:
                     self._state.add_copy(entry_id, record)
@@ -323,6 +330,8 @@ class Residency:
         return row
 
     def _write(self, key: str, contents: Contents, before: ArchiveRow | None) -> ArchiveRow:
+        if Proposal in map(type, contents.entries.values()):
+            contents = contents.without_spent_proposals()
         row = make_row(key, contents)
         if row != before:
             self.memory.correct(contents.records)
@@ -337,6 +346,8 @@ class Residency:
         rest = present.keys() - gone.keys()
         staying = {present[one] for one in rest - unflushed}
         lost = [record for record in gone.values() if record not in staying]
+        if task in self.rows and self.rows[task].state == DONE:
+            lost = [record for record in lost if type(record) is not Proposal]
         in_document = any(client != NO_CLIENT for client, _ in rest)
         if lost and self._is_worth_archiving(task, lost):
             records = {record for one, record in present.items() if one not in unflushed}

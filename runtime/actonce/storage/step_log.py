@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from actonce_crdt import Step, TaskState
+from actonce_crdt import EntryId, Record, Step, TaskState
 
 
 class StepRecords(Protocol):
     """The step records of a `State`."""
+
+    @property
+    def ignored(self) -> Mapping[str, Mapping[EntryId, Record]]: ...
 
     def steps_of(self, task: str, /) -> Sequence[Step]: ...
 

@@ -40,6 +40,7 @@ class _Pending:
     heard_after: float = -math.inf
     """We must have read all that every member in play had read at this time, on our clock."""
     skips_distant: bool = False
+    needs_lease: bool = False
 
 
 class ReplicationBarrier:
@@ -78,6 +79,13 @@ class ReplicationBarrier:
         That member does not go on without one of those who have read it: see `may_have_acted_alone`.
         """
         self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, skips_distant=True))
+
+    def when_committed(self, run: Run, reply: Callable[[], None]) -> None:
+        """Like `when_safe_nearby`, and the claim's lease holds after that. Every successor then inherits the entries.
+
+        Confirmations alone do not show that: voters also store what a superseded run has written.
+        """
+        self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, skips_distant=True, needs_lease=True))
 
     def when_replicated(self, clock: int, run: Run, reply: Callable[[], None]) -> None:
         """Like `when_safe`, for our entries below `clock` only."""
@@ -145,6 +153,8 @@ class ReplicationBarrier:
         if not self._have_read(members, pending.also):
             return False
         if pending.heard_after > -math.inf and not self._have_answered(members, pending.heard_after):
+            return False
+        if pending.needs_lease and not self._gate.has_lease(pending.run):
             return False
         return self._guards.of(pending.run.spec.kind).kept(pending.run, pending.clock, pending.also)
 

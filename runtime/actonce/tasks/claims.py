@@ -179,9 +179,11 @@ class Claims:
                 self._rescan.mark_dirty(task)
 
     def _must_stop(self, task: str, state: TaskState) -> bool:
-        """A run of a frozen slot is left to `Cell.pump`, which lets its effects end."""
-        if self._ledger.slots.stops(state) and ((run := self._executor.running.get(task)) is None or run.revoked):
-            return True
+        """A run of a frozen slot is left to `Cell.pump`, which lets its effects and its commit end."""
+        if self._ledger.slots.stops(state):
+            run = self._executor.committing.get(task) or self._executor.running.get(task)
+            if run is None or run.revoked:
+                return True
         return self._ledger.is_blocked(task) and state.cancel is None
 
     def _let_sleep(self, task: str) -> None:

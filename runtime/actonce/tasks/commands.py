@@ -14,6 +14,7 @@ from actonce.core.errors import NoSuchTask, WrongState
 from actonce.mesh.membership import Membership
 from actonce.model.sources import POLLER
 from actonce.storage.ledger import Ledger
+from actonce.storage.proposals import due_proposals
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.sleepers import is_held
 from actonce_crdt import Cancel, Done, Record, Reopen, TaskState, is_erased, pack_value
@@ -39,7 +40,7 @@ class TaskCommands:
         """
         state = self._state(task)
         if state.done is not None:
-            reply(state.done.how or ("done" if state.done.ok else "failed"))
+            reply(_state_after(state.done))
             return
         assert state.task is not None
         kind = state.task.kind
@@ -52,7 +53,11 @@ class TaskCommands:
         command: Record = Cancel(task, stamp, me, epoch)
         if not able:  # nobody would write its outcome
             command = Done(task, stamp, me, epoch, False, pack_value("it was cancelled"), "cancelled")
-        self._write(command, "cancelled", reply)
+        if able and any(staged.outcome for staged in due_proposals(self.ledger.state, task)):
+            self.ledger.write(command)  # it counts only if the proposed outcome does not
+            self.inbox.result(task, lambda done: reply(_state_after(done)))
+        else:
+            self._write(command, "cancelled", reply)
 
     def retry(self, task: str, reply: Reply, *, prepare: Callable[[int], None] | None = None) -> None:
         """Give a failed, quarantined, cancelled, dropped or held task a fresh set of attempts.
@@ -115,3 +120,7 @@ class TaskCommands:
     def _write(self, record: Record, outcome: str, reply: Reply) -> None:
         clock = self.ledger.write(record)
         self.inbox.when_kept(clock, lambda: reply(outcome))
+
+
+def _state_after(done: Done) -> str:
+    return done.how or ("done" if done.ok else "failed")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
@@ -19,14 +19,17 @@ from actonce.model.agent import Agent, TaskSpec
 from actonce.model.failures import is_hook, is_success_or_merged
 from actonce.model.outages import Outage, counted_attempts, error_of, outage_backoff_s, outage_of, stored_error
 from actonce.model.reclaim import RECLAIM
-from actonce.model.run import Run
+from actonce.model.run import Run, retried_epoch
 from actonce.model.writes import Write
 from actonce.storage.ledger import Ledger
+from actonce.storage.proposals import Body
 from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.commits import Commits
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.engine_stalls import EngineStalls
 from actonce.tasks.poison import WAITED_LONG_S, Poison
 from actonce.tasks.readiness import failed_before
+from actonce.tasks.sealing import Sealing
 from actonce.tasks.slots import Pool, Slots
 from actonce.tasks.trials import Trials
 from actonce.tasks.turn_queues import TurnQueues
@@ -103,7 +106,11 @@ class Executor:
         barrier: ReplicationBarrier,
         turns: TurnQueues,
         stalls: EngineStalls,
+        commits: Commits,
+        sealing: Sealing,
     ) -> None:
+        self._commits = commits
+        self._sealing = sealing
         self._stalls = stalls
         self._turns = turns
         self._world = world
@@ -119,8 +126,13 @@ class Executor:
         """A worker slot came free."""
         self.starting: Event[[Run]] = Event()
         """The handler of this run is about to be launched."""
+        self.failing: Event[[Done, Finished]] = Event()
+        """We are about to write this failure. What a subscriber writes is committed with it."""
         self.ended: Event[[Done, Finished]] = Event()
-        """We have written this outcome. What a subscriber writes goes into the same update."""
+        """We have written this outcome. What a subscriber writes goes into the same update.
+
+        Several replicas may publish one outcome, so a second copy of those entries must change nothing.
+        """
         self.launcher: Port[HandlerLauncher] = Port()
         self.memory: Port[MemoryWriter] = Port()
         self.is_withdrawn: Port[Callable[[str], bool]] = Port()
@@ -128,6 +140,8 @@ class Executor:
         self.slots = Slots(world, settings, agent, on_grown=self._freed)
         self.trials = Trials(world=world, ledger=ledger, poison=poison, wake=self.slot_freed.emit)
         self.running: dict[str, Run] = {}
+        self.committing: dict[str, Run] = {}
+        """Runs without a handler, which hold a claim while its seal or its outcome is committed."""
         self._guarded: dict[str, dict[str, Run]] = {"majority": {}, "fenced": {}}
         """By the name of a guard, the runs in `running` that it limits in time."""
         self._retries: dict[str, tuple[Run, Cancel]] = {}
@@ -192,28 +206,83 @@ class Executor:
     @property
     def idle(self) -> bool:
         """Nothing runs, and nothing waits for another attempt."""
-        return not self.running and not self._retries and not self._due
+        return not self.running and not self.committing and not self._retries and not self._due
 
     @property
     def active(self) -> list[str]:
         """The tasks that wait here for their next attempt, or run and are not revoked."""
         return [*(task for task, run in self.running.items() if not run.revoked), *self._retries, *self._due]
 
+    def is_at_work(self, task: str) -> bool:
+        """Whether the task's handler runs here, or its seal or outcome is being committed."""
+        return task in self.running or task in self.committing
+
+    def active_run(self, task: str) -> Run | None:
+        """Return the latest run of a task if that is `active`."""
+        run = self._run(task)
+        return None if run is None or (run.revoked and task in self.running) else run
+
     def has(self, task: str) -> bool:
         """Whether the task runs here, or waits here for its next attempt."""
-        return task in self.running or task in self._retries or task in self._due
+        return task in self.running or task in self.committing or task in self._retries or task in self._due
 
     def start(self, task: str, epoch: int, fence: int) -> None:
         """Begin the attempt that the claim of this epoch is for."""
         self._retries.pop(task, None)
         self._due.pop(task, None)
+        if self._ledger.tasks.resident[task].grants and self._sealing.is_due(task, epoch):
+            run = self._hold(task, epoch, fence)
+            self._sealing.seal(run, partial(self._inherit, run))
+        elif task in self._ledger.state.unpublished:
+            self._inherit(self._hold(task, epoch, fence))
+        else:
+            self._attempt(task, epoch, fence)
+
+    def _hold(self, task: str, epoch: int, fence: int) -> Run:
+        """Keep a claim and a worker slot until `_let_go`. The next task in that slot then reads what was published."""
+        state = self._ledger.tasks.resident[task]
+        assert state.task is not None
+        spec = self._agent.tasks[state.task.kind]
+        run = self.committing[task] = Run(task, spec, b"", epoch, state.attempt + 1, self._world.now(), fence)
+        run.until = self._guards.of(spec.kind).until(run)
+        self.slots.pool_of(spec.kind).runs.add(run)
+        return run
+
+    def _let_go(self, run: Run) -> None:
+        if self.committing.get(run.task) is run:
+            del self.committing[run.task]
+        self.slots.pool_of(run.spec.kind).runs.discard(run)
+
+    def commit_stalled(self, run: Run) -> None:
+        """Release the worker slot of a run in `committing`."""
+        self.slots.pool_of(run.spec.kind).runs.discard(run)
+        self._freed()
+
+    def _inherit(self, run: Run) -> None:
+        self._commits.inherit(run, partial(self._inherited, run))
+
+    def _inherited(self, run: Run) -> None:
+        self._let_go(run)
+        state = self._ledger.task(run.task)
+        may_start = state.cancel is not None or self._controls.may_start(run.spec.kind)
+        if run.revoked or state.done is not None:
+            # Also after an inherited failure: a retry of it may not know of our claim, and would leave it standing.
+            if run.task in self._ledger.tasks.resident:
+                self._guards.of(run.spec.kind).ended(run.task, run.epoch)
+            self._freed()
+        elif self._ledger.slots.stops(state) or not may_start:
+            (self._left if self.leaving else self._due)[run.task] = run
+        else:
+            self._attempt(run.task, run.epoch, run.fence, is_history_shared=run.is_history_shared)
+
+    def _attempt(self, task: str, epoch: int, fence: int, *, is_history_shared: bool = False) -> None:
         state = self._ledger.tasks.resident[task]
         assert state.task is not None
         spec = self._agent.tasks[state.task.kind]
         verdict = self._verdict(state, spec, epoch)
         if verdict is not None:
             how, why = verdict
-            self._write_done(task, epoch, how=how, why=why)
+            self._conclude(task, spec, epoch, how, why)
             return
         attempt = state.attempt + 1
         run = Run(task, spec, state.task.payload, epoch, attempt, self._world.now(), fence)
@@ -221,7 +290,8 @@ class Executor:
         run.last_attempt = attempt + spec.retries - counted_attempts(state)
         if state.tries is not None and spec.retry_for_s is not None:
             run.outage = outage_of(state, self._ledger.state.steps_of(task))
-        run.reopened_epoch = state.reopen.epoch if state.reopen else -1
+        run.reopened_epoch = retried_epoch(state, self._ledger.state) if state.reopen else -1
+        run.is_history_shared = is_history_shared
         run.turn = state.turn
         run.policy = state.policy
         run.until = self._guards.of(spec.kind).until(run)
@@ -296,9 +366,15 @@ class Executor:
     def cancel(self, task: str) -> None:
         """Cancel a task that we run. None of its effects is sent from now on."""
         run = self._run(task)
-        epoch = run.epoch if run is not None else self._ledger.tasks.resident[task].epoch
-        self._write_done(task, epoch, *self._cancellation(self._ledger.tasks.resident[task]))
-        self.revoke(task)
+        state = self._ledger.tasks.resident[task]
+        if run is None or task in self.committing:  # its outcome is proposed, or `_verdict` is still to come
+            return
+        if not self._commits.proposes(run.spec):
+            self._conclude(task, run.spec, run.epoch, *self._cancellation(state))
+            self.revoke(task)
+        elif self.holds(task, state):
+            self._stop(task)
+            self._conclude(task, run.spec, run.epoch, *self._cancellation(state), last=run)
 
     def park(self, run: Run) -> None:
         """Release the run's worker slot while its handler waits for other tasks."""
@@ -389,10 +465,7 @@ class Executor:
             if how.again:
                 (self._left if self.leaving else self._due)[run.task] = run
             elif how.ends(run):
-                if how.result is not None:
-                    # in the same turn, hence in the same update, as the outcome
-                    self.memory.get().write(run.writes, run.task)
-                self._write_done(run.task, run.epoch, how)
+                self._conclude(run.task, run.spec, run.epoch, how, last=run)
             else:
                 self._retry(run, how.error, how.outage)
         elif run in self._interrupted and not self.leaving:
@@ -433,14 +506,23 @@ class Executor:
 
     def revoke_all(self) -> list[str]:
         """Stop everything. The tasks that ran, or waited for another attempt."""
-        tasks = [*self.running, *self._retries, *self._due]
+        tasks = [*self.running, *self.committing, *self._retries, *self._due]
         for task in tasks:
             self.revoke(task)
         return tasks
 
     def revoke(self, task: str) -> None:
         """Somebody else has the task, or it is done: cancel the handler. Its effects are refused from now on."""
-        waiting = self._due.pop(task, None)
+        run = self._stop(task)
+        state = self._ledger.tasks.resident.get(task)
+        if run is not None and state is not None and state.done is None:
+            self._guards.of(run.spec.kind).ended(task, run.epoch)
+
+    def _stop(self, task: str) -> Run | None:
+        """Stop all work on a task, but keep its claim. Returns the run that was stopped, if any."""
+        waiting = self._due.pop(task, None) or self.committing.pop(task, None)
+        if waiting is not None:
+            waiting.revoked = True
         retry = self._retries.pop(task, None)
         if retry is not None:
             waiting = retry[0]
@@ -451,11 +533,8 @@ class Executor:
             run.revoked = True
             if run.job is not None:
                 run.job.cancel()
-        else:
-            run = waiting
-        state = self._ledger.tasks.resident.get(task)
-        if run is not None and state is not None and state.done is None:
-            self._guards.of(run.spec.kind).ended(task, run.epoch)
+            return run
+        return waiting
 
     def holds(self, task: str, state: TaskState) -> bool:
         """Whether the claim under which we run the task is still valid.
@@ -469,15 +548,15 @@ class Executor:
 
     def _run(self, task: str) -> Run | None:
         """What runs here, or waits here for its next attempt."""
-        run = self.running.get(task) or self._due.get(task)
+        run = self.committing.get(task) or self.running.get(task) or self._due.get(task)
         return self._retries[task][0] if run is None and task in self._retries else run
 
-    def refresh(self, guard: str, tasks: Iterable[str] | None = None) -> None:
+    def refresh(self, guard: str, tasks: Collection[str] | None = None) -> None:
         """Let a guard say anew until when its runs may act: those of `tasks`, or all."""
-        runs = self._guarded[guard]
-        for task in runs if tasks is None else tasks:
-            if (run := runs.get(task)) is not None:
-                run.until = self._guards.of(run.spec.kind).until(run)
+        for runs in (self._guarded[guard], self.committing):
+            for task in runs if tasks is None else tasks:
+                if (run := runs.get(task)) is not None and run.spec.guard == guard:
+                    run.until = self._guards.of(run.spec.kind).until(run)
 
     def leave(self) -> None:
         """No further attempts here: whoever takes the tasks over will make them."""
@@ -549,9 +628,39 @@ class Executor:
         cap = min(self._settings.retry_wait_max_s, self._settings.retry_wait_s * 4 ** min(attempt, 15))
         return self._world.rng.uniform(0, cap)
 
-    def _write_done(self, task: str, epoch: int, how: Finished, why: str = "") -> None:
+    def _conclude(
+        self, task: str, spec: TaskSpec, epoch: int, how: Finished, why: str = "", *, last: Run | None = None
+    ) -> None:
+        """Give a task its outcome. `last` is the run that has ended so, if a handler has run."""
+        writes = last.writes if last is not None and how.result is not None else None
+        write = partial(self._write_done, task, epoch, how, why, writes)
+        if not self._commits.proposes(spec):
+            self.ended.emit(write(), how)
+            return
+        run = self._hold(task, epoch, epoch)
+        last = last or run
+        last.is_last = True
+
+        def committed() -> None:
+            last.is_last = False
+            self._let_go(run)
+            self._freed()
+
+        body = Body(timed_out=how.timed_out, unseen_steps=tuple(sorted(how.unseen_steps)))
+        self._commits.conclude(run, write, writes or (), body, committed)
+
+    def published(self, done: Done, body: Body) -> None:
+        """Announce an outcome that this run or an earlier one had proposed."""
+        result = done.result if done.ok else None
+        self.ended.emit(done, Finished(result, timed_out=body.timed_out, unseen_steps=frozenset(body.unseen_steps)))
+
+    def _write_done(self, task: str, epoch: int, how: Finished, why: str, writes: Sequence[Write] | None) -> Done:
+        if writes is not None:  # in the same turn, hence in the same update, as the outcome
+            self.memory.get().write(writes, task)
         ok = how.result is not None
         result = how.result if how.result is not None else pack_value(storable(how.error)[:ERROR_CHARS_MAX])
         done = Done(task, self._ledger.stamp(), self._me.name, epoch, ok, result, why)
+        if not ok:
+            self.failing.emit(done, how)
         self._ledger.write(done)
-        self.ended.emit(done, how)
+        return done

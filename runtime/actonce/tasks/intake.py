@@ -1,7 +1,7 @@
 """The way in for submissions of any size: a large payload becomes a blob before the inbox sees it.
 
 A turn is a confirmed command, so whoever writes one gives it a position above every acknowledged one. Under a guard
-only one side of a partition runs turns, so the others refuse them.
+only one side of a partition runs tasks, so the others refuse them, and the sender tries another replica.
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ from actonce.mesh.blobs.pieces import CutValue
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.condition import STORAGE_STALLED
+from actonce.model.agent import Agent
 from actonce.storage.archive_rows import NO_CLIENT
 from actonce.storage.ledger import Ledger
 from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
 from actonce.tasks.inbox import Inbox, Submitted
+from actonce.tasks.minority import CutOff, Minority
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import CONVERSATIONS_VERSION
 from actonce.tasks.watchdog import Watchdog
@@ -44,7 +46,13 @@ class Intake:
         blobs: Blobs,
         confirmations: Confirmations,
         watchdog: Watchdog,
+        agent: Agent,
+        minority: Minority,
     ) -> None:
+        self._agent = agent
+        self._minority = minority
+        self.unconfirmed: list[Callable[[], bool]] = []
+        """Stored submissions that wait for a majority. Each replies if it can, and returns whether it has."""
         self._watchdog = watchdog
         self._ledger = ledger
         self._confirmations = confirmations
@@ -72,6 +80,7 @@ class Intake:
             reply(refusal)
             return
         is_repeat = partial(self._inbox.is_repeat, kind, key, terms, source=source)
+        spec = self._agent.tasks.get(kind)
 
         def accept(stored: bytes) -> None:
             write = partial(
@@ -81,8 +90,12 @@ class Intake:
                 self.turns.add(self._write_turn(write, reply, kind, is_repeat()), reply)  # a refusal does not wait
                 if len(self.turns) == 1:
                     self.turns.pump()
-            else:
+            elif spec is None or spec.guard == "available" or self._minority.is_forming():
                 write(reply)
+            elif self._minority.is_cut_off(spec.guard) and not is_repeat():
+                reply(CutOff.refusal())
+            else:  # a listener would submit a refused item again, which without a key makes a second task
+                write(partial(self._await_majority, spec.guard, reply, may_refuse=key is not None or not source))
 
         if isinstance(payload, bytes) and (refusal_in(payload) is not None or self._blobs.is_inline(payload)):
             accept(payload)
@@ -127,22 +140,52 @@ class Intake:
 
     def _acknowledge(self, submitted: Submitted, kind: str, reply: Reply) -> None:
         """The turn is safe. If it was a repeat, it is another replica's entry that all must have read."""
-        entries = self._ledger.state.entries_of_task(submitted.task).items()
-        clocks = {client: clock + 1 for (client, clock), record in entries if isinstance(record, Task)}
-        clocks.pop(NO_CLIENT, None)
-        if not clocks or self._ledger.task(submitted.task).done is not None:
+        if (entry := self._entry_of(submitted.task)) is None:
             reply(submitted)
             return
-        client = self._ledger.client_id if self._ledger.client_id in clocks else min(clocks)
         confirmations = self._confirmations
-        confirmations.when_read_by_all(client, clocks[client], lambda: reply(confirmations.refusal(kind) or submitted))
+        confirmations.when_read_by_all(*entry, lambda: reply(confirmations.refusal(kind) or submitted))
+
+    def _entry_of(self, task: str) -> tuple[int, int] | None:
+        """Return the client id and the clock that hold a submission. None if it has ended or is archived."""
+        entries = self._ledger.state.entries_of_task(task).items()
+        clocks = {client: clock + 1 for (client, clock), record in entries if isinstance(record, Task)}
+        clocks.pop(NO_CLIENT, None)
+        if not clocks or self._ledger.task(task).done is not None:
+            return None
+        client = self._ledger.client_id if self._ledger.client_id in clocks else min(clocks)
+        return client, clocks[client]
+
+    def _await_majority(self, guard: str, reply: Reply, submitted: Submitted, *, may_refuse: bool) -> None:
+        """Acknowledge a stored task once the side that may run it has it. We may have been cut off unawares."""
+        minority = self._minority
+        entry = self._entry_of(submitted.task)
+
+        def answer() -> bool:
+            is_cut_off = minority.is_cut_off(guard)
+            if entry is None or (minority.has_majority_read(*entry) if guard == "majority" else not is_cut_off):
+                reply(submitted)
+            elif is_cut_off and may_refuse:
+                reply(CutOff.unconfirmed())
+            else:
+                return False
+            return True
+
+        if not answer():
+            self.unconfirmed.append(answer)
+
+    def confirm(self) -> None:
+        """Answer the submissions that a majority has read by now, or that it will not read."""
+        waiting = self.unconfirmed
+        self.unconfirmed = []
+        self.unconfirmed += [answer for answer in waiting if not answer()]
 
     @property
     def waits(self) -> bool:
         """Whether a turn, or the reply to any confirmed command, waits for a peer."""
-        return bool(self.turns or self._confirmations.pending_count())
+        return bool(self.turns or self.unconfirmed or self._confirmations.pending_count())
 
     def pending_count(self) -> int:
         """The number of submissions and commands that wait for their acknowledgement, or for the mesh version."""
-        unconfirmed = len(self.turns) + self._confirmations.pending_count()
+        unconfirmed = len(self.turns) + len(self.unconfirmed) + self._confirmations.pending_count()
         return self._inbox.pending_count() + self._blobs.deferred_count + unconfirmed

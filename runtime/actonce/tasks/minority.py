@@ -13,6 +13,7 @@ from functools import partial
 from actonce.core.errors import NotSettled
 from actonce.guards.electorate import Electorate
 from actonce.guards.guard import Guard
+from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 
 
@@ -54,6 +55,7 @@ class Minority:
         self._electorate = electorate
         self._guards = guards
         self._is_in_touch = is_in_touch
+        self._has_formed = False
         self._had_majority = False
         self._lost_majority_at = math.inf
         self._watchers: dict[str, dict[Callable[[], None], None]] = {}
@@ -72,6 +74,16 @@ class Minority:
             return True
         return self._membership.settled is not None and self._guards[guard].is_cut_off()
 
+    def is_forming(self) -> bool:
+        """Whether this process has founded the mesh, and a majority of its first voters has yet to join."""
+        is_founder = self._membership.settled is Settled.NEW
+        return is_founder and not self._has_formed and self._guards["majority"].is_cut_off()
+
+    def has_majority_read(self, client: int, clock: int) -> bool:
+        """Whether a majority of the voters has read this client's entries below a clock. We have."""
+        readers = {peer.member for peer in self._membership.peers.values() if peer.read.get(client, 0) >= clock}
+        return self._electorate.is_majority(readers | {self._membership.me})
+
     def watch(self, guard: str, cut_off: Callable[[], None]) -> Callable[[], object]:
         """Call `cut_off` in each tick in which the replica is cut off. Returns a function that ends the watch."""
         watchers = self._watchers.setdefault(guard, {})
@@ -81,6 +93,7 @@ class Minority:
     def tick(self) -> None:
         """Note when the majority is lost, and tell the watchers."""
         if self._electorate.version is not None:
+            self._has_formed = self._has_formed or not self._guards["majority"].is_cut_off()
             has_majority = self._electorate.has_majority
             if has_majority != self._had_majority:
                 self._lost_majority_at = math.inf if has_majority else self._now()

@@ -16,10 +16,11 @@ from tests.simulation.mesh import GIVEN_UP_S
 
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN
+from actonce.core.world import nothing
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.world import SimWorld
 from actonce.tasks.merge_holds import MergeHolds
-from actonce_crdt import Json
+from actonce_crdt import Json, pack_value
 
 
 def first(cluster: Cluster, task: str, names: str) -> str:
@@ -61,12 +62,12 @@ async def posts_and_dies(seed: int) -> list[str]:
             cluster.loop.call_later(LAN.heartbeat_s / 5, lambda: cluster.submit("d", "pay", payload, key))
 
     cluster.feed.on_publish = kill
-    cluster.submit("a", "pay", payload, key)
+    cluster.engine("a").inbox.submit("pay", pack_value(payload), key, nothing)  # its intake still counts as cut off
 
     def done() -> bool:
         return "a" not in {engine.me.name for engine in cluster.live()} and cluster.engine("d").claims.open == {}
 
-    assert await cluster.until(lambda: bool(cluster.acknowledged[1:]) and done(), SETTLE_S)
+    assert await cluster.until(lambda: bool(cluster.acknowledged) and done(), SETTLE_S)
     assert not cluster.failures
     return posts
 

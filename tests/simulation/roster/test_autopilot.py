@@ -273,9 +273,9 @@ def test_a_recovery_needs_a_lost_majority_and_the_names_of_the_lost():
             commands.recover_roster([], lambda reply: None)
         fleet.kill("b")
         fleet.kill("c")
+        fleet.pay("a")  # it is stored, since a has not noticed yet
         await fleet.sure(lambda: len(fleet.engine("a").membership.in_play()) == 1)
         await fleet.sure(Queries(fleet.engine("a")).is_acting)
-        fleet.pay("a")
         with pytest.raises(RosterRefused, match="unreachable voters are now: b, c"):
             commands.recover_roster(["b"], lambda reply: None)
         commands.recover_roster(["b", "c"], lambda reply: None)

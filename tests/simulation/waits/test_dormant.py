@@ -418,7 +418,7 @@ def test_under_drawn_faults(guard, seed, monkeypatch):
 PLANTED = [
     (blocked_reminders_delay_no_other_conversation, dormancy.Dormancy, "turn_moved", None),
     (every_way_to_wake, dormancy.Dormancy, "recover", None),
-    (signal_archived_before_the_task_ran, open_tasks, "_may_have_ended", False),
+    (signal_archived_before_the_task_ran, open_tasks, "may_have_ended", False),
     (turn_keeps_its_place, DormantTasks, "complete_conversations", None),
     (message_answers_a_question, TurnQueues, "load", None),
     (floors_keep_it, DormantTasks, "unfinished", []),

@@ -86,6 +86,7 @@ class _FrozenSteps:
         self.name = ledger.name
         self.task = ledger.task
         self.state = self
+        self.ignored = ledger.state.ignored
         self._runs = runs
 
     def view_of(self, task: str) -> StepRecords:
@@ -121,7 +122,10 @@ class _Receipts:
     def leaving(self, run: Run, key: str) -> None:
         pass
 
-    refused = deferred = opened = dismiss = reopen = leaving
+    refused = deferred = opened = reopen = leaving
+
+    def dismiss(self, run: Run, key: str, error: Step | None) -> None:
+        pass
 
     def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None:
         reply()

@@ -100,7 +100,7 @@ class _Survey:
         task = state.task
         if task is None or state.done is not None or engine.claims.sleepers.is_asleep(task.key, state):
             return 0.0
-        run = engine.executor.running.get(task.key)
+        run = engine.executor.committing.get(task.key) or engine.executor.running.get(task.key)
         if run is not None and not run.revoked:
             has_begun = run.has_begun and task.key not in self._lacking_values
             return self._now - (run.awaits_worker_since if has_begun else run.claimed_at)

@@ -296,7 +296,7 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
     if task not in engine.executor.running and elections.undecided(engine, state):
         return "waiting"
     tried = state.tries is not None and state.tries.epoch == claim.epoch
-    return "waiting" if tried and task not in engine.executor.running else "running"
+    return "waiting" if tried and not engine.executor.is_at_work(task) else "running"
 
 
 def task_row(engine: Engine, submission: Task, state: TaskState) -> TaskRow:

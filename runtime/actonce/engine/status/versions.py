@@ -16,6 +16,7 @@ UNTIL_RAISED = {
     2: "typed values lose their unset and excluded fields, and are validated again when they are read",
     3: "tasks also store the replay records that older releases need",
     4: "tasks store their records and payloads in the forms that release 0.4.0 reads",
+    5: "what a cut-off replica writes for a guarded task can still count after the heal",
 }
 """What a mesh lacks at each earlier version."""
 

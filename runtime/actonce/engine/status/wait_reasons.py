@@ -94,7 +94,7 @@ def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> 
         return pending
     if engine.follow:
         return followers.waits(state)
-    if state.done is not None or state.task is None or task in engine.executor.running:
+    if state.done is not None or state.task is None or engine.executor.is_at_work(task):
         return None
     reason = _blocked(engine, task) or _unstarted(engine, state, owner)
     return reason.text if reason is not None else None
@@ -167,7 +167,7 @@ def held_by_task(engine: Engine, other: str) -> str:
 
 def held_by_turn(engine: Engine, state: TaskState) -> str | None:
     """The wait reason of a turn that is not the head of its conversation."""
-    if state.turn is None or state.turn.key in engine.executor.running:
+    if state.turn is None or engine.executor.is_at_work(state.turn.key):
         return None
     head = engine.turns.blocker(state.turn.key)
     if head and taker_of(engine.ledger, state.turn.key) == head:
@@ -183,7 +183,7 @@ def held_by_control(engine: Engine, state: TaskState) -> str | None:
     kind = state.task.kind
     members = engine.membership.in_play()
     holders = engine.claims.holders(state) & members
-    if task in engine.executor.running:
+    if engine.executor.is_at_work(task):
         return None
     if holders and engine.me not in holders:
         cut = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)

@@ -69,5 +69,5 @@ class Stopping:
 
     def busy_tasks(self) -> list[str]:
         """The tasks of draining or frozen slots that have not stopped yet."""
-        tasks = {*self._executor.active, *(run.task for run in self._gate.passing())}
+        tasks = {*self._executor.active, *self._executor.committing, *(run.task for run in self._gate.passing())}
         return sorted(filter(self._is_stopped, tasks))

@@ -85,7 +85,7 @@ class Chats:
         done = self._ledger.task(run.task).done
         if not run.revoked:
             self._steps.write_note(run, Note.STREAMED, str(number), packed)
-        elif done is not None and done.how in ("cancelled", "interrupted") and done.epoch == run.epoch:
+        elif run.is_last or (done is not None and done.how in ("cancelled", "interrupted") and done.epoch == run.epoch):
             with suppress(ActonceError):
                 self._steps.write_outside_note(run.task, Note.STREAMED, str(number), packed)
 

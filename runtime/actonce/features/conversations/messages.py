@@ -10,10 +10,12 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from actonce.core.errors import NoSuchTask
+from actonce.core.world import nothing
 from actonce.features.conversations.taking import Taking, taken_by
 from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
+from actonce.tasks.commits import Commits
 from actonce.tasks.turn_passing import AWAITS_MESSAGE
 from actonce.tasks.turn_queues import Place, Stage, TurnHeap, TurnQueues, is_message
 from actonce_crdt import Condition, Done, Json, Turn, pack_value, stamp_wall_s
@@ -25,7 +27,8 @@ MESSAGE = AWAITS_MESSAGE
 class Messages:
     """The queued turns that can answer a running one. Implements `WakeSource`."""
 
-    def __init__(self, *, ledger: Ledger, queues: TurnQueues, waits: Waits, taking: Taking) -> None:
+    def __init__(self, *, ledger: Ledger, queues: TurnQueues, waits: Waits, taking: Taking, commits: Commits) -> None:
+        self._commits = commits
         self._ledger = ledger
         self._queues = queues
         self._waits = waits
@@ -94,7 +97,8 @@ class Messages:
         if first is None or self._queues.interrupter_of(self._ledger.task(run.task)):
             return None
         sent_ms = int(stamp_wall_s(self._turns[first.task].stamp) * 1000)
-        return Wakeup(value=first.task, sent_ms=sent_ms, commit=partial(self._consume, first.task))
+        consume = partial(self._commits.commit, run, partial(self._consume, first.task), nothing)
+        return Wakeup(value=first.task, sent_ms=sent_ms, commit=consume)
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         heaps = [heap for posts, heap in self._answers.get(task, {}).items() if posts >= condition.mark]

@@ -84,6 +84,8 @@ class Effect:
     deadline: AttemptDeadline = field(default_factory=AttemptDeadline)
     in_doubt: bool = False
     """Whether it may have been done before, by anybody."""
+    lacks_receipt: bool = False
+    """`perform` has returned None for that reason."""
     slot_kept_s: float = SLOT_KEPT_S
     """How long a backoff keeps the worker slot. It is kept only once, since a dead sink wakes waiters repeatedly."""
     _stored: bytes = b""
@@ -125,6 +127,7 @@ class Effect:
                         if differs and not may_differ.get():
                             self._warn_of_other_body()
                         if receipt is None:
+                            self.lacks_receipt = True
                             return None
                         return self._unpack_receipt(await services.values.load(receipt, self.run, self.deadline))
                     case Publish(body, settled):

@@ -393,6 +393,6 @@ class _Send(api.Effect):
     def _record_error(self, packed: bytes, reply: Callable[[], None]) -> None:
         """A superseded run cannot record the error, so the effect stays in doubt for its successor."""
         if not self.run.revoked:
-            self.steps.services.steps.set_effect_error(self.run, self.key, packed)
-            self.services.outbox.dismiss(self.run, self.key)
+            note = self.steps.services.steps.set_effect_error(self.run, self.key, packed)
+            self.services.outbox.dismiss(self.run, self.key, note)
         self.services.barrier.when_safe(self.run, reply)

@@ -27,7 +27,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce_crdt import OPERATOR_EPOCH, Done, Doubt, EffectState, Intent, Receipt
+from actonce_crdt import OPERATOR_EPOCH, Done, Doubt, EffectState, Intent, Receipt, Step
 
 SWEEP_MIN = 256
 """Per-effect notes are not swept until there are more than this many."""
@@ -94,7 +94,7 @@ class EffectLog(Protocol):
 
     def opened(self, run: Run, key: str) -> None: ...
 
-    def dismiss(self, run: Run, key: str) -> None: ...
+    def dismiss(self, run: Run, key: str, error: Step | None) -> None: ...
 
     def reopen(self, run: Run, key: str) -> None: ...
 
@@ -307,7 +307,7 @@ class Outbox:
 
     def _is_latest(self, run: Run) -> bool:
         """Whether its attempt goes on, or was the last one. Else the next one may be sending its effects by now."""
-        return not run.revoked or self._is_ours(run, self._ledger.task(run.task).done)
+        return not run.revoked or run.is_last or self._is_ours(run, self._ledger.task(run.task).done)
 
     def is_sending(self, run: Run) -> bool:
         """Whether stopping the run now could leave an effect in doubt."""
@@ -333,13 +333,17 @@ class Outbox:
         if not is_open(self._ledger.state.effects.get(key)):
             self._doubt(run, key, "open")
 
-    def dismiss(self, run: Run, key: str) -> None:
-        """Record an effect as skipped without a health warning, because its handler is told what happened."""
+    def dismiss(self, run: Run, key: str, error: Step | None) -> None:
+        """Record an effect as skipped without a health warning, because its handler is told what happened.
+
+        The entry takes the stamp of the note with that error, so that a seal ignores both or neither.
+        """
         self._forget(run, key)
         effect = self._ledger.state.effects.get(key)
         count = effect.doubt.round if effect is not None and effect.doubt is not None else 0
         me = self._membership.me.name
-        self._ledger.write(Doubt(key, self._ledger.stamp(), me, OPERATOR_EPOCH, "skipped", count))
+        stamp = self._ledger.stamp() if error is None else error.stamp
+        self._ledger.write(Doubt(key, stamp, me, OPERATOR_EPOCH, "skipped", count))
 
     def reopen(self, run: Run, key: str) -> None:
         """Put a skipped effect in doubt again."""

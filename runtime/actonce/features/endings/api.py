@@ -25,6 +25,7 @@ from actonce.model.agent import Agent
 from actonce.model.failures import HOOK, Failure
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import check_run, child_key
+from actonce.tasks.commits import Commits
 from actonce_crdt import unpack_value
 
 FAILURES = "ctx.failures"
@@ -37,6 +38,7 @@ class EndingServices(ThreadBridge):
 
     endings: Endings
     barrier: ReplicationBarrier
+    commits: Commits
 
 
 def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
@@ -44,7 +46,14 @@ def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner,
 
     def write(reply: Callable[[str], None]) -> None:
         check_run(steps.run)
-        services.endings.cancel(task, reply)
+        answers: list[str] = []
+
+        def arrive(answer: str = "") -> None:
+            answers.append(answer)
+            if len(answers) == 2:  # the command's answer, and the end of its commit
+                reply(max(answers))
+
+        services.commits.commit(steps.run, partial(services.endings.cancel, task, arrive), arrive)
 
     async def in_its_cell(sources: SourceServices) -> str:
         found = await cells.locate(sources, task)
@@ -56,8 +65,11 @@ def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner,
     async def attempt() -> str:
         await services.wait(partial(services.barrier.when_open, steps.run))
         if not sources.ledger.slots.cell:
-            return await services.ask(write)
+            with steps.deadline.for_others(steps.services.gate, steps.run):
+                return await services.ask(write)
         with steps.deadline.waiting():
+            if steps.run.spec.guard == "majority":  # another cell cannot take part in a proposal
+                await services.wait(partial(services.barrier.when_committed, steps.run))
             return await for_handler(sources, steps.run, in_its_cell)
 
     async def perform(steps: StepRunner) -> Any:

@@ -51,17 +51,25 @@ class Endings:
         """As `TaskCommands.cancel`. A message that a turn has taken is cancelled by cancelling that turn."""
         self._commands.cancel(taker_of(self._ledger, task) or task, reply)
 
-    def task_ended(self, done: Done, how: Finished) -> None:
-        """Record a failure in its conversation, and submit its hook."""
+    def _failure(self, done: Done, how: Finished) -> Failed | None:
         if done.ok or self._ledger.mesh_version < POLICY_VERSION or is_resend(done.key):
+            return None
+        cause = _CAUSES.get(done.how, "timeout" if how.timed_out else "error")
+        return Failed(done.key, cause, unpack_value(done.result))
+
+    def task_failing(self, done: Done, how: Finished) -> None:
+        """Record a failure in its conversation."""
+        turn = self._ledger.task(done.key).turn
+        if turn is not None and (failed := self._failure(done, how)) is not None:
+            self._conversations.record_failure(turn.conversation, failed)
+
+    def task_ended(self, done: Done, how: Finished) -> None:
+        """Submit the hook of a failure."""
+        if done.ok or (failed := self._failure(done, how)) is None:
             return
         state = self._ledger.task(done.key)
         assert state.task is not None
-        cause = _CAUSES.get(done.how, "timeout" if how.timed_out else "error")
-        failed = Failed(done.key, cause, unpack_value(done.result))
         conversation = state.turn.conversation if state.turn is not None else ""
-        if conversation:
-            self._conversations.record_failure(conversation, failed)
         kind = HOOK + state.task.kind
         if kind in self._agent.tasks:
             retry = state.reopen.epoch if state.reopen is not None else 0

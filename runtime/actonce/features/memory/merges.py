@@ -26,6 +26,7 @@ from actonce.features.memory.store import MemoryStore
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.model.merges import Merge
+from actonce.model.writes import seen_before
 from actonce.storage.ledger import Ledger
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.inbox import Inbox
@@ -192,6 +193,8 @@ class Merges:
         dispute = find_dispute(place, state, int(self._world.wall() * 1000))
         if merge is None or dispute is None or self._open.get(place):
             return True
+        if seen_before(dispute.writes, self._store.unpublished(place)) != dispute.writes:
+            return False  # the result would also replace an earlier write that is only proposed so far
         task = dispute.task(merge)
         if task in self._ledger.tasks:
             return True

@@ -8,23 +8,27 @@ both have written: each outcome lists its writes in a `Written` entry, from whic
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.blob_store import BlobStore
-from actonce.core.errors import MemoryFull, MemoryInvalid, PayloadInvalid, PayloadTooLarge
+from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid, PayloadInvalid, PayloadTooLarge
 from actonce.core.naming import as_text, is_key_text
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.core.values.payloads import before_upgrade, pack_typed
 from actonce.features.memory.scopes import local_name
-from actonce.features.memory.store import MemoryStore
+from actonce.features.memory.store import MemoryStore, without
 from actonce.mesh.blobs.service import too_large_before_upgrade
 from actonce.mesh.texts import Texts
 from actonce.model.home_only import HomeUses
 from actonce.model.run import Run
-from actonce.model.writes import Count, Put, Revision, Wipe, Write
+from actonce.model.writes import Count, Put, Revision, Wipe, Write, seen_before
 from actonce.storage.ledger import Ledger
+from actonce.storage.proposals import unpublished_writes
 from actonce.storage.scopes import scope_of_name
 from actonce.tasks.values import resolve
 from actonce_crdt import (
@@ -34,12 +38,15 @@ from actonce_crdt import (
     TEXT_CLIENTS_MAX,
     TEXT_PARTS_MAX,
     Cell,
+    CellState,
     Clear,
+    ClearState,
     Tally,
     ValueInvalid,
     Void,
     Written,
     clear_key,
+    cleared_name,
     pack_value,
     place,
     sorted_form,
@@ -224,7 +231,11 @@ class Memory:
         writers = self.store.writers()
         tallies = () if upto else self.store.tally(name, partial=True).words  # second: all that is covered is voided
         others = writers.pop(OTHERS, 0)
-        return Wipe(name=name, seen=tuple(sorted(writers.items())), others=others, upto=upto, tallies=tallies)
+        seen = tuple(sorted(writers.items()))
+        planned = ClearState((Clear(key="", stamp=0, author="", seen=seen, others=others, upto=upto, task=""),))
+        covered = filter(planned.covers, unpublished_writes(self._ledger.state, name))
+        spared = tuple((write.author, write.stamp) for write in covered)
+        return Wipe(name=name, seen=seen, others=others, upto=upto, tallies=tallies, spared=spared)
 
     # Limits
 
@@ -311,7 +322,7 @@ class Memory:
         """Write all, now. The caller writes the outcome of `task` next. Returns the clock that must be durable."""
         made: list[tuple[Write, Cell | Tally | Clear]] = []
         for write in writes:
-            if isinstance(write, Count):
+            if isinstance(write, Count) and self._ledger.staged is None:
                 self._merge_voids(write.name)
             record = self._wipe(write, task) if isinstance(write, Wipe) else self._record(write, task)
             self._ledger.write(record)
@@ -326,15 +337,15 @@ class Memory:
         if isinstance(write, Count):
             return self._tally(write, stamp, task)
         if isinstance(write, Revision):
-            delta = self.texts.edit(write.name, write.base.text, write.base.number, write.pieces)
-            value = pack_value({"added": delta.added, "deleted": delta.taken})
+            added, deleted = self._edit(write)
+            value = pack_value({"added": added, "deleted": deleted})
             seen = self.store.cell(place("t", write.name, self._name), partial=True).context()
             write = Put(shape="t", name=write.name, member=self._name, value=value, seen=seen)
         member = write.member or (self._new_member(stamp, write.after, write.position) if write.shape == "l" else "")
         key = place(write.shape, write.name, member)
         if stamp <= self.store.latest_stamp(self._name):  # our clock was set back
             stamp = self.store.cell(key, partial=True).later(self._name, stamp)
-            stamp = self.store.clears(write.shape, write.name, partial=True).later(self._name, stamp)
+            stamp = self._clears(write.shape, write.name).later(self._name, stamp)
         return Cell(
             key=key,
             stamp=stamp,
@@ -344,6 +355,20 @@ class Memory:
             expires_ms=write.expires_ms,
             task=task,
         )
+
+    def _edit(self, write: Revision) -> tuple[int, int]:
+        if (staged := self._ledger.staged) is not None:
+            return self.texts.stage(staged, write.name, write.base.text, write.base.number, write.pieces)
+        delta = self.texts.edit(write.name, write.base.text, write.base.number, write.pieces)
+        return delta.added, delta.taken
+
+    def _clears(self, shape: str, name: str) -> ClearState:
+        """Return the deletions that a new write must follow, including those that are staged with it."""
+        stored = self.store.clears(shape, name, partial=True)
+        if (staged := self._ledger.staged) is None:
+            return stored
+        own = [one for one in staged.records if type(one) is Clear and cleared_name(one.key) == name]
+        return ClearState((*stored.clears, *own))
 
     def _for_mesh_version(self, value: bytes) -> bytes:
         if self._ledger.mesh_version >= NOTES_VERSION:
@@ -364,9 +389,17 @@ class Memory:
         erasure = self._ledger.archive.erasure(scope_of_name(name))
         return self._journal if erasure is None else f"{self._journal}.{erasure.until:x}"
 
+    def _free_total(self, name: str, journal: str) -> str:
+        """Name a running total that no open proposal continues. The next total would include an addition that may
+        never be published, or lack one that is."""
+        taken = {write.journal for write in unpublished_writes(self._ledger.state, name) if type(write) is Tally}
+        return next(total for number in range(len(taken) + 1) if (total := f"{journal}+{number}") not in taken)
+
     def _tally(self, count: Count, stamp: int, task: str) -> Tally:
         key = place("c", count.name)
         journal = self._journal_for(count.name)
+        if self._ledger.staged is not None:
+            journal = self._free_total(count.name, journal)
         if self.store.is_damaged(key):
             journal = f"{journal}.{stamp:x}"  # our totals are unknown, so these start from zero beside them
         words = self.store.tally(count.name, partial=True).words
@@ -374,7 +407,7 @@ class Memory:
         seq, plus, minus = (mine.seq, mine.plus, mine.minus) if mine is not None else (0, 0, 0)
         return Tally(
             key=key,
-            stamp=self.store.clears("c", count.name, partial=True).later(self._name, stamp),
+            stamp=self._clears("c", count.name).later(self._name, stamp),
             author=self._name,
             journal=journal,
             seq=seq + 1,
@@ -387,7 +420,7 @@ class Memory:
         """Write what goes with a deletion, and return its entry."""
         for tally in wipe.tallies:
             self._void(tally, plus=tally.plus, minus=tally.minus)
-        return Clear(
+        clear = Clear(
             key=clear_key(wipe.name, trim=bool(wipe.upto)),
             stamp=self._ledger.stamp(),
             author=self._name,
@@ -396,6 +429,22 @@ class Memory:
             upto=wipe.upto,
             task=task,
         )
+        return self._spare(wipe, clear) if wipe.spared else clear
+
+    def _spare(self, wipe: Wipe, clear: Clear) -> Clear:
+        """End a deletion before the writes that it must spare, and remove the later ones that it covers one by one."""
+        others = min(clear.others, *(stamp - 1 for _, stamp in wipe.spared))
+        narrow = replace(clear, seen=seen_before(clear.seen, wipe.spared), others=others)
+        wanted = ClearState((clear,))
+        deleted = ClearState((narrow,))
+        with suppress(ArchiveDamaged):
+            for shape in "l" if wipe.upto else "lmrs":
+                for member, state in self.store.scan(shape, wipe.name):
+                    left = [cell for cell in without(state, deleted).live if cell.value and wanted.covers(cell)]
+                    if left := [cell for cell in left if (cell.author, cell.stamp) not in wipe.spared]:
+                        seen = CellState(seen=state.seen, live=tuple(left)).context()
+                        self._ledger.write(self._record(Put(shape, wipe.name, member, b"", seen), clear.task))
+        return narrow
 
     def _void(self, of: Tally | Void, *, plus: int, minus: int) -> None:
         """Void the totals of one author and journal from zero up to these."""

@@ -17,6 +17,7 @@ from actonce.features.memory.scopes import local_name
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import Contents, is_incomplete, make_row, memory_key, read_contents, subject
 from actonce.storage.archived_memory import row_range
+from actonce.storage.proposals import unpublished_writes
 from actonce.storage.scopes import scope_of_key
 from actonce_crdt import (
     SHAPES,
@@ -98,6 +99,10 @@ class MemoryStore:
         """No write of this author, and no write or deletion that replaces one, names a higher stamp."""
         known = [self.state.writers, *([self._archive.head.writers] if self._archive is not None else [])]
         return max(writers.get(name, 0) for writers in known for name in (author, OTHERS))
+
+    def unpublished(self, key: str) -> tuple[tuple[str, int], ...]:
+        """List the authors and stamps of the writes to a place that are only proposed so far."""
+        return tuple((one.author, one.stamp) for one in unpublished_writes(self.state, key_name(key)) if one.key == key)
 
     def is_damaged(self, key: str) -> bool:
         """Whether the row of this key waits for a repair."""

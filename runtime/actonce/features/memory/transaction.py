@@ -26,7 +26,7 @@ from actonce.features.steps.functions import note_call, skippable
 from actonce.model.footprint import last_member_at, position_of
 from actonce.model.merges import Merge
 from actonce.model.run import Run
-from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write, only_adds
+from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write, only_adds, seen_before
 from actonce.tasks.values import reserve
 from actonce_crdt import Cell, CellState, Clear, ClearState, Version, clear_key, place, same_value
 from actonce_crdt.drafts import Draft
@@ -171,6 +171,8 @@ class Transaction:
         has_merge = shape in "rm" and any(merge.takes(name) for merge in self._merges)
         is_merged = has_merge and len(state.different(now_ms)) > 1
         self._seen[key] = _only(found, state, self._seen.get(key, ())) if is_merged else state.context()
+        if has_merge:
+            self._seen[key] = seen_before(self._seen[key], self._store.unpublished(key))
         return found[0].value if found else b""
 
     def write(self, shape: str, name: str, member: str, value: bytes, ttl: Duration | None = None) -> None:

@@ -93,6 +93,8 @@ class History:
         self.reads: dict[str, Step] = {}
         self.pins: dict[str, Pin] = {}
         self.repeated: set[str] = set()
+        self.skipped: set[str] = set()
+        """The posts that have returned without a receipt."""
         self.barred: dict[str, bool] = {}
         """By the key of an effect: see `features/effects/repeats.py`."""
         self.asked_again: set[str] = set()
@@ -243,6 +245,8 @@ class History:
                 self.repeated.add(subject)
             case Note.BARRED:
                 self.barred[subject] = unpack_value(step.result)
+            case Note.SKIPPED:
+                self.skipped.add(subject)
             case Note.ACCEPTED:
                 self.accepted = moment_of(step)
             case Note.VOIDED:

@@ -213,6 +213,8 @@ def is_bookkeeping(record: Record) -> bool:
         Note.REMOVED,
         Note.OUTDATED,
         Note.SAID,
+        Note.CONTINUED,
+        Note.SKIPPED,
     )
     return isinstance(record, Step) and read_note(record)[0] in notes
 
@@ -240,6 +242,10 @@ def describe_step(step: Step) -> str:
             return "ran its steps again, from the start or from its last question on"
         case Note.DIVERGED:
             return "found that the handler does not fit the history"
+        case Note.OVERRULED | Note.CONTINUED:
+            return "went on with its own run, although another replica's had failed"
+        case Note.SKIPPED:
+            return f"went on without a receipt for {label!r}"
         case Note.REWOUND:
             return f"was told to run it again from step {label!r}"
         case Note.CHANGED:

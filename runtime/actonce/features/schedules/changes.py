@@ -23,6 +23,7 @@ from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import check_run
+from actonce.tasks.commits import Commits
 from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
 from actonce_crdt import Note, pack_value, read_note, unpack_value
 
@@ -76,6 +77,7 @@ class ScheduleChanges:
         schedules: Schedules,
         steps: Steps,
         barrier: ReplicationBarrier,
+        commits: Commits,
         confirmations: Confirmations,
         limit_s: float,
     ) -> None:
@@ -84,17 +86,20 @@ class ScheduleChanges:
         self._schedules = schedules
         self._steps = steps
         self._barrier = barrier
+        self._commits = commits
         self._confirmations = confirmations
         self._limit_s = limit_s
         self.queue = CommandQueue(confirmations, per_pump=COMMANDS_PER_PUMP)
         self._unread: dict[str, list[Callable[[], None]]] = {}
-        """The schedules with an unread change -> the changes that wait for it."""
+        """The schedules with an unread change -> the changes that wait for it.
+
+        A conversation is listed while a change in it is only proposed, since its limit does not count that yet.
+        """
 
     def _apply(self, change: Change) -> Any:
         self._ledger.require_version(SCHEDULES_VERSION, "a schedule made at run time")
         answer = change.apply(self._schedules)
         self._unread[change.schedule] = []
-        self._when_read(partial(self._release, change.schedule))
         return answer
 
     def _release(self, schedule: str) -> None:
@@ -111,22 +116,39 @@ class ScheduleChanges:
         """Make a change in this step, unless the task has a note of it. Change and note share one update."""
 
         def write() -> None:
-            if change.schedule in self._unread:
-                self._unread[change.schedule].append(partial(self._barrier.when_open, run, write))
-                return
+            for busy in (change.schedule, change.conversation):
+                if busy in self._unread:
+                    self._unread[busy].append(partial(self._barrier.when_open, run, write))
+                    return
             try:
                 check_run(run)
-                answer = self._noted(run, subject)
-                if answer is None:
-                    answer = pack_value(self._apply(change))
-                    self._steps.write_note(run, Note.SCHEDULED, subject, answer)
-                    self._steps.commit_errors(run, step)
+                if (answer := self._noted(run, subject)) is None:
+                    self._commit(run, step, subject, change, reply)
+                else:
+                    self._barrier.when_all_read(run, partial(reply, unpack_value(answer)))
             except ActonceError as error:
                 reply(error)
-            else:
-                self._barrier.when_all_read(run, partial(reply, unpack_value(answer)))
 
         self._barrier.when_open(run, write)
+
+    def _commit(self, run: Run, step: str, subject: str, change: Change, reply: Reply) -> None:
+        answer = b""
+
+        def write() -> None:
+            nonlocal answer
+            answer = pack_value(self._apply(change))
+            self._steps.write_note(run, Note.SCHEDULED, subject, answer)
+            self._steps.commit_errors(run, step)
+            if change.conversation:
+                self._unread[change.conversation] = []
+
+        def committed() -> None:
+            if change.conversation:
+                self._release(change.conversation)
+            self._when_read(partial(self._release, change.schedule))
+            self._barrier.when_all_read(run, partial(reply, unpack_value(answer)))
+
+        self._commits.commit(run, write, committed)
 
     def _noted(self, run: Run, subject: str) -> bytes | None:
         """A subject is the place of a change, and its content. Only the latest note for a place counts."""
@@ -156,6 +178,7 @@ class ScheduleChanges:
             raise refusal
         before = self._ledger.next_clock
         answer = self._apply(change)
+        self._when_read(partial(self._release, change.schedule))
         if self._ledger.next_clock == before and old is not None:
             store.save(old, None)  # it repeats a change that perhaps only we have read
         self._when_read(lambda: reply(self._confirmations.refusal(kind) or answer))

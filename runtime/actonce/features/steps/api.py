@@ -63,7 +63,7 @@ from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import Json, Note, parse_ref
+from actonce_crdt import HISTORY_VERSION, Json, Note, parse_ref
 
 log = logging.getLogger("actonce.handlers")
 
@@ -641,7 +641,17 @@ class StepRunner:
         """Wait until the error that a step has just raised may reach the handler."""
         if not is_control(error):
             await self._store_changes(step.label)
+            if self.run.spec.guard == "majority" and self.services.values.blobs.mesh_version < HISTORY_VERSION:
+                await self._replicate_errors()
             await self.replay.deliver_new(step.operation, step.label)
+
+    async def _replicate_errors(self) -> None:
+        """Wait until a majority has the errors. Without proposals, only that keeps a cut-off run out of `except`."""
+        services = self.services
+        services.tell(partial(services.steps.commit_errors_tentatively, self.run))
+        with self.deadline.for_others(services.gate, self.run):
+            await services.wait(partial(services.barrier.when_safe_nearby, self.run))
+        self._check()
 
 
 def _check_outside(name: str) -> None:

@@ -256,12 +256,16 @@ class Steps:
         memory = self._current(run)
         return b"" if memory is None else memory.recorded.effect_errors.get(key, b"")
 
-    def set_effect_error(self, run: Run, key: str, error: bytes) -> None:
-        """Record the error of an effect's function, or b"" when the function is about to be called again."""
+    def set_effect_error(self, run: Run, key: str, error: bytes) -> Step | None:
+        """Record the error of an effect's function, or b"" when the function is about to be called again.
+
+        Returns the note, if one was needed.
+        """
         memory = self._current(run)
         if memory is not None and memory.recorded.effect_errors.get(key, b"") != error:
             memory.recorded.effect_errors[key] = error
-            self._note(memory, Note.EFFECT_RAISED, key, NOTHING_BEFORE, error)
+            return self._note(memory, Note.EFFECT_RAISED, key, NOTHING_BEFORE, error)
+        return None
 
     def restart(self, run: Run) -> None:
         """Have the next run make its steps again, except those up to the last question: see `after_restarts`."""
@@ -376,7 +380,7 @@ class Steps:
             base=base,
             base_number=base_number,
             number=max((step.number for step in own), default=0),
-            is_read=is_fresh,
+            is_read=is_fresh or run.is_history_shared,
         )
 
     def _write_errors(self, memory: _Memory, label: str) -> None:
@@ -391,9 +395,9 @@ class Steps:
             self._note(memory, Note.RAISED, error.label, error.before, error.packed)
         memory.errors_written = max(memory.errors_written, count)
 
-    def _note(self, memory: _Memory, note: Note, label: str, before: str, packed: bytes) -> None:
+    def _note(self, memory: _Memory, note: Note, label: str, before: str, packed: bytes) -> Step:
         name, marked = note_fields(note, label, before)
-        self._record(memory, name, marked, packed)
+        return self._record(memory, name, marked, packed)
 
     def _record(self, memory: _Memory, name: str, before: str, result: bytes) -> Step:
         run = memory.run
@@ -419,7 +423,10 @@ class Steps:
 
 def last_loose_number(ledger: StepLog, task: str) -> int:
     """The number of this replica's latest loose note for a task; 0 for none."""
-    steps = ledger.view_of(task).steps_of(task)
+    view = ledger.view_of(task)
+    steps = view.steps_of(task)
+    if task in view.ignored:
+        steps = [*steps, *(one for one in view.ignored[task].values() if isinstance(one, Step))]
     return max((one.number for one in steps if (one.epoch, one.author) == (LOOSE_EPOCH, ledger.name)), default=0)
 
 

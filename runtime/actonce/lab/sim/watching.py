@@ -12,7 +12,8 @@ from actonce.mesh.catch_up import Settled
 from actonce.mesh.wire.messages import Append, Edit, GuardedAppend, Push, decode
 from actonce.model.run import Run
 from actonce.model.writes import Write
-from actonce_crdt import Done, TaskState, is_erased, unpack_value
+from actonce.storage.proposals import due_proposals
+from actonce_crdt import Done, Proposal, Record, TaskState, is_erased, unpack_value
 from actonce_crdt.appends import lengthen
 
 NOTED = {
@@ -141,6 +142,13 @@ def commits(history: History, engine: Engine) -> None:
                 if client == ledger.client_id and isinstance(record, Done) and record.ok and task in pending:
                     history.commits[record] = pending.pop(task)
 
+    def proposed(record: Record) -> None:
+        if isinstance(record, Proposal) and record.task in pending:  # another replica may publish it
+            for staged in due_proposals(ledger.state, record.task):
+                if staged.outcome is not None:
+                    history.commits[staged.outcome] = pending.pop(record.task)
+
+    ledger.written.subscribe(proposed)
     engine.memory.write = watched  # type: ignore[method-assign]
     ledger.changed.subscribe(changed)
 
