@@ -145,7 +145,7 @@ def commits(history: History, engine: Engine) -> None:
     def proposed(record: Record) -> None:
         if isinstance(record, Proposal) and record.task in pending:  # another replica may publish it
             for staged in due_proposals(ledger.state, record.task):
-                if staged.outcome is not None:
+                if staged.outcome is not None and record in staged.parts:
                     history.commits[staged.outcome] = pending.pop(record.task)
 
     ledger.written.subscribe(proposed)
