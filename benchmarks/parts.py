@@ -355,12 +355,14 @@ def partition(options: Options) -> list[str]:
         for guard, [row] in found["guards"].items():
             delayed = f"{row['delayed']:,} ({row['delayed_everywhere']:,})"
             heal = f"{row['heal_p50_s']:.2f} / {row['heal_max_s']:.2f}"
-            rows.append((sent_to, guard, f"{row['tasks']:,}", f"{row['doubled']:,}", delayed, str(row["lost"]), heal))
+            counts = [f"{row[name]:,}" for name in ("tasks", "doubled", "refused")]
+            rows.append((sent_to, guard, *counts, delayed, str(row["lost"]), heal))
     heads = (
         "each task is sent to",
         "guard",
         "tasks",
         "doubled",
+        "refused",
         "delayed (ran on neither side)",
         "lost",
         "time to converge, median / largest s",

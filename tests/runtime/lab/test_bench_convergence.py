@@ -197,6 +197,7 @@ def test_a_guard_delays_tasks_instead_of_doubling_them(deliver: str) -> None:
     assert available.items() <= found.items()
     assert available["delayed"] == majority["doubled"] == 0
     assert majority["delayed"] > 0
+    assert majority["refused"] > available["refused"] == 0
     if deliver == "all":
         assert available["doubled"] > 0
         assert majority["delayed_everywhere"] == 0

@@ -86,6 +86,7 @@ def test_a_guarded_mesh_doubles_nothing_while_packets_are_dropped(monkeypatch: p
     assert found.ok
     assert found.doubled == 0
     assert found.delayed > 0
+    assert found.refused > 1
 
 
 def test_options_of_the_simulation_are_refused_for_real_processes() -> None:

@@ -133,8 +133,9 @@ def convergence(
 
     A partition longer than the takeover grace (1.6 s, or 1.36 s after the safety margin) lets each side act once,
     unless a guard forbids it. "doubled" counts the posts beyond the first, and the bound is how many that allows.
-    "delayed" counts the tasks that a replica had accepted, but could not finish or report until the heal. A task that
-    awaits a signal or a time in the end is "still waiting", not lost.
+    "delayed" counts the tasks that a replica had stored, but could not finish or report until the heal. A task that
+    awaits a signal or a time in the end is "still waiting", not lost. Under a guard, a cut-off replica refuses
+    submissions. They are counted, and not repeated at another replica.
 
     With --real, replicas are processes with journals on this host, and the last one is behind proxies. The heal is
     then in real time, the round trip is one through a proxy, and the transfer counts as zero. One heal takes about

@@ -202,6 +202,7 @@ class Trial:
             lost=self._lost(),
             delayed=delayed,
             delayed_everywhere=delayed_everywhere,
+            refused=self.cluster.refused,
             waiting=len(self._waiting()),
             problems=tuple(self.problems),
         )

@@ -41,12 +41,14 @@ class Healed:
     """How many the guarantees allow."""
     lost: int
     delayed: int = 0
-    """Tasks that a replica had accepted, and could neither finish nor report as finished before the heal."""
+    """Tasks that a replica had stored, and could neither finish nor report as finished before the heal."""
     delayed_everywhere: int = 0
     """The delayed tasks that no replica had finished."""
     waiting: int = 0
     """Tasks that in the end wait for a signal or a time, or for a task that does. They are not lost."""
     problems: tuple[str, ...] = ()
+    refused: int = 0
+    """Submissions that a cut-off replica did not acknowledge. The benchmark does not repeat them."""
 
     @property
     def heal_s(self) -> float:
@@ -105,6 +107,7 @@ def summary(trials: Sequence[Healed]) -> dict[str, Any]:
         "lost": sum(trial.lost for trial in trials),
         "delayed": sum(trial.delayed for trial in trials),
         "delayed_everywhere": sum(trial.delayed_everywhere for trial in trials),
+        "refused": sum(trial.refused for trial in trials),
         "waiting": sum(trial.waiting for trial in trials),
         "heals_s": [round(heal, 6) for heal in heals],
     }
@@ -118,6 +121,7 @@ def rows(found: dict[str, Any]) -> list[tuple[str, str]]:
         ("tasks", f"{found['tasks']:,}"),
         ("doubled", f"{found['doubled']:,} (allowed: {found['doubled_bound']:,})"),
         ("delayed until the heal", f"{found['delayed']:,} ({found['delayed_everywhere']:,} ran on neither side)"),
+        ("submissions refused", f"{found['refused']:,}"),
         ("still waiting", f"{found['waiting']:,}"),
         ("lost", f"{found['lost']:,}"),
         ("heal to equal digests, p50", f"{ms(found['heal_p50_s'])}{cpu}"),

@@ -125,6 +125,7 @@ class Partition:
             lost=len(submitted - done | submitted - {task_of(key) for key in posted}),
             delayed=delayed,
             delayed_everywhere=delayed_everywhere,
+            refused=sum(one["refused"] for one in await pool.all("facts")),
         )
 
     async def _traffic(self) -> Traffic:

@@ -52,6 +52,9 @@ def plot_convergence(path: Path, sweeps: Mapping[str, Sequence[Mapping[str, Any]
             axes.bar_label(axes.bar(places, [row[key] for row in sweep], **style), fmt="{:,.0f}", color=f"C{number}")
         everywhere = [row["delayed_everywhere"] for row in sweep]
         delayed.bar(places, everywhere, width, fill=False, hatch="//", linewidth=0)
+        refused = [row.get("refused", 0) for row in sweep]
+        bars = delayed.bar(places, refused, bottom=[row["delayed"] for row in sweep], alpha=0.3, **style)
+        delayed.bar_label(bars, [f"{count:,} refused" if count else "" for count in refused], color=f"C{number}")
         heals.bar(places, [row["heal_p50_s"] * 1000 for row in sweep], **style)
         for place, row in zip(places, sweep, strict=True):
             heals.plot([place] * row["trials"], [heal * 1000 for heal in row["heals_s"]], "k.")
@@ -59,7 +62,8 @@ def plot_convergence(path: Path, sweeps: Mapping[str, Sequence[Mapping[str, Any]
     if any(row["delayed_everywhere"] for row in rows):
         legend.append(Patch(fill=False, hatch="//", label="ran on neither side"))
     legend.append(Line2D([], [], color="k", marker=".", linestyle="", label="one heal"))
-    counts = (0, 1.1 * max(1, *(row[key] for row in rows for key in ("tasks", "doubled", "delayed"))))
+    highest = max(max(row["tasks"], row["doubled"], row["delayed"] + row.get("refused", 0)) for row in rows)
+    counts = (0, 1.1 * max(1, highest))
     doubled.set(title="Tasks doubled", ylabel=f"of {max(row['tasks'] for row in rows):,} tasks", ylim=counts)
     delayed.set(title="Tasks delayed until the heal,\non at least one side", ylim=counts)
     heals.set(title="Time to converge, median", ylabel="ms from the heal to equal digests", ylim=(0, None))

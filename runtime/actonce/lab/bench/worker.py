@@ -23,6 +23,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from actonce.core.errors import NotSettled
 from actonce.engine.context import Context
 from actonce.lab.bench.holdings import entry_bytes, known_tasks
 from actonce.model.agent import Agent, GuardName
@@ -115,6 +116,7 @@ class Worker:
         self._watching: asyncio.Task[None] | None = None
         self._digests: list[tuple[float, str]] = []
         self._submitted: list[str] = []
+        self._refused = 0
 
     async def serve(self) -> None:
         """Execute commands until the input ends."""
@@ -184,8 +186,12 @@ class Worker:
             begin = time.monotonic()
             for number in count(first, step):
                 await asyncio.sleep(max(0.0, begin + number / rate - time.monotonic()))
-                handle = await self._replica.submit("post", {"n": number}, key=f"{prefix}{number}")
-                self._submitted.append(handle.id)
+                try:
+                    handle = await self._replica.submit("post", {"n": number}, key=f"{prefix}{number}")
+                except NotSettled:
+                    self._refused += 1
+                else:
+                    self._submitted.append(handle.id)
 
         self._loading = asyncio.get_running_loop().create_task(run())
 
@@ -205,6 +211,7 @@ class Worker:
                 "entries": engine.ledger.document.entry_count,
                 "votes": engine.electorate.votes,
                 "open": len(engine.claims.open),
+                "refused": self._refused,
                 "sent": [engine.gossip.counts["frames_sent"], engine.gossip.counts["bytes_sent"]],
             }
         )

@@ -114,6 +114,8 @@ class Cluster:
         self.network.inspect = self._inspect
         self.network.linked = self._linked
         self.feed.on_publish = self._published
+        self.refused = 0
+        """The number of submissions whose senders were told to try again."""
         self.acknowledged: list[str] = []
         self.failures: list[str] = []
         self._outcomes = OutcomeWitness(self.failures)
@@ -394,6 +396,7 @@ class Cluster:
 
         def acknowledged(submitted: Submitted | ActonceError) -> None:
             if isinstance(submitted, Draining | NotSettled | Overloaded | ValueUnavailable):
+                self.refused += 1
                 return
             submitted = raise_if_error(submitted)
             self.acknowledged.append(submitted.task)
