@@ -20,12 +20,12 @@ WAITS_S = 3.0
 LIMIT_S = 60.0
 
 
-async def pay(replica: Replica, number: int) -> None:
+async def pay(replica: Replica, number: int, statuses: tuple[int, ...] = (200, 202)) -> None:
     """Submit one order; it is not waited for."""
     body = {"kind": "pay", "key": f"m{number}", "payload": {"number": number}}
     with closing(replica.new_wire()) as wire:
         status, answer = await wire.ask("POST", "/submit", body, limit_s=LIMIT_S)
-    assert status in (200, 202), answer
+    assert status in statuses, answer
 
 
 async def voters(replica: Replica) -> int:
@@ -52,6 +52,8 @@ async def scenario(folder: Path) -> None:
         await mesh.until("10 posts", lambda: all_posted(10))
         await mesh.until("c to finish", all_known)
         mesh.network.cut()
+        # c stores these before it notices the cut, and then cannot acknowledge them.
+        minority = [asyncio.ensure_future(pay(c, number, (503,))) for number in range(20, 30)]
 
         async def says_so() -> str | None:
             facts = (await c.get("/status"))["degraded"]
@@ -59,12 +61,12 @@ async def scenario(folder: Path) -> None:
 
         await mesh.until("c to report its minority", says_so)
         assert "minority side" in str(await c.get("/healthz"))
-        minority = [asyncio.ensure_future(pay(c, number)) for number in range(20, 30)]
         for number in range(10, 20):
             await pay(a, number)
         await mesh.until("20 posts", lambda: all_posted(20))  # the majority carries on
 
         await asyncio.gather(*minority)
+        await pay(c, 30, (503,))  # this one is not stored
         status, answer = await c.wire.ask("GET", f"/result/pay%2Fm20?wait={WAITS_S}", limit_s=LIMIT_S)
         assert status == 404, answer
         posted = {post["body"]["number"] for post in await mesh.posts()}
