@@ -12,8 +12,10 @@ from actonce_crdt import (
     Floor,
     FloorPage,
     Intent,
+    Proposal,
     Receipt,
     Record,
+    Seal,
     State,
     Task,
     TaskState,
@@ -135,7 +137,8 @@ def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], R
         *(cell for place in state.cells.values() for cell in place.records()),
         *(word for counter in state.tallies.values() for word in counter.records()),
         *(record for control in state.controls.values() for record in control.records()),
-        *(record for record in present.values() if isinstance(record, Unknown | Written)),
+        *(record for record in present.values() if isinstance(record, Unknown | Written | Seal | Proposal)),
+        *(record for ignored in state.ignored.values() for record in ignored.values()),
         *(clear for name in state.clears.values() for clear in name.records()),
     ]
     rebuilt = State.fold(((9, clock), record) for clock, record in enumerate(winners))

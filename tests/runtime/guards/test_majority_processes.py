@@ -72,7 +72,7 @@ async def scenario(folder: Path) -> None:
         posted = {post["body"]["number"] for post in await mesh.posts()}
         assert posted == set(range(20)), "the minority posted"
         assert "for a majority" in str((await c.get("/status"))["degraded"])
-        rows = await c.get("/tasks?state=open")
+        rows = [row for row in await c.get("/tasks") if row["ended"] is None]
         assert {row["task"] for row in rows} == {f"pay/m{number}" for number in range(20, 30)}
         assert all("minority side" in row["waits"] for row in rows)
         mesh.network.heal()
