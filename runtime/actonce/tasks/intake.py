@@ -80,7 +80,7 @@ class Intake:
             reply(refusal)
             return
         is_repeat = partial(self._inbox.is_repeat, kind, key, terms, source=source)
-        spec = self._agent.tasks.get(kind)
+        spec = self._agent.tasks.get(kind) if isinstance(kind, str) else None  # the inbox refuses unknown kinds
 
         def accept(stored: bytes) -> None:
             write = partial(
