@@ -11,7 +11,7 @@ from tests.marks import require
 from .hosts import Guest, Host
 from .stack import REPLICAS
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 LONG_AGO = "import time\n\ntime.time = lambda now=time.time: now() - 400 * 86_400\n"
 CONTROL = '\n\n@agent.task("control")\nasync def control(ctx, payload):\n    pass\n'

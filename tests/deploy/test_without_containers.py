@@ -119,7 +119,7 @@ def approve_and_find_one_booking(task, host, page):
     assert [json.loads(line)["body"]["table_for"] for line in host.run("python -m app.shop").splitlines()] == [4]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_booking_outlasts_a_deploy_a_lost_disk_and_a_restore_without_containers(tmp_path):
     program("caddy")
     for library in ("fastapi", "openai", "uvicorn"):

@@ -18,14 +18,14 @@ DEATH_S = LAN.suspicion_s + LAN.grace_s
 """What a message waits at least if its replica is taken for dead. That nobody waits for one that leaves is shown in
 virtual time, in `test_crashes.py`; here other work of this host may hold up one restart or another, but not all."""
 WAIT_S = 30.0
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.soak]
 
 
 def sent_more(stage: Loaded, than: float) -> bool:
     return len(stage.relay.deliveries) > than
 
 
-@pytest.mark.parametrize("is_timed", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("is_timed", [False, True])
 async def test_a_rolling_restart_is_not_noticed(is_timed: bool, tmp_path: Path) -> None:
     """The timed form needs a quiet machine."""
     begins: list[float] = []

@@ -28,7 +28,7 @@ def test_an_app_acts_alike_however_it_is_installed(app, way, tmp_path):
     assert [(run.outcome, run.reason) for run in runs] == [(UNHARMED, "")] * len(app.requests)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.usefixtures("libraries")
 def test_edits_with_adapt_end_as_the_check_predicts(tmp_path):
     expected = {

@@ -80,7 +80,7 @@ async def restore_home(cells, callers):
     await callers.check(MOVER)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 async def test_cells_act_once_through_kills_a_stale_directory_and_a_restore(tmp_path):
     async with Cells(tmp_path, home="ab", two="de", guard="available") as cells:
         callers = Callers(cells, random.Random(1))

@@ -104,7 +104,7 @@ async def long_chat(names="abc", *, settings=SETTINGS, turns=6, **options):
 # Size
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_ten_times_the_turns_take_at_most_twelve_times_the_disk():
     async def scenario():
         model = Model()
