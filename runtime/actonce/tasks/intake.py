@@ -80,7 +80,6 @@ class Intake:
             reply(refusal)
             return
         is_repeat = partial(self._inbox.is_repeat, kind, key, terms, source=source)
-        spec = self._agent.tasks.get(kind) if isinstance(kind, str) else None  # the inbox refuses unknown kinds
 
         def accept(stored: bytes) -> None:
             write = partial(
@@ -90,12 +89,12 @@ class Intake:
                 self.turns.add(self._write_turn(write, reply, kind, is_repeat()), reply)  # a refusal does not wait
                 if len(self.turns) == 1:
                     self.turns.pump()
-            elif spec is None or spec.guard == "available" or self._minority.is_forming():
+            elif (guard := self._guard_of(kind)) == "available" or self._minority.is_forming():
                 write(reply)
-            elif self._minority.is_cut_off(spec.guard) and not is_repeat():
+            elif self._minority.is_cut_off(guard) and not is_repeat():
                 reply(CutOff.refusal())
             else:  # a listener would submit a refused item again, which without a key makes a second task
-                write(partial(self._await_majority, spec.guard, reply, may_refuse=key is not None or not source))
+                write(partial(self._await_majority, guard, reply, may_refuse=key is not None or not source))
 
         if isinstance(payload, bytes) and (refusal_in(payload) is not None or self._blobs.is_inline(payload)):
             accept(payload)
@@ -130,6 +129,11 @@ class Intake:
             submit(without_notes(payload))
         else:
             self._world.blobs.identify(payload, compare)
+
+    def _guard_of(self, kind: object) -> str:
+        """Return the guard of a kind. It may be any value, since the inbox has not checked it yet."""
+        spec = self._agent.tasks.get(kind) if isinstance(kind, str) else None
+        return "available" if spec is None else spec.guard
 
     def _write_turn(self, write: Write, reply: Reply, kind: str, is_repeat: bool) -> Command:
         self._ledger.require_version(CONVERSATIONS_VERSION, "a conversation")
