@@ -195,6 +195,26 @@ def test_a_stop_that_interrupts_the_goodbye_still_closes_the_connection(server, 
     assert {session.closed for session in sessions} == {True}
 
 
+@only("slack", "discord")
+def test_a_stop_just_before_the_goodbye_still_releases_the_socket(server, tmp_path, monkeypatch):
+    import aiohttp
+
+    close = aiohttp.ClientWebSocketResponse.close
+    sockets = []
+
+    async def cancelled_once(socket, **options):
+        if not sockets:
+            asyncio.current_task().cancel()
+        sockets.append(socket)
+        return await close(socket, **options)
+
+    with running(echo(server), tmp_path / "a"):
+        server.until(server.is_listening)
+        ask(server, server.chat(1), "one")
+        monkeypatch.setattr(aiohttp.ClientWebSocketResponse, "close", cancelled_once)
+    assert {socket.closed for socket in sockets} == {True}
+
+
 @only("discord")
 def test_discord_learns_of_the_socket_that_its_library_opens(server, tmp_path, monkeypatch):
     from actonce.channels.discord.client import Gateway

@@ -131,6 +131,7 @@ class SlackSource:
             finally:  # `close` may hang on a dead connection, or be cancelled by a replica that stops
                 with anyio.move_on_after(2, shield=True):
                     await socket.aiohttp_client_session.close()
+                    await socket.close()  # now without a wait: releases the socket and ends the library's tasks
 
     async def _on_frame(self, follower: Follower, socket: _Socket, frame: Any) -> None:
         match frame:
