@@ -17,6 +17,7 @@ from .histories import Mesh, check
 from .raw import chain, deletes, first, later, removed, update
 
 HANG_S = 120.0
+"""For one batch of inputs. The time of a whole run depends on its share of the CPU."""
 ODD = (0, 1, 2, 5, 127, 128, 300, (1 << 31) - 1, 1 << 31, (1 << 53) - 1)
 ODD_BYTES = (0, 1, 8, 10, 0x28, 0x48, 0x74, 0x7F, 0x80, 0x81, 0x88, 0xC8, 0xFF)
 
@@ -123,6 +124,7 @@ def main(seed: int, inputs: int) -> None:
     mesh.run(120)
     counts: Counter[str] = Counter()
     while counts.total() < inputs:
+        faulthandler.dump_traceback_later(HANG_S, exit=True)
         journal, genuine = random.choice(mesh.corpus)
         document = rebuild(journal)
         for _ in range(40):

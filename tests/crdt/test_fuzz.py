@@ -17,7 +17,7 @@ SEED = 2
 INPUTS = 20_000
 
 
-def counted(module: str, seed: int, inputs: int, timeout_s: float = 180) -> dict[str, int]:
+def counted(module: str, seed: int, inputs: int) -> dict[str, int]:
     """What became of so many inputs. They reach every outcome, or they test nothing."""
     crdt = Path(actonce_crdt.__file__).resolve().parents[1]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join((str(crdt), str(ROOT))), "RUST_BACKTRACE": "0"}
@@ -27,7 +27,6 @@ def counted(module: str, seed: int, inputs: int, timeout_s: float = 180) -> dict
         text=True,
         env=environment,
         cwd=ROOT,
-        timeout=timeout_s,
         check=False,
     )
     assert done.returncode == 0, f"seed {seed}: exit {done.returncode}\n{done.stderr[-4000:]}"

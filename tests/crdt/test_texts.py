@@ -312,4 +312,4 @@ def test_editing_ends_before_the_document_fits_into_no_update(monkeypatch: pytes
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 21))
 def test_hostile_updates_do_no_harm(seed: int) -> None:
-    counted("tests.crdt.text_fuzz", seed, 800, timeout_s=3600)
+    counted("tests.crdt.text_fuzz", seed, 800)

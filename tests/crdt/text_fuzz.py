@@ -129,6 +129,7 @@ def main(seed: int, inputs: int) -> None:
     editors.run(120)
     counts: Counter[str] = Counter()
     while counts.total() - counts["differs"] < inputs:
+        faulthandler.dump_traceback_later(HANG_S, exit=True)
         journal, genuine = random.choice(editors.corpus)
         document = rebuild(journal)
         for _ in range(40):
