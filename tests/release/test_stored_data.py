@@ -7,7 +7,7 @@ import json
 from collections import Counter
 
 import pytest
-from tests.marks import first_is_quick
+from tests.marks import first_is_quick, others_soak
 from tests.release.rig import FORMATS, NAMES
 
 POLL_WITH_STORED_CURSOR = 'poll {"page": 3}'
@@ -93,7 +93,9 @@ def test_each_folder_opens_alone(rig, expected):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("fixtures", others_soak(FORMATS, but=[FORMATS[0], *FORMATS[4:]]), ids=lambda one: one.name)
 def test_the_folders_continue_as_a_mesh(rig, expected):
+    """In the slow tier, `test_stored_turns.py` continues meshes of formats 2 to 4."""
     rig.unpack_data()
     for name in NAMES:
         rig.start(name, "--roster=a,b,c", join=NAMES)
