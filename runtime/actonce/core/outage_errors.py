@@ -1,6 +1,10 @@
-"""Tells the errors of a service that is down from those that no waiting cures. Pure.
+"""Judges a failed call: may the service have acted, and can waiting help? Pure.
 
-Libraries are recognised by the names of their classes, so none of them is imported.
+A call may have acted unless its error proves the opposite. An error tells only of the last request, so nothing is
+promised about earlier requests that left no trace in it.
+
+Responses and causes are read by their shape. A few failures, such as a timeout while connecting, differ from others
+only by their class. Those classes are named here, so that no library is imported.
 """
 
 from __future__ import annotations
@@ -8,13 +12,34 @@ from __future__ import annotations
 import errno
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from enum import StrEnum
+from typing import Any, TypeGuard
 
-from actonce.core.errors import ActonceError, StepTimeout
-from actonce.core.limit_headers import retry_after_s
+from actonce.core.errors import ActonceError, EffectInDoubt, SinkRefused, SinkUnknown, StepTimeout
+from actonce.core.limit_headers import (
+    FORBIDDEN,
+    OVERLOADED,
+    TOO_MANY,
+    UNAVAILABLE,
+    exhausted_s,
+    has_retry_after,
+    retry_after_s,
+)
 
 VERDICT = "_actonce_outage"
 """The attribute that overrules `outage_wait_s`, as in the copy of a worker process's error."""
+CALL_VERDICT = "_actonce_call_verdict"
+"""The same for `call_verdict`."""
+ANSWER_LOST = "_actonce_answer_lost"
+"""The same for `is_answer_lost`."""
 CAUSES_MAX = 20
+
+SECONDARY_LIMIT = re.compile(rb"secondary rate limit|abuse detection", re.IGNORECASE)
+_NGINX_PAGE = re.compile(rb"<h1>503 Service Temporarily Unavailable</h1></center>\s*<hr><center>(nginx|openresty)")
+"""nginx's built-in page. It answers 502 or 504 for a request that it passed on, and copies an upstream's own page."""
+_NAMED_LIMIT = re.compile(rb'"(userR|r)ateLimitExceeded"')
+"""The reasons with which Google's APIs report a rate limit as 403."""
 
 _UNREACHABLE = {
     "builtins": {"ConnectionError", "TimeoutError"},
@@ -24,6 +49,27 @@ _UNREACHABLE = {
     "openai": {"APIConnectionError"},
     "anthropic": {"APIConnectionError"},
 }
+_UNSENT = {
+    "builtins": {"ConnectionRefusedError"},
+    "socket": {"gaierror"},
+    "httpx": {"ConnectError", "ConnectTimeout", "PoolTimeout"},
+    "urllib3": {"ConnectTimeoutError"},
+    "aiohttp": {"ClientConnectorError", "ConnectionTimeoutError"},
+    "psycopg": {"ConnectionTimeout"},
+}
+"""A name alone proves nothing: other packages use the same names for errors that follow a request."""
+_HUNG_UP = {
+    "builtins": {"ConnectionResetError", "ConnectionAbortedError"},
+    "http": {"IncompleteRead"},
+    "smtplib": {"SMTPServerDisconnected"},
+    "httpx": {"ReadError", "ReadTimeout", "RemoteProtocolError"},
+    "urllib3": {"ProtocolError", "ReadTimeoutError"},
+    "aiohttp": {"ServerDisconnectedError", "ClientPayloadError"},
+}
+_SQL_UNSENT = re.compile(r"connection to server .* failed: (Connection refused|No |.*(system is|too many clients))")
+_SQL_HUNG_UP = re.compile(r"closed (the connection )?unexpectedly|consuming input failed|terminating connection")
+"""PostgreSQL's client library reports a failed connection only as text."""
+_RPC_HUNG_UP = (-32000, "Connection closed")
 _INVALID_REQUEST = {"httpx": {"UnsupportedProtocol", "LocalProtocolError", "InvalidURL"}}
 """The SDKs report these as connection errors too."""
 _NO_ROUTE = (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTUNREACH)
@@ -42,6 +88,72 @@ _CODE_IN_TEXT = re.compile(r"Responses stream ended with terminal event .*?code=
 """The OpenAI Agents SDK keeps nothing else of such an error."""
 _NO_CREDIT = "insufficient_quota"
 
+# Where errors keep the parts of a response, as paths for `_find`.
+_STATUSES = ("status_code", "response.status_code", "http_status", "response.ResponseMetadata.HTTPStatusCode")
+_HEADERS = ("response.headers", "headers", "resp", "response.ResponseMetadata.HTTPHeaders")
+_OWN_RETRIES = (
+    "request.headers.x-stainless-retry-count",
+    "response.raw.retries.history",
+    "response.ResponseMetadata.RetryAttempts",
+    "last_attempt",
+)
+
+
+class Verdict(StrEnum):
+    """What a response or an error says about an action. A classifier may return the member or its text."""
+
+    POSTED = "posted"
+    """It happened, and the response is the receipt."""
+    RETRY = "retry"
+    """It certainly did not happen, and may succeed later."""
+    FAILED = "failed"
+    """It certainly did not happen, and the same request cannot succeed."""
+    UNKNOWN = "unknown"
+    """It may have happened: the effect is in doubt."""
+
+
+def status_verdict(status: int, headers: Mapping[str, str], content: bytes) -> Verdict:
+    """Judge a response that is no success (RFC 9110, RFC 6585, RFC 8470, and the idempotency key draft, 2.7)."""
+    if status in (408, 425, TOO_MANY, OVERLOADED):
+        return Verdict.RETRY
+    if status == FORBIDDEN and (has_retry_after(headers) or _is_limit(headers, content)):
+        return Verdict.RETRY
+    if status == UNAVAILABLE and (has_retry_after(headers) or _NGINX_PAGE.search(content)):
+        return Verdict.RETRY
+    if status in (302, 303, 409) or not 300 <= status < 500:
+        return Verdict.UNKNOWN
+    return Verdict.FAILED
+
+
+def call_verdict(error: BaseException) -> Verdict:
+    """Return `RETRY` or `FAILED` if the error proves that its call did nothing, and otherwise `UNKNOWN`.
+
+    The proof may be in an error that this one wraps. An error that was merely being handled proves nothing, but it
+    spoils the proof if its own request may have acted. Never raises.
+    """
+    try:
+        verdict = _wrapped_verdict(error)
+        if verdict is None or (not isinstance(error, SinkRefused) and _follows_doubt(error)):
+            return Verdict.UNKNOWN
+    except Exception:  # a property of a foreign error has failed
+        return Verdict.UNKNOWN
+    return verdict
+
+
+def is_unsent(error: BaseException) -> bool:
+    """Whether this very error says that no connection was made. It says nothing of earlier requests."""
+    return _is_one_of(error, _UNSENT) or _is_sql_error(error, _SQL_UNSENT)
+
+
+def is_answer_lost(error: BaseException) -> bool:
+    """Whether a timeout, a closed connection or a cut body led to this error. A 5xx is an answer. Never raises."""
+    if isinstance(error, ActonceError):  # such as `SinkRefused`, by which a function says that nothing has happened
+        return False
+    try:
+        return any(vars(one).get(ANSWER_LOST) or _is_lost(one) for one in _history(error))
+    except Exception:  # a property of a foreign error has failed
+        return False
+
 
 def outage_wait_s(error: BaseException, wall_s: float | None = None) -> float | None:
     """Return None unless the error means an outage, and otherwise the seconds that the service asks to wait, or 0.
@@ -53,6 +165,55 @@ def outage_wait_s(error: BaseException, wall_s: float | None = None) -> float | 
         return _wait_s(error, wall_s)
     except Exception:  # a property of a foreign error has failed
         return None
+
+
+def _wrapped_verdict(error: BaseException) -> Verdict | None:
+    """Judge the error and what it wraps. Return None if none of them is about a request."""
+    causes = list(_causes(error))
+    verdict = None
+    is_connecting = False
+    for one in causes:
+        if isinstance(one, SinkRefused):
+            return Verdict.FAILED if one.permanent else Verdict.RETRY
+        if CALL_VERDICT in vars(one):
+            return Verdict(vars(one)[CALL_VERDICT])
+        if is_connecting and isinstance(one, OSError | BaseExceptionGroup):  # the reason why no connection was made
+            continue
+        is_connecting = is_connecting or is_unsent(one)
+        own = _own_verdict(one)
+        if own is Verdict.UNKNOWN:
+            return own
+        verdict = verdict or own
+    if verdict is None:
+        return Verdict.UNKNOWN if any(map(_is_unreachable, causes)) else None
+    return Verdict.UNKNOWN if any(_is_later_request(one, verdict) for one in causes) else verdict
+
+
+def _own_verdict(error: BaseException) -> Verdict | None:
+    """Judge one error without its causes. A group does not tell of the calls that succeeded or were cancelled."""
+    if is_unsent(error):
+        return Verdict.RETRY
+    if _is_lost(error) or isinstance(error, SinkUnknown | EffectInDoubt | BaseExceptionGroup):
+        return Verdict.UNKNOWN
+    status = _http_status(error)
+    return None if status is None else status_verdict(status, _headers(error), _content(error))
+
+
+def _follows_doubt(error: BaseException) -> bool:
+    """Whether the error was raised while handling the failure of a request that may have acted."""
+    causes = list(_causes(error))
+    handled = [one.__context__ for one in causes if one.__context__ is not None and one.__context__ not in causes]
+    return any(_wrapped_verdict(one) is Verdict.UNKNOWN or _follows_doubt(one) for one in handled)
+
+
+def _is_later_request(error: BaseException, verdict: Verdict) -> bool:
+    """Whether another request may have acted before this one: the client was redirected, or retried by itself."""
+    redirects = _find(error, "response.history", "history") or ()
+    if any(_find(redirect, "status_code", "status") in (302, 303) for redirect in redirects):
+        return True
+    if verdict is Verdict.RETRY and _find(error, "request.method", "request_info.method") in ("GET", "HEAD"):
+        return True  # a read is not the action, and may follow it
+    return any(_find(error, path) not in (None, (), 0, "0") for path in _OWN_RETRIES)
 
 
 def _wait_s(error: BaseException, wall_s: float | None) -> float | None:
@@ -72,13 +233,28 @@ def _wait_s(error: BaseException, wall_s: float | None) -> float | None:
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
-    """Yield the error and what it was raised from, outermost first."""
+    """Yield the error and what it wraps, outermost first."""
     one: BaseException | None = error
     for _ in range(CAUSES_MAX):
         if one is None:
             return
         yield one
-        one = one.__cause__
+        held = (*one.args, _find(one, "kwargs.error"))  # some clients wrap an error without `from`
+        wrapped = one.__context__ if any(value is one.__context__ for value in held) else None
+        one = one.__cause__ or wrapped
+
+
+def _history(error: BaseException) -> Iterator[BaseException]:
+    """Yield the error and all that led to it, including errors that were being handled and the members of groups."""
+    seen = set()
+    pending: list[BaseException | None] = [error]
+    while pending:
+        one = pending.pop()
+        if one is not None and id(one) not in seen:
+            seen.add(id(one))
+            yield one
+            pending.append(one.__cause__ or one.__context__)
+            pending += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
 
 
 def _member_waits(error: BaseException, wall_s: float | None) -> list[float | None]:
@@ -92,12 +268,27 @@ def _is_lasting(error: BaseException, status: int | None) -> bool:
     if isinstance(error, ActonceError):  # such as `NonRetryable`, or an effect's failure that every replay finds again
         return not isinstance(error, StepTimeout)
     if status is not None and status < 500 and status not in (408, 429):
-        return True
+        return status != FORBIDDEN or not _is_limit(_headers(error), _content(error))
     return _is_one_of(error, _INVALID_REQUEST) or _NO_CREDIT in _codes(error) or _NO_CREDIT.encode() in _content(error)
 
 
+def _is_limit(headers: Mapping[str, str], content: bytes) -> bool:
+    return exhausted_s(headers) is not None or bool(SECONDARY_LIMIT.search(content) or _NAMED_LIMIT.search(content))
+
+
 def _is_unreachable(error: BaseException) -> bool:
-    return _is_one_of(error, _UNREACHABLE) or (isinstance(error, OSError) and error.errno in _NO_ROUTE)
+    has_no_route = isinstance(error, OSError) and error.errno in _NO_ROUTE
+    return has_no_route or _is_one_of(error, _UNREACHABLE) or is_unsent(error) or _is_lost(error)
+
+
+def _is_lost(error: BaseException) -> bool:
+    if isinstance(error, TimeoutError) or _is_one_of(error, _HUNG_UP) or _is_sql_error(error, _SQL_HUNG_UP):
+        return True
+    return (_find(error, "error.code"), _find(error, "error.message")) == _RPC_HUNG_UP
+
+
+def _is_sql_error(error: BaseException, text: re.Pattern[str]) -> bool:
+    return _is_one_of(error, {"psycopg": {"OperationalError"}}) and text.search(str(error)) is not None
 
 
 def _is_one_of(error: BaseException, names: Mapping[str, set[str]]) -> bool:
@@ -108,8 +299,17 @@ def _is_one_of(error: BaseException, names: Mapping[str, set[str]]) -> bool:
 
 def _status(error: BaseException) -> int | None:
     """Return the HTTP status of a failure. A gateway puts it into the error that ends a stream."""
-    stated = (getattr(holder, "status_code", None) for holder in (error, getattr(error, "response", None)))
-    return next((one for one in (*stated, *_codes(error)) if isinstance(one, int) and 400 <= one < 600), None)
+    return _http_status(error) or next(filter(_is_failure, _codes(error)), None)
+
+
+def _http_status(error: BaseException) -> int | None:
+    """Return the status of the error's response. Without headers, a `status` may be another protocol's, as SMTP's."""
+    paths = _STATUSES if _find(error, *_HEADERS) is None else (*_STATUSES, "status", "response.status")
+    return next(filter(_is_failure, (_find(error, path) for path in paths)), None)
+
+
+def _is_failure(status: object) -> TypeGuard[int]:
+    return isinstance(status, int) and 400 <= status < 600
 
 
 def _codes(error: BaseException) -> list[object]:
@@ -122,11 +322,24 @@ def _codes(error: BaseException) -> list[object]:
 
 
 def _headers(error: BaseException) -> Mapping[str, str]:
-    headers = getattr(getattr(error, "response", None), "headers", None) or getattr(error, "headers", None)
-    return headers if isinstance(headers, Mapping) else {}
+    found = (_find(error, path) for path in _HEADERS)
+    items = next((headers.items() for headers in found if hasattr(headers, "items") and headers), ())
+    return {str(name): str(value) for name, value in items}
 
 
 def _content(error: BaseException) -> bytes:
-    """Return the body of the error's response, if it has been read. `content` would read a stream."""
-    content = getattr(getattr(error, "response", None), "_content", None)
+    """Return the body of the error's response, if it has been read. The response's `content` would read a stream."""
+    content = getattr(getattr(error, "response", None), "_content", None) or vars(error).get("content")
     return content if isinstance(content, bytes) else b""
+
+
+def _find(holder: object, *paths: str) -> Any:
+    """Return the value at the first of these dotted paths of attributes or keys that has one, or None."""
+    for path in paths:
+        value = holder
+        with suppress(Exception):  # a missing part, or a property that fails if it is not set
+            for name in path.split("."):
+                value = value[name] if isinstance(value, Mapping) else getattr(value, name)
+            if value is not None:
+                return value
+    return None

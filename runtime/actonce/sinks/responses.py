@@ -11,26 +11,15 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from enum import StrEnum
 from functools import cached_property
 from typing import Any
 
-from actonce.core.limit_headers import (
-    FORBIDDEN,
-    OVERLOADED,
-    TOO_MANY,
-    UNAVAILABLE,
-    exhausted_s,
-    has_retry_after,
-    retry_after_s,
-)
+from actonce.core.limit_headers import retry_after_s
+from actonce.core.outage_errors import SECONDARY_LIMIT, status_verdict
+from actonce.core.outage_errors import Verdict as Verdict
 
 SECONDARY_LIMIT_S = 60.0
 """GitHub's documented wait after a secondary limit that names none."""
-
-_SECONDARY_LIMIT = re.compile(rb"secondary rate limit|abuse detection", re.IGNORECASE)
-_NGINX_PAGE = re.compile(rb"<h1>503 Service Temporarily Unavailable</h1></center>\s*<hr><center>(nginx|openresty)")
-"""nginx's built-in page. It answers 502 or 504 for a request that it passed on, and copies an upstream's own page."""
 
 _SLACK_TEMPORARY = frozenset({"ratelimited", "rate_limited"})
 _SLACK_PERHAPS_DONE = frozenset({"fatal_error", "internal_error", "request_timeout", "service_unavailable"})
@@ -69,19 +58,6 @@ _REMARK_CHARS_MAX = 200
 _DEPTH_MAX = 4
 
 
-class Verdict(StrEnum):
-    """What a response to a post means. A classifier may return the member or its text."""
-
-    POSTED = "posted"
-    """It happened, and the response is the receipt."""
-    RETRY = "retry"
-    """It certainly did not happen, and may succeed later."""
-    FAILED = "failed"
-    """It certainly did not happen, and the same request cannot succeed."""
-    UNKNOWN = "unknown"
-    """It may have happened: the effect is in doubt."""
-
-
 @dataclass(frozen=True)
 class Response:
     """A service's response, as `classify` and `found` of an `HttpSink` receive it."""
@@ -107,33 +83,18 @@ class Response:
 
 
 def classify(response: Response) -> Verdict:
-    """The default verdict (RFC 9110, RFC 6585, RFC 8470, and section 2.7 of the idempotency key draft)."""
-    status = response.status
-    if 200 <= status < 300:
+    """Return the default verdict."""
+    if 200 <= response.status < 300:
         return _classify_success(response)
-    if status in (408, 425, TOO_MANY, OVERLOADED):
-        return Verdict.RETRY
-    if status == FORBIDDEN and _is_limit(response):
-        return Verdict.RETRY
-    if status == UNAVAILABLE and (has_retry_after(response.headers) or _NGINX_PAGE.search(response.content)):
-        return Verdict.RETRY
-    if status in (302, 303, 409) or not 300 <= status < 500:
-        return Verdict.UNKNOWN
-    return Verdict.FAILED
+    return status_verdict(response.status, response.headers, response.content)
 
 
 def requested_wait_s(response: Response) -> float | None:
     """How long the service wants us to wait before a refused request is repeated."""
     wait_s = retry_after_s(response.headers)
-    if wait_s is None and _SECONDARY_LIMIT.search(response.content):
+    if wait_s is None and SECONDARY_LIMIT.search(response.content):
         return SECONDARY_LIMIT_S
     return wait_s
-
-
-def _is_limit(response: Response) -> bool:
-    headers = response.headers
-    has_limit_header = has_retry_after(headers) or exhausted_s(headers) is not None
-    return has_limit_header or _SECONDARY_LIMIT.search(response.content) is not None
 
 
 def _classify_success(response: Response) -> Verdict:

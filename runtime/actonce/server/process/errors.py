@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 from itertools import count
 
-from actonce.core.outage_errors import VERDICT, outage_wait_s
+from actonce.core.outage_errors import ANSWER_LOST, CALL_VERDICT, VERDICT, call_verdict, is_answer_lost, outage_wait_s
 from actonce.features.steps.diagnostics import WORKER_TRACEBACK
 from actonce.features.steps.errors import RECORD, pack_error, rebuild_error, related
 
@@ -24,6 +24,9 @@ class SentError:
     traceback: str
     outage_wait_s: float | None
     """The copy cannot tell, if only the sender has imported the error's library."""
+    call_verdict: str
+    is_answer_lost: bool
+    """Nor can it tell these two, because it lacks the errors that were being handled."""
 
 
 class ErrorTable:
@@ -38,8 +41,14 @@ class ErrorTable:
     def send(self, error: Exception, *, traceback: str = "") -> SentError:
         """The form in which an error crosses."""
         number = self._by_id.get(id(error)) or self._add(next(self._numbers), error)
-        wait_s = outage_wait_s(error, time.time())
-        return SentError(number=number, record=pack_error(error), traceback=traceback, outage_wait_s=wait_s)
+        return SentError(
+            number=number,
+            record=pack_error(error),
+            traceback=traceback,
+            outage_wait_s=outage_wait_s(error, time.time()),
+            call_verdict=call_verdict(error).value,
+            is_answer_lost=is_answer_lost(error),
+        )
 
     def receive(self, sent: SentError) -> Exception:
         """The original of an error that has crossed before, or else a copy."""
@@ -48,6 +57,8 @@ class ErrorTable:
             error = rebuild_error(sent.record, self._home).error
             vars(error)[RECORD] = sent.record
             vars(error)[VERDICT] = sent.outage_wait_s
+            vars(error)[CALL_VERDICT] = sent.call_verdict
+            vars(error)[ANSWER_LOST] = sent.is_answer_lost
             self._add(sent.number, error)
         if sent.traceback:
             vars(error)[WORKER_TRACEBACK] = sent.traceback
