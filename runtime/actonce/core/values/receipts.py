@@ -1,0 +1,67 @@
+"""Results of effects that are objects of a service's client, such as stripe's `PaymentIntent`.
+
+Such an object holds its client, and so an API key. Only what its `to_dict()` returns is stored. No class is rebuilt:
+the first run and every replay get the same `Fields`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from actonce.core.errors import PayloadInvalid, told
+from actonce.core.values.annotations import is_model
+from actonce.core.values.exact.notes import Named, Notes, pack_notes
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import Packed, unpack_typed
+from actonce_crdt import add_notes, notes_of
+
+FIELDS_NOTE = pack_notes(Notes([], Named("Fields")))
+"""Marks a stored value whose dicts are read as `Fields`. Earlier releases ignore it."""
+
+
+class Fields(dict[Any, Any]):
+    """A dict whose items can also be read as attributes."""
+
+    __slots__ = ()
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in self:
+            raise AttributeError(f"the effect's stored result has no field {name!r}, and no methods of its class")
+        return self[name]
+
+
+def pack_objects(receipt: object) -> Packed:
+    """Pack a result that has no plain form, with each object in it replaced by its `to_dict()`.
+
+    Raises:
+        PayloadInvalid, PayloadTooLarge: it cannot be stored in that form either.
+    """
+    try:
+        plain = _to_dicts(receipt)
+    except Exception as error:  # `to_dict` is the client's code
+        raise PayloadInvalid(f"the receipt cannot be stored: {told(error)}") from None
+    return Packed(add_notes(pack_payload("the receipt", plain), FIELDS_NOTE))
+
+
+def unpack_receipt(packed: bytes, annotation: Any, *, what: str) -> Any:
+    """Unpack a result as `unpack_typed` does. The dicts that `pack_objects` has stored become `Fields`."""
+    value = unpack_typed(packed, annotation, what=what)
+    return _to_fields(value) if notes_of(packed) == FIELDS_NOTE else value
+
+
+def _to_dicts(value: Any) -> Any:
+    if hasattr(type(value), "to_dict") and not is_model(type(value)):
+        value = value.to_dict()
+    if isinstance(value, dict):
+        return {key: _to_dicts(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_to_dicts(item) for item in value]
+    return value
+
+
+def _to_fields(value: Any) -> Any:
+    if isinstance(value, dict):
+        return Fields({key: _to_fields(item) for key, item in value.items()})
+    if isinstance(value, list):
+        return [_to_fields(item) for item in value]
+    return value
