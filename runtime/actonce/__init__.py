@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     from actonce.core.extras import needs_extra
     from actonce.core.hooks import Call, hooked
     from actonce.core.logs import JsonLogFormatter, add_log_context
+    from actonce.core.outage_errors import is_outage
     from actonce.core.placement import Traits
     from actonce.core.settings import LAN, LAPTOP, WAN, Settings
     from actonce.core.sink import Sink
@@ -103,6 +104,7 @@ _LAZY = {
     "actonce.core.caches": ("evict_on_erasure",),
     "actonce.core.extras": ("needs_extra",),
     "actonce.core.hooks": ("Call", "hooked"),
+    "actonce.core.outage_errors": ("is_outage",),
     "actonce.core.placement": ("Traits",),
     "actonce.core.settings": ("LAN", "LAPTOP", "WAN", "Settings"),
     "actonce.core.sink": ("Sink",),
@@ -227,6 +229,7 @@ __all__ = [
     "follow_jsonl",
     "hooked",
     "idempotency_key",
+    "is_outage",
     "mask_url_keys",
     "needs_extra",
     "same_but_for_clock",

@@ -14,6 +14,11 @@ pytestmark = pytest.mark.slow
 EXPORTED_BY = {
     "RetryError": "requests.exceptions",
     "ChunkedEncodingError": "requests.exceptions",
+    "ConnectTimeoutError": "urllib3.exceptions",
+    "ProtocolError": "urllib3.exceptions",
+    "ReadTimeoutError": "urllib3.exceptions",
+    "IncompleteRead": "http.client",
+    "ConnectionTimeout": "psycopg.errors",
     "Runtime": "langgraph.runtime",
     "ToolRuntime": "langgraph.prebuilt",
 }
@@ -21,7 +26,8 @@ NOT_INSTALLED = {"arrow", "loguru", "pendulum", "structlog"}
 
 
 def test_each_class_that_is_recognised_by_name_is_in_its_package():
-    errors = (*outage_errors._UNREACHABLE.items(), *outage_errors._INVALID_REQUEST.items())
+    kinds = (outage_errors._UNREACHABLE, outage_errors._INVALID_REQUEST, outage_errors._UNSENT, outage_errors._HUNG_UP)
+    errors = [entry for kind in kinds for entry in kind.items()]
     classes = {(package, name) for package, names in errors for name in names}
     classes |= {("pydantic", name) for name in restoring._PYDANTIC_CONSTRAINTS}
     for package, name in classes | tables._CLASSES | effects._RUN_CONTEXTS:

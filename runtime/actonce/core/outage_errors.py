@@ -66,10 +66,19 @@ _HUNG_UP = {
     "urllib3": {"ProtocolError", "ReadTimeoutError"},
     "aiohttp": {"ServerDisconnectedError", "ClientPayloadError"},
 }
-_SQL_UNSENT = re.compile(r"connection to server .* failed: (Connection refused|No |.*(system is|too many clients))")
+_SQL_UNSENT = re.compile(
+    r"failed to resolve host|connection (failed|is bad): "
+    r".*(Connection refused|No route|No such file|unreachable|system is|too many clients|slots are reserved)"
+)
 _SQL_HUNG_UP = re.compile(r"closed (the connection )?unexpectedly|consuming input failed|terminating connection")
 """PostgreSQL's client library reports a failed connection only as text."""
-_RPC_HUNG_UP = (-32000, "Connection closed")
+_RPC_FAILURES = range(-32768, -31999)
+_RPC_REFUSALS = (-32601, -32602)
+"""JSON-RPC's unknown method and invalid parameters."""
+_RPC_LOST = (-32000, -32001)
+"""MCP's closed connection and timeout."""
+_THROTTLED = re.compile("Throttl|TooManyRequests|ThroughputExceeded|RequestLimitExceeded")
+"""The codes with which AWS reports a rate limit, mostly as 400."""
 _INVALID_REQUEST = {"httpx": {"UnsupportedProtocol", "LocalProtocolError", "InvalidURL"}}
 """The SDKs report these as connection errors too."""
 _NO_ROUTE = (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTUNREACH)
@@ -87,6 +96,8 @@ _STREAM_CODES = (
 _CODE_IN_TEXT = re.compile(r"Responses stream ended with terminal event .*?code='?(\w+)")
 """The OpenAI Agents SDK keeps nothing else of such an error."""
 _NO_CREDIT = "insufficient_quota"
+_READS = ("GET", "HEAD")
+"""Such a request is not the action, and may follow it."""
 
 # Where errors keep the parts of a response, as paths for `_find`.
 _STATUSES = ("status_code", "response.status_code", "http_status", "response.ResponseMetadata.HTTPStatusCode")
@@ -140,6 +151,19 @@ def call_verdict(error: BaseException) -> Verdict:
     return verdict
 
 
+def may_have_acted(error: BaseException) -> bool:
+    """Whether a request that may have acted led to this error. Unlike `UNKNOWN`, this needs a sign of such a request.
+
+    A framework raises the same error for a tool's refusal and for its timeout, and this tells them apart. A 409 is no
+    such sign, because a tool that turns it into a refusal knows what it means. Never raises.
+    """
+    try:
+        is_suspect = any(_is_lost(one) or _is_server_failure(one) for one in _history(error))
+    except Exception:  # a property of a foreign error has failed
+        return True
+    return is_suspect and call_verdict(error) is Verdict.UNKNOWN
+
+
 def is_unsent(error: BaseException) -> bool:
     """Whether this very error says that no connection was made. It says nothing of earlier requests."""
     return _is_one_of(error, _UNSENT) or _is_sql_error(error, _SQL_UNSENT)
@@ -153,6 +177,14 @@ def is_answer_lost(error: BaseException) -> bool:
         return any(vars(one).get(ANSWER_LOST) or _is_lost(one) for one in _history(error))
     except Exception:  # a property of a foreign error has failed
         return False
+
+
+def is_outage(error: BaseException) -> bool:
+    """Whether an error says that a service is down or busy, so that `retry_for` waits for it.
+
+    The call may have acted all the same, so this is no permission to repeat an action.
+    """
+    return outage_wait_s(error) is not None
 
 
 def outage_wait_s(error: BaseException, wall_s: float | None = None) -> float | None:
@@ -195,6 +227,8 @@ def _own_verdict(error: BaseException) -> Verdict | None:
         return Verdict.RETRY
     if _is_lost(error) or isinstance(error, SinkUnknown | EffectInDoubt | BaseExceptionGroup):
         return Verdict.UNKNOWN
+    if (code := _rpc_code(error)) in _RPC_FAILURES:
+        return Verdict.FAILED if code in _RPC_REFUSALS else Verdict.UNKNOWN
     status = _http_status(error)
     return None if status is None else status_verdict(status, _headers(error), _content(error))
 
@@ -208,16 +242,17 @@ def _follows_doubt(error: BaseException) -> bool:
 
 def _is_later_request(error: BaseException, verdict: Verdict) -> bool:
     """Whether another request may have acted before this one: the client was redirected, or retried by itself."""
-    redirects = _find(error, "response.history", "history") or ()
-    if any(_find(redirect, "status_code", "status") in (302, 303) for redirect in redirects):
+    if any(_find(redirect, "status_code") in (302, 303) for redirect in _find(error, "response.history") or ()):
         return True
-    if verdict is Verdict.RETRY and _find(error, "request.method", "request_info.method") in ("GET", "HEAD"):
-        return True  # a read is not the action, and may follow it
+    if _find(error, "request_info.method") in _READS:  # aiohttp may leave the redirects out of its error
+        return True
+    if verdict is Verdict.RETRY and _find(error, "request.method") in _READS:
+        return True
     return any(_find(error, path) not in (None, (), 0, "0") for path in _OWN_RETRIES)
 
 
 def _wait_s(error: BaseException, wall_s: float | None) -> float | None:
-    is_outage = False
+    is_down = False
     asked_s = 0.0
     for one in _causes(error):
         if VERDICT in vars(one) or isinstance(one, BaseExceptionGroup):
@@ -227,9 +262,9 @@ def _wait_s(error: BaseException, wall_s: float | None) -> float | None:
         if _is_lasting(one, status):
             return None
         if status is not None or _is_unreachable(one) or any(code in _STREAM_CODES for code in _codes(one)):
-            is_outage = True
+            is_down = True
         asked_s = asked_s or retry_after_s(_headers(one), wall_s) or 0.0
-    return asked_s if is_outage else None
+    return asked_s if is_down else None
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
@@ -281,10 +316,20 @@ def _is_unreachable(error: BaseException) -> bool:
     return has_no_route or _is_one_of(error, _UNREACHABLE) or is_unsent(error) or _is_lost(error)
 
 
+def _is_server_failure(error: BaseException) -> bool:
+    is_failure = (_http_status(error) or 0) >= 500 or _rpc_code(error) in _RPC_FAILURES
+    return is_failure and _own_verdict(error) is Verdict.UNKNOWN
+
+
 def _is_lost(error: BaseException) -> bool:
     if isinstance(error, TimeoutError) or _is_one_of(error, _HUNG_UP) or _is_sql_error(error, _SQL_HUNG_UP):
         return True
-    return (_find(error, "error.code"), _find(error, "error.message")) == _RPC_HUNG_UP
+    return _rpc_code(error) in _RPC_LOST
+
+
+def _rpc_code(error: BaseException) -> object:
+    """Return the code of an MCP error. Other users of JSON-RPC give the same codes other meanings."""
+    return _find(error, "error.code") if _is_one_of(error, {"mcp": {"MCPError", "McpError"}}) else None
 
 
 def _is_sql_error(error: BaseException, text: re.Pattern[str]) -> bool:
@@ -304,6 +349,8 @@ def _status(error: BaseException) -> int | None:
 
 def _http_status(error: BaseException) -> int | None:
     """Return the status of the error's response. Without headers, a `status` may be another protocol's, as SMTP's."""
+    if _THROTTLED.search(str(_find(error, "response.Error.Code"))):
+        return TOO_MANY
     paths = _STATUSES if _find(error, *_HEADERS) is None else (*_STATUSES, "status", "response.status")
     return next(filter(_is_failure, (_find(error, path) for path in paths)), None)
 
@@ -330,7 +377,7 @@ def _headers(error: BaseException) -> Mapping[str, str]:
 def _content(error: BaseException) -> bytes:
     """Return the body of the error's response, if it has been read. The response's `content` would read a stream."""
     content = getattr(getattr(error, "response", None), "_content", None) or vars(error).get("content")
-    return content if isinstance(content, bytes) else b""
+    return content if isinstance(content, bytes) else ascii(_find(error, "data.message") or "").encode()
 
 
 def _find(holder: object, *paths: str) -> Any:

@@ -7,8 +7,8 @@ import httpx
 import pytest
 from tests.simulation.outages.provider import refusal
 
-from actonce.core.errors import EffectFailed, NonRetryable, StepTimeout, WaitTimeout
-from actonce.core.outage_errors import outage_wait_s
+from actonce.core.errors import EffectFailed, NonRetryable, SinkRefused, SinkUnknown, StepTimeout, WaitTimeout
+from actonce.core.outage_errors import call_verdict, is_answer_lost, may_have_acted, outage_wait_s
 from actonce.features.steps.errors import pack_error, rebuild_error
 from actonce.server.process.errors import ErrorTable
 
@@ -64,6 +64,43 @@ def test_an_error_its_record_and_its_copy_from_a_worker_mean_the_same(error, wai
     sent = ErrorTable(home=__name__, is_worker=True).send(error)
     copy = ErrorTable(home=__name__, is_worker=False).receive(sent)
     assert [outage_wait_s(one) for one in (error, rebuilt, copy)] == [wait_s] * 3
+
+
+class MailError(Exception):
+    code = status = 451
+
+
+CALLS = {
+    "no connection": (httpx.ConnectError("refused"), "retry", False),
+    "connect timeout": (raised_from(httpx.ConnectTimeout("late"), TimeoutError()), "retry", True),
+    "no route, perhaps while reading": (OSError(errno.EHOSTUNREACH, "no route"), "unknown", False),
+    "wrapped refusal": (raised_from(ValueError(), refusal(422)), "failed", False),
+    "refusal after a cache miss": (raised_during(refusal(422), KeyError()), "failed", False),
+    "refusal after a limit": (raised_during(refusal(422), refusal(429)), "failed", False),
+    "refusal after a 504": (raised_during(refusal(422), refusal(504)), "unknown", False),
+    "no connection after a timeout": (raised_during(ConnectionRefusedError(), TimeoutError()), "unknown", True),
+    "no connection from a timeout": (raised_from(httpx.ConnectError(""), httpx.ReadTimeout("")), "unknown", True),
+    "bug after a refusal": (raised_during(KeyError(), refusal(404)), "unknown", False),
+    "one of several calls": (ExceptionGroup("", [refusal(429)]), "unknown", False),
+    "another protocol's code": (MailError(), "unknown", False),
+    "declared refusal": (raised_from(SinkRefused("no"), TimeoutError()), "retry", False),
+    "declared doubt": (raised_from(SinkUnknown("perhaps"), refusal(422)), "unknown", False),
+    "failing property": (HostileError(), "unknown", False),
+}
+
+
+@pytest.mark.parametrize(("error", "verdict", "is_lost"), CALLS.values(), ids=CALLS)
+def test_a_call_did_nothing_only_if_its_error_proves_it(error, verdict, is_lost):
+    sent = ErrorTable(home=__name__, is_worker=True).send(error)
+    copy = ErrorTable(home=__name__, is_worker=False).receive(sent)
+    assert [(call_verdict(one), is_answer_lost(one)) for one in (error, copy)] == [(verdict, is_lost)] * 2
+
+
+def test_only_a_lost_answer_or_a_servers_failure_is_a_sign_of_an_action():
+    for cause in (TimeoutError(), refusal(504), ExceptionGroup("", [ConnectionResetError()])):
+        assert may_have_acted(raised_during(ValueError(), cause))
+    for cause in (KeyError(), refusal(409), refusal(503, 7), ConnectionRefusedError()):
+        assert not may_have_acted(raised_during(ValueError(), cause))
 
 
 def test_an_error_that_is_its_own_cause_is_judged():
