@@ -16,7 +16,7 @@ import logging
 import math
 import ssl
 import string
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -49,6 +49,9 @@ FORM = "application/x-www-form-urlencoded"
 HEADERS_BEGIN = "http11.send_request_headers.started"
 BODY_BEGINS = "http11.send_request_body.started"
 
+INVALID_KEY = (400, 422)
+"""A service that removes the quotes from keys may answer so to a lookup that has them."""
+
 VISIBLE = string.ascii_letters + string.digits + string.punctuation.replace("%", "")
 
 
@@ -65,13 +68,16 @@ class HttpSink:
             dict is sent as a form, and with any other that is not JSON, text is sent as it is.
         timeout_s: limit for one whole publish or lookup, including the connection.
         dedupe_window_s: how long the server rejects a repeated key: 0 for never, `math.inf` for always.
-        quote_key: True sends the header as a structured field, `"key"` with its quotes, as the IETF draft says. False
-            sends it bare. A lookup never has the quotes, so pass False unless the service removes them. The default
-            sends them, and logs a warning if there is a `lookup_url`.
+        lookup_lag_s: how much longer than `timeout_s` the service may take to show a post to a lookup.
+        short_key: send and look up 32 hex digits in place of the key, for a service that limits its length or signs.
+        quote_key: True sends the header as a structured field, `"key"` with its quotes, as the IETF draft says. A
+            lookup then asks without the quotes, and with them if that finds nothing. False sends it bare. The default
+            is as True, and logs a warning if there is a `lookup_url`.
         classify: called with the `Response` to each post. It returns "posted", "retry" (certainly not performed, try
             later), "failed" (certainly not performed, give up), "unknown" (in doubt), or None for the default verdict.
         found: called with each 2xx `Response` to a lookup. It returns whether the effect was performed, or None if the
-            response does not tell.
+            response does not tell. It also gets a bare "404 page not found", which may be a proxy's, and which means
+            not performed only if it returns False.
         proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
         ssl_context: for a private authority or a client certificate. By default all sinks share one context.
 
@@ -86,6 +92,8 @@ class HttpSink:
         headers: Mapping[str, str] | None = None,
         timeout_s: Duration = 10.0,
         dedupe_window_s: Duration = 0.0,
+        lookup_lag_s: Duration = 0.0,
+        short_key: bool = False,
         quote_key: bool | None = None,
         classify: Callable[[Response], str | None] | None = None,
         found: Callable[[Response], object] | None = None,
@@ -100,6 +108,8 @@ class HttpSink:
         self.can_lookup = lookup_url is not None
         self.dedupe_window_s = as_seconds(dedupe_window_s, name="dedupe_window_s")
         self.publish_timeout_s = as_seconds(timeout_s, name="timeout_s")
+        self.lookup_lag_s = as_seconds(lookup_lag_s, name="lookup_lag_s")
+        self.short_key = short_key
         self.paused_until = -math.inf
         """See `Pacing`."""
         for name, value in (headers or {}).items():
@@ -137,8 +147,7 @@ class HttpSink:
         if "traceparent" not in headers:
             headers.update(current_trace_headers())
         content = encode_body(body, headers.setdefault("Content-Type", JSON))
-        wire_key = self._wire_key(key)
-        headers["Idempotency-Key"] = f'"{escape_key(wire_key)}"' if self._quote_key else wire_key
+        headers["Idempotency-Key"] = self._header_key(key)
         headers["Actonce-Fence"] = str(fence)
         sending = SendTracker(gate)
         try:
@@ -166,20 +175,16 @@ class HttpSink:
         """
         if self.lookup_url is None:
             raise SinkUnknown(f"{self.url} has no lookup_url")
-        url = self.lookup_url.replace("{key}", quote(self._wire_key(key), safe=""))
+        what = f"GET {origin(self.lookup_url)}"
         try:
             with anyio.fail_after(self.publish_timeout_s):
-                async with self._one_client().stream("GET", url, headers=self._headers) as streamed:
-                    response = await read_response(streamed)
+                receipt = self._receipt(await self._ask(self.lookup_url, self._wire_key(key)), what)
+                if receipt is not None or not self._quote_key:
+                    return receipt
+                response = await self._ask(self.lookup_url, self._header_key(key))
         except (httpx.TransportError, TimeoutError) as error:
-            raise SinkUnknown(f"GET {origin(url)}: {describe_error(error)}") from None
-        is_limited = response.status in PAUSES
-        self._pause(responses.requested_wait_s(response) if is_limited else exhausted_s(response.headers))
-        if response.status == httpx.codes.NOT_FOUND:
-            return None
-        if not streamed.is_success:
-            raise SinkUnknown(f"GET {origin(url)}: {response.status} {streamed.reason_phrase}")
-        return receipt_of(response.content) if self._is_found(response, f"GET {origin(url)}") else None
+            raise SinkUnknown(f"{what}: {describe_error(error)}") from None
+        return None if response.status in INVALID_KEY else self._receipt(response, what)
 
     async def aclose(self) -> None:
         client = self._client
@@ -187,19 +192,38 @@ class HttpSink:
         if client is not None:
             await client.aclose()
 
+    async def _ask(self, lookup_url: str, key: str) -> Response:
+        url = lookup_url.replace("{key}", quote(key, safe=""))
+        async with self._one_client().stream("GET", url, headers=self._headers) as streamed:
+            response = await read_response(streamed)
+        is_limited = response.status in PAUSES
+        self._pause(responses.requested_wait_s(response) if is_limited else exhausted_s(response.headers))
+        return response
+
+    def _receipt(self, response: Response, what: str) -> Json | None:
+        """Return the receipt in the answer to a lookup, or None if the post is absent."""
+        if httpx.codes.is_success(response.status):
+            return receipt_of(response.content) if self._is_found(response, what) else None
+        if response.status != httpx.codes.NOT_FOUND or (
+            responses.is_unrouted(response) and self._is_found(response, what)
+        ):
+            raise SinkUnknown(f"{what}: {response.status} {httpx.codes.get_reason_phrase(response.status)}")
+        return None
+
     def _warn_once_of_quotes(self) -> None:
         if self._must_warn_of_quotes:
             self._must_warn_of_quotes = False
             log.warning(
-                "the HttpSink for %s sends its Idempotency-Key in quotes, but looks it up without them. If the service "
-                "stores the header as it comes, a post in doubt is not found, and is sent twice. Pass quote_key=False, "
-                "or quote_key=True if the service removes the quotes",
+                "the HttpSink for %s sends its Idempotency-Key in quotes, so it must look a post up both with and "
+                "without them. Pass quote_key=False, or quote_key=True if the service expects the quotes",
                 self.url,
             )
 
     def _verdict(self, response: Response, reason: str) -> Verdict:
         try:
             verdict = self._classify(response) if self._classify is not None else None
+            if verdict is None and responses.is_unrouted(response):
+                return Verdict.RETRY
             return responses.classify(response) if verdict is None else Verdict(verdict)
         except Exception as error:
             raise SinkUnknown(f"{reason}; `classify` failed: {told(error)}") from error
@@ -235,6 +259,10 @@ class HttpSink:
     def _wire_key(self, key: str) -> str:
         """One to one, of characters that survive a header: a bare value would lose the blanks at its ends."""
         return quote(key, safe=VISIBLE + (" " if self._quote_key else ""))
+
+    def _header_key(self, key: str) -> str:
+        wire_key = self._wire_key(key)
+        return f'"{escape_key(wire_key)}"' if self._quote_key else wire_key
 
     def _one_client(self) -> httpx.AsyncClient:
         if self._client is None:  # not before: it belongs to the event loop of its first request
@@ -316,19 +344,24 @@ def encode_body(body: Any, content_type: str) -> bytes:
 
 
 def _form_fields(body: object) -> list[tuple[str, str]]:
-    """A list repeats its field, and None leaves it out."""
+    """Return the fields of a form. A list of plain values repeats its field, and None leaves it out."""
     if not isinstance(body, dict):
         raise TypeError("a form is a dict")
-    fields = []
+    fields: list[tuple[str, str]] = []
     for name, value in body.items():
-        for item in value if isinstance(value, list) else [value]:
-            if isinstance(item, dict | list):
-                raise TypeError(f"the field {name!r} is nested")
-            if item is not None:
-                fields.append(
-                    (well_formed(str(name)), well_formed(item) if isinstance(item, str) else json.dumps(item))
-                )
+        is_repeated = isinstance(value, list) and not any(isinstance(item, dict | list) for item in value)
+        for item in value if is_repeated else [value]:
+            fields += _nested_fields(str(name), item)
     return fields
+
+
+def _nested_fields(name: str, value: object) -> Iterator[tuple[str, str]]:
+    """Name the parts of a value in brackets, as in `items[0][price]`."""
+    if isinstance(value, dict | list):
+        for part, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _nested_fields(f"{name}[{part}]", item)
+    elif value is not None:
+        yield well_formed(name), well_formed(value) if isinstance(value, str) else json.dumps(value)
 
 
 def describe_response(response: Response) -> str:

@@ -21,6 +21,9 @@ from actonce.core.outage_errors import Verdict as Verdict
 SECONDARY_LIMIT_S = 60.0
 """GitHub's documented wait after a secondary limit that names none."""
 
+_NO_ROUTE_PAGE = b"404 page not found\n"
+_GRAPHQL_FIELDS = frozenset({"data", "errors", "extensions"})
+
 _SLACK_TEMPORARY = frozenset({"ratelimited", "rate_limited"})
 _SLACK_PERHAPS_DONE = frozenset({"fatal_error", "internal_error", "request_timeout", "service_unavailable"})
 _SLACK_REFUSALS = frozenset(
@@ -97,8 +100,24 @@ def requested_wait_s(response: Response) -> float | None:
     return wait_s
 
 
+def is_unrouted(response: Response) -> bool:
+    """Whether this is the 404 that Traefik sends for a service without ready servers. It is Go's default page."""
+    return response.status == 404 and response.content == _NO_ROUTE_PAGE
+
+
+def _is_graphql_failure(body: object) -> bool:
+    """Whether a body has GraphQL's `errors` and no data. A mutation may have acted before its result became null."""
+    if not isinstance(body, dict) or body.keys() - _GRAPHQL_FIELDS or not isinstance(body.get("errors"), list):
+        return False
+    data = body.get("data")
+    results = data.values() if isinstance(data, dict) else [data]
+    return bool(body["errors"]) and all(result is None for result in results)
+
+
 def _classify_success(response: Response) -> Verdict:
     body = response.json
+    if _is_graphql_failure(body):
+        return Verdict.UNKNOWN
     if not isinstance(body, dict) or body.get("ok") is not False:
         return Verdict.POSTED
     code = body.get("error")

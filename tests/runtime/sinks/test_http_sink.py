@@ -367,7 +367,8 @@ async def test_a_connection_that_was_fresh_or_used_is_not_tried_again(
 
 
 async def test_lookup() -> None:
-    answers = (http(200, b'{"id": 1}'), http(404, b"no"), http(200, b"null"), http(500), http(302), b"garbage\r\n\r\n")
+    absent = [http(404, b"no")] * 2 + [http(200, b"null")] * 2  # without the quotes, and with them
+    answers = (http(200, b'{"id": 1}'), *absent, http(500), http(302), b"garbage\r\n\r\n")
     async with serving(*answers) as server, using(server.url, lookup_url=server.url + "/by-key/{key}") as sink:
         assert sink.can_lookup
         assert await sink.lookup("a/b caf\u00e9") == {"id": 1}

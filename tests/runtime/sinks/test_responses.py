@@ -18,6 +18,7 @@ NGINX_503 = (
     b"</body>\r\n</html>\r\n"
 )
 SECONDARY = b'{"message": "You have exceeded a secondary rate limit. Please wait a few minutes before you try again."}'
+NO_ROUTE = http(404, b"404 page not found\n")
 DATE = "Date: Tue, 14 Nov 2023 22:13:20 GMT"
 EXHAUSTED = ("X-RateLimit-Remaining: 0", "X-RateLimit-Reset: 1700000030", DATE)
 
@@ -32,6 +33,9 @@ def slack(error, *headers):
         (http(503, NGINX_503), None),
         (http(503, b"", "retry-after-ms: 250"), 0.25),
         (http(529), None),
+        (NO_ROUTE, None),
+        (http(403, b'{"error": {"errors": [{"reason": "rateLimitExceeded"}]}}'), None),
+        (http(403, b'{"error": {"errors": [{"reason": "userRateLimitExceeded"}]}}'), None),
         (http(403, SECONDARY, "X-RateLimit-Remaining: 4000"), 60),
         (http(403, SECONDARY, "Retry-After: 7"), 7),
         (http(429, b"", "Retry-After: 9", *EXHAUSTED), 9),
@@ -60,6 +64,8 @@ async def test_a_refusal_is_permanent(answer):
     [
         slack("internal_error", "X-Slack-Req-Id: 1"),
         slack("timeout"),
+        http(200, b'{"errors": [{"message": "Throttled"}]}'),
+        http(200, b'{"errors": [{"message": "Timeout"}], "data": {"createIssue": null}}'),
         http(200, b'{"ok": false}'),
         http(503, b"upstream connect error or disconnect/reset before headers", "Server: nginx"),
         http(503, b"", *EXHAUSTED),
@@ -89,7 +95,7 @@ async def test_a_broken_classifier_leaves_the_effect_in_doubt(classify):
 
 async def looked_up(content, **options):
     async with (
-        serving(http(200, content)) as server,
+        serving(http(200, content), http(200, content)) as server,
         using(server.url, lookup_url=server.url + "/{key}", **options) as sink,
     ):
         return await sink.lookup("k")
@@ -155,6 +161,35 @@ async def test_a_predicate_decides_a_lookup():
             await looked_up(content, found=found)
 
 
+@pytest.mark.parametrize(
+    "receipt",
+    [{"errors": []}, {"id": 1, "errors": ["no label"]}, {"data": {"issue": 1}, "errors": [{"message": "no label"}]}],
+)
+async def test_a_result_beside_errors_is_a_receipt(receipt):
+    assert await published(http(200, json.dumps(receipt).encode())) == receipt
+
+
+async def asked(*answers, **options):
+    """Return what a lookup finds, and the paths that the service saw."""
+    async with serving(*answers) as server, using(server.url, lookup_url=server.url + "/{key}", **options) as sink:
+        return await sink.lookup("k"), [head.split()[1] for head in server.heads]
+
+
+async def test_a_post_is_found_under_the_key_that_was_sent():
+    assert await asked(http(404), http(200, b"7")) == (7, ["/k", "/%22k%22"])
+    assert await asked(http(404), http(400)) == (None, ["/k", "/%22k%22"])
+    assert await asked(http(404), quote_key=False) == (None, ["/k"])
+    with pytest.raises(SinkUnknown):
+        await asked(http(404), http(502))
+
+
+async def test_a_proxys_404_means_absent_only_if_the_predicate_says_so():
+    for found in (None, lambda response: True):
+        with pytest.raises(SinkUnknown):
+            await asked(NO_ROUTE, found=found)
+    assert await asked(NO_ROUTE, quote_key=False, found=lambda response: response.status == 200) == (None, ["/k"])
+
+
 async def asynchronous(response):
     return "posted"
 
@@ -197,6 +232,11 @@ def test_posts_wait_for_a_paused_sink_without_failing():
         ("application/json; charset=utf-8", "text", b'"text"'),
         ("text/plain; charset=utf-8", "café", "café".encode()),
         ("application/x-www-form-urlencoded", {"a": "b&c", "n": [1, True], "none": None}, b"a=b%26c&n=1&n=true"),
+        (
+            "application/x-www-form-urlencoded",
+            {"metadata": {"key": "k", "none": None}, "items": [{"ids": [7]}]},
+            b"metadata%5Bkey%5D=k&items%5B0%5D%5Bids%5D%5B0%5D=7",
+        ),
         ("text/plain", "cut \ud83d", "cut \ufffd".encode()),
         ("application/x-www-form-urlencoded", {7: "\ud83d"}, b"7=%EF%BF%BD"),
     ],

@@ -305,6 +305,8 @@ metadata:
 spec:
   # The controller must pass streams on unbuffered, and allow large, slow uploads. Traefik does, if its entry point has
   # a `transport.respondingTimeouts.readTimeout` of some minutes: by default it ends an upload after 60 s.
+  # It must also answer 503 while no replica is ready. Traefik needs `providers.kubernetesIngress.allowEmptyServices`
+  # for that, which its Helm chart sets by default. Without it, the chat routes lead to the backend meanwhile.
   ingressClassName: traefik
   tls:
     - hosts: [chat.example.org]
