@@ -121,10 +121,10 @@ class Meter:
             self._correct(0, 0)
             await self._release(None)
 
-    async def _failed(self, error: Exception, package: Any, _: Context) -> None:
+    async def _failed(self, error: Exception, context: Context) -> None:
         if self._spend is None:
             return
-        if isinstance(error, package.ConnectError | package.ConnectTimeout | package.PoolTimeout):
+        if context._is_unsent(error):
             self._spend.unsent()
         await self._release(error)
 
@@ -145,12 +145,12 @@ def _wrap_http_clients() -> None:
     for name in _HTTP_PACKAGES:
         package = sys.modules.get(name)
         if package is not None and not hasattr(package.Client.send, _MARK):
-            package.Client.send = _metered_sync(package.Client.send, package)
+            package.Client.send = _metered_sync(package.Client.send)
         if package is not None and not hasattr(package.AsyncClient.send, _MARK):
-            package.AsyncClient.send = _metered_async(package.AsyncClient.send, package)
+            package.AsyncClient.send = _metered_async(package.AsyncClient.send)
 
 
-def _metered_sync(send: Callable[..., Any], package: Any) -> Callable[..., Any]:
+def _metered_sync(send: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(send)
     def metered(client: Any, request: Any, **options: Any) -> Any:
         meter = _meter_of(request)
@@ -161,7 +161,7 @@ def _metered_sync(send: Callable[..., Any], package: Any) -> Callable[..., Any]:
         try:
             response = send(client, request, **options)
         except Exception as error:
-            run_blocking(functools.partial(meter._failed, error, package))
+            run_blocking(functools.partial(meter._failed, error))
             raise
         run_blocking(lambda _: meter._answered(response))
         return response
@@ -170,7 +170,7 @@ def _metered_sync(send: Callable[..., Any], package: Any) -> Callable[..., Any]:
     return metered
 
 
-def _metered_async(send: Callable[..., Awaitable[Any]], package: Any) -> Callable[..., Awaitable[Any]]:
+def _metered_async(send: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     @functools.wraps(send)
     async def metered(client: Any, request: Any, **options: Any) -> Any:
         meter = _meter_of(request)
@@ -180,7 +180,7 @@ def _metered_async(send: Callable[..., Awaitable[Any]], package: Any) -> Callabl
         try:
             response = await send(client, request, **options)
         except Exception as error:
-            await run_async(functools.partial(meter._failed, error, package))
+            await run_async(functools.partial(meter._failed, error))
             raise
         await run_async(lambda _: meter._answered(response))
         return response
