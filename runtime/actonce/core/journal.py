@@ -70,6 +70,8 @@ class Recovered:
     """The head of the last archive batch; empty if there was none."""
     bootstrap: bytes = b""
     """The last row of kind BOOTSTRAP; empty if there is none."""
+    backup_s: float | None = None
+    """If it was imported: the unix time at which the export was made."""
 
 
 class Journal(Protocol):

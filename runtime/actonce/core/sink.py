@@ -7,6 +7,7 @@ resolves in-doubt effects by them. Sinks run on the handler loop, never on the e
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections.abc import Callable
 from typing import Any, Protocol, TypeGuard, runtime_checkable
@@ -17,7 +18,11 @@ Gate = Callable[[], None]
 
 
 class Sink(Protocol):
-    """Performs effects on an external service and, if it can, looks them up by key."""
+    """Performs effects on an external service and, if it can, looks them up by key.
+
+    Two attributes are optional. `lookup_lag_s` is how long a performed effect may stay invisible to `lookup`. With
+    `short_key`, the sink gets each key as 32 hex digits.
+    """
 
     dedupe_window_s: float
     """How long the service rejects a repeated key: 0 for never, `math.inf` for always."""
@@ -53,6 +58,16 @@ class Sink(Protocol):
         is started again.
         """
         ...
+
+
+def shorten(key: str) -> str:
+    """The short form of an idempotency key: the first 32 hex digits of its SHA-256."""
+    return hashlib.sha256(key.encode()).hexdigest()[:32]
+
+
+def as_receipt(found: Any) -> Any:
+    """Return what a user's lookup function has found, or None for False and for an empty list of rows."""
+    return None if found is False or (isinstance(found, list | tuple) and not found) else found
 
 
 @runtime_checkable

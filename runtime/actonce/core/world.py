@@ -69,6 +69,10 @@ class HandlerRunner(Protocol):
         """Run an async function on the handler loop and block, in a thread that `plain` did not start."""
         ...
 
+    def keep(self, task: asyncio.Task[Any]) -> None:
+        """Have a task that outlasts its handler's cancellation end with the replica. Called on the handler loop."""
+        ...
+
     def post(self, call: Callable[[], None]) -> None:
         """Schedule `call` on the handler loop. Engine thread."""
         ...

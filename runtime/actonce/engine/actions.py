@@ -13,6 +13,7 @@ from actonce.core.sink import is_stamping
 from actonce.engine.other_slots import OtherSlots
 from actonce.engine.services import HandlerServices
 from actonce.features.effects.api import Effect as Post
+from actonce.features.effects.pausing import PausingEffect, guard_action
 from actonce.features.replay import legacy
 from actonce.features.replay.operations import Operation
 from actonce.features.replay.recorded import BEGINNING, CALL, Moment
@@ -130,6 +131,19 @@ class Actions:
 
     async def post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Any:
         """See `Context.post`."""
+        perform = partial(self._post, sink, body, key, operation)
+        if not self._pauses(sink):
+            return await perform()
+        current_key = self._replay.history.current_key
+        return await guard_action(self._services.for_effects, self._run, lambda: current_key(operation.id), perform)
+
+    def _pauses(self, sink: str) -> bool:
+        spec = self._run.spec
+        if not spec.pauses or spec.on_doubt == "skip":
+            return False
+        return not getattr(self._services.agent.sinks.get(sink), "never_pauses", False)
+
+    async def _post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Any:
         services = self._services
         if sink not in services.agent.sinks:
             known = ", ".join(sorted(services.agent.sinks)) or "none"
@@ -155,10 +169,11 @@ class Actions:
         packed = operation.body
         if is_stamping(target):
             packed = services.values.pack("the body", target.stamped(unpack_value(packed), services.world.wall()))
-        effect = Post(
+        current_key = history.current_key(operation.id)
+        effect = (PausingEffect if self._pauses(sink) and current_key not in history.skipped else Post)(
             services=services.for_effects,
             run=self._run,
-            key=history.current_key(operation.id),
+            key=current_key,
             sink_name=sink,
             sink=target,
             body=packed,

@@ -16,6 +16,7 @@ from types import FunctionType
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from actonce.core import outage_errors
 from actonce.core.blocks import contextmanager
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
@@ -40,7 +41,7 @@ from actonce.features.steps.options import Step, check_step_name, keyed_name
 from actonce.features.steps.run_state import RunState
 from actonce.features.steps.substeps import note_action, perform_substep
 from actonce.features.streams.api import CHECKPOINT, pack_event
-from actonce.features.waits.api import Until
+from actonce.features.waits.api import HandlerStopped, Until
 from actonce.model.failures import Failure
 from actonce.model.schedule import Missed, Overlap
 
@@ -251,11 +252,26 @@ class Context:
     def _is_exact(self) -> bool:
         return self._run.spec.is_exact
 
+    @property
+    def _pauses(self) -> bool:
+        return self._run.spec.pauses
+
+    _is_answer_lost = staticmethod(outage_errors.is_answer_lost)
+    _is_unsent = staticmethod(outage_errors.is_unsent)
+    _may_have_acted = staticmethod(outage_errors.may_have_acted)
+
+    def _raise_if_stopped(self, error: Exception) -> None:
+        """End a thread of a paused handler. It cannot be cancelled, and would take this error for a failure."""
+        if self._pauses and self._run.revoked:
+            raise HandlerStopped(f"task {self.task!r} was unloaded or taken over") from error
+
     @cached_property
     def _repeat_guard(self) -> RepeatGuard:
         """The adapters put their tools and effects into its blocks."""
         notify: Callable[..., None] = self._backend.notify
-        return RepeatGuard(bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label))
+        return RepeatGuard(
+            bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label), pauses=self._pauses
+        )
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
         """The stored bodies of this task's posts, by the earlier release that has begun them. Channels read them."""
@@ -275,10 +291,11 @@ class Context:
 
         Returns:
             The result of `fn`, typed as that of a step. None if it cannot be stored, if `on_doubt="skip"` applied, or
-            after `actonce doubts resolve --posted`.
+            after `actonce doubts resolve --posted` without `--result`.
 
         Raises:
             EffectInDoubt: its replica died, it timed out or it raised `SinkUnknown`, and nothing resolves the doubt.
+                With `Agent(on_doubt="pause")`, the task pauses instead, as after any error that is no refusal.
             EffectFailed: it was refused permanently or too often, or an operator gave it up.
             KeyReused: this attempt has already used the key.
             StepsChanged, GateClosed: as for a step.
@@ -478,7 +495,8 @@ class Context:
                 order among the posts since the last wait.
 
         Raises:
-            EffectFailed: the sink refused it permanently, or it did not succeed within the attempt limit.
+            EffectFailed: the sink refused it permanently, or it did not succeed within the attempt limit. With
+                `Agent(on_doubt="pause")`, it has certainly not happened, or an operator gave it up.
             KeyReused: the key was already used in this attempt, or for another sink in an earlier one.
             PayloadInvalid, PayloadTooLarge: the body cannot be stored.
             StepsChanged, GateClosed: as for a step.
@@ -607,7 +625,11 @@ class Context:
         if self._backend.is_on_loop():
             raise ConfigError("a sync call would block the event loop: use its async form, or run it in a thread")
         step = inside.get()
-        result: _Result = self._backend.from_thread(lambda: awaited(step, fn(*args)))
+        try:
+            result: _Result = self._backend.from_thread(lambda: awaited(step, fn(*args)))
+        except Exception as error:
+            self._raise_if_stopped(error)
+            raise
         return result
 
 
@@ -624,7 +646,11 @@ class SyncContext:
     def _ask(self, call: Callable[[], Awaitable[Any]]) -> Any:
         """Run `call()` on the event loop, as part of the step that encloses this thread's code."""
         step = inside.get()
-        return self._run(lambda: awaited(step, call()))
+        try:
+            return self._run(lambda: awaited(step, call()))
+        except Exception as error:
+            self._context._raise_if_stopped(error)
+            raise
 
     @property
     def task(self) -> str:
@@ -705,6 +731,10 @@ class SyncContext:
     @property
     def _is_exact(self) -> bool:
         return self._context._is_exact
+
+    @property
+    def _pauses(self) -> bool:
+        return self._context._pauses
 
     @property
     def _repeat_guard(self) -> RepeatGuard:

@@ -219,6 +219,7 @@ class Engine(Parts):
         self.quotas.tick()
         self.stalls.tick()
         self.outbox.tick()
+        self.pauses.tick()
         self.streams.tick()
         self.stream_readers.tick()
         self.dormancy.tick()
@@ -235,6 +236,7 @@ class Engine(Parts):
             self.replacements.tick()
             self.due_schedules.tick()
             self.deadlocks.tick()
+            self.leftovers.tick(now)
             self.revoked_tokens.tick()
         self.compactor.tick(
             acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded

@@ -13,6 +13,7 @@ import anyio
 
 from actonce.core.errors import (
     ActonceError,
+    EffectFailed,
     GateClosed,
     PayloadInvalid,
     PayloadTooLarge,
@@ -215,7 +216,12 @@ def _raised(services: HandlerServices, run: Run, error: BaseException, *, final:
         return _failed(error, _describe(run, error), final=final)
     since_s = wall_s if run.outage is None else run.outage.since_s
     outage = Outage(
-        since_s=since_s, until_s=since_s + limit_s, step=run.failed_step, caught=run.caught_steps, wait_s=asked_s
+        since_s=since_s,
+        until_s=since_s + limit_s,
+        step=run.failed_step,
+        caught=run.caught_steps,
+        wait_s=asked_s,
+        is_action=any(isinstance(one, EffectFailed) for one in related(error, implicit=False)),
     )
     if outage.is_too_long(wall_s):
         return _failed(error, f"{_describe(run, error)} {GAVE_UP}", final=True)

@@ -21,7 +21,7 @@ async def resend(services: HandlerServices, run: Run, calls: Calls, payload: Any
     if intent is None:
         return None
     body = await services.values.unpack(intent.body, run, calls.deadline)
-    run.spec = replace(run.spec, on_doubt="ask")  # an operator's answer covers one send
+    run.spec = replace(run.spec, on_doubt="ask", pauses=False)  # an operator's answer covers one send
     with sent_as(f"{run.task}/{POST_KEY}", key):
         receipt: Json = await calls.post(intent.sink, body, POST_KEY)
 

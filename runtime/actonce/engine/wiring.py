@@ -43,8 +43,11 @@ from actonce.features.conversations.taking import Taking
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPools
+from actonce.features.effects.leftovers import Leftovers
 from actonce.features.effects.outbox import Outbox
+from actonce.features.effects.pauses import Pauses
 from actonce.features.effects.resends import Resends
+from actonce.features.effects.restores import Restores
 from actonce.features.effects.stalls import Stalls
 from actonce.features.endings.api import EndingServices
 from actonce.features.endings.overruling import Overruling
@@ -193,7 +196,7 @@ class Parts:
         self._build_mesh(recovered, new=new, bootstrap_expect=bootstrap_expect, address=address, witness=witness)
         self._build_guards(journal=recovered.journal_id, roster=roster)
         self._build_tasks(restarted=not recovered.new)
-        self._build_features(journal=recovered.journal_id, witness=witness)
+        self._build_features(journal=recovered.journal_id, witness=witness, backup_s=recovered.backup_s)
         # Last, because it must keep the entries of unfinished tasks.
         self.compactor = Compactor(
             world=world,
@@ -530,7 +533,7 @@ class Parts:
             note=self.note,
         )
 
-    def _build_features(self, *, journal: str, witness: bool) -> None:
+    def _build_features(self, *, journal: str, witness: bool, backup_s: float | None) -> None:
         self.telemetry = Telemetry(world=self.world, agent=self.agent, ledger=self.ledger)
         self.outbox = Outbox(
             now=self.world.now,
@@ -543,7 +546,17 @@ class Parts:
         self.stalls = Stalls(
             now=self.world.now, settings=self.settings, ledger=self.ledger, membership=self.membership, note=self.note
         )
+        self.steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier, note=self.note)
+        self.pauses = Pauses(
+            world=self.world,
+            ledger=self.ledger,
+            gate=self.gate,
+            outbox=self.outbox,
+            executor=self.executor,
+            steps=self.steps,
+        )
         self.doubts = Doubts(
+            steps=self.steps,
             name=self.me.name,
             ledger=self.ledger,
             inbox=self.inbox,
@@ -607,7 +620,6 @@ class Parts:
             note=self.note,
         )
         self._build_streams()
-        self.steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier, note=self.note)
         self._build_schedules()
         self.waits = Waits(
             world=self.world,
@@ -655,9 +667,13 @@ class Parts:
         self.revocations = Revocations(
             agent=self.agent, ledger=self.ledger, memory=self.memory, confirmations=self.confirmations
         )
+        self.restores = Restores(ledger=self.ledger, memory=self.memory, backup_s=backup_s)
         self._build_erasure()
         self._build_cell()
         self.services = self._build_services()
+        self.leftovers = Leftovers(
+            agent=self.agent, ledger=self.ledger, membership=self.membership, services=self.services.for_effects
+        )
         self.revoked_tokens = RevokedTokens(self.services.for_sources)
         self.listeners = Listeners(
             services=self.services.for_sources,
@@ -878,6 +894,8 @@ class Parts:
                 fenced=self.fenced,
                 outbox=self.outbox,
                 doubts=self.doubts,
+                pauses=self.pauses,
+                restores=self.restores,
                 stalls=self.stalls,
                 endpoints=endpoints,
                 values=self.values,
@@ -1012,6 +1030,7 @@ class Parts:
         self.membership.view_changed.subscribe(lambda view: self.clock_vote.count())  # before we first act
         self.membership.view_changed.subscribe(self.versions.view_changed)
         self.membership.view_changed.subscribe(self._found_quotas_if_new)
+        self.membership.view_changed.subscribe(self._mark_restore_if_new)
         self.membership.view_changed.subscribe(lambda view: self.quotas.share_with_newcomers())
         self.membership.view_changed.subscribe(self._found_roster_if_bootstrapped)
         self.membership.view_changed.subscribe(self._flush_before_view)
@@ -1147,6 +1166,7 @@ class Parts:
         self.chats.changed(keys)
         self.chats.changed(self.occurrences.topics(keys))
         self.doubts.changed()
+        self.pauses.changed(keys)
 
     def _distribute_progress(self, keys: list[str]) -> None:
         if granted := self.voting.tasks_among(keys):
@@ -1156,6 +1176,7 @@ class Parts:
         self.stream_readers.changed(keys)
         self.chats.progressed(keys)
         self.doubts.changed()
+        self.pauses.changed(keys)
 
     def _distribute_grants(self, tasks: list[str]) -> None:
         """Expected grants change nobody's claim. But they rank the claimed turns of a conversation."""
@@ -1191,6 +1212,10 @@ class Parts:
     def _found_quotas_if_new(self, view: View) -> None:
         if self.membership.settled is Settled.NEW:
             self.quotas.found()
+
+    def _mark_restore_if_new(self, view: View) -> None:
+        if self.membership.settled is Settled.NEW:
+            self.restores.found()
 
     def _found_roster_if_bootstrapped(self, view: View) -> None:
         if self.membership.settled is Settled.NEW and self.bootstrap.founders:

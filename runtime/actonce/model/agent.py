@@ -101,6 +101,8 @@ class TaskSpec:
     """How long an outage is waited out; None if its errors count against `retries`."""
     is_exact: bool = field(default=False, kw_only=True)
     """Whether its agent has `replay="exact"`."""
+    pauses: bool = field(default=False, kw_only=True)
+    """Whether its agent has `on_doubt="pause"`."""
     stripped_guard: GuardName | None = field(default=None, kw_only=True)
     """The guard that it has in production, where a test runs it without one."""
     report: Callable[[str], None] | None = field(default=None, repr=False, compare=False, kw_only=True)
@@ -205,12 +207,16 @@ class Agent(SourceDeclarations, MergeDeclarations):
     """The guard of every task, schedule, poll, merge and channel that names none: see `task`."""
     replay: Literal["lenient", "exact"] = field(default="lenient", kw_only=True)
     """With "exact", a task stops if a replay would make a post, an effect or a child differently, or leave one out."""
+    on_doubt: Literal["pause"] | None = field(default=None, kw_only=True)
+    """With "pause", an action whose outcome is unknown holds its task until the service or an operator settles it."""
 
     def __post_init__(self) -> None:
         check_name("an agent", self.name)
         _check_guard(self.guard)
         if self.replay not in ("lenient", "exact"):
             raise ConfigError(f"replay={self.replay!r}: use 'exact' or 'lenient'")
+        if self.on_doubt not in (None, "pause"):
+            raise ConfigError(f"on_doubt={self.on_doubt!r}: an agent takes only 'pause', and a task the other policies")
 
     def payload_type(self, kind: object) -> Any:
         """`TaskSpec.payload_type` of a kind that can be submitted, and otherwise None."""
@@ -261,7 +267,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 may or may not have happened. A sink that can look up a key is always asked. Otherwise "resend" sends it
                 again if the sink still rejects repeated keys (its `dedupe_window_s`), and skips it if not; "skip" never
                 sends again; "ask" is like "resend", but instead of skipping, the handler waits until an operator
-                resolves the effect (`actonce doubts`). In every case the effect is listed as in doubt.
+                resolves the effect (`actonce doubts`). In every case the effect is listed as in doubt. In an agent
+                with `on_doubt="pause"`, only "skip" has a meaning: it exempts the task's posts from pausing.
             on_changed: what to do if the handler runs again and its steps, posts or children differ from the recorded
                 ones, as after a code update. "fail" fails the task, and its outcome names the place; "hold" keeps it
                 open until a rollback, a fix or an operator lets it continue; "restart" runs the steps again, except
@@ -425,6 +432,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 on_changed=on_changed,
                 executor=executor,
                 is_exact=self.replay == "exact",
+                pauses=self.on_doubt == "pause",
                 **more,
             )
             return handler

@@ -45,6 +45,8 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True):
     """The labels of calls that had failed before it, such as that of a model for which `step` is the fallback."""
     wait_s: float = 0.0
     """The time between this attempt and the next: at first the least that the service asks for."""
+    is_action: bool = False
+    """The service that is down is that of a post or an effect."""
 
     def ends_with(self, label: str) -> bool:
         """Whether a new result with this label shows that the task has got past the outage.

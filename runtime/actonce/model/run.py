@@ -117,6 +117,8 @@ class Run:
     branches: set[object] = field(default_factory=set)
     """The running asyncio tasks, besides the handler's own, that have made a step or post. The handler loop writes
     the set."""
+    open_actions: dict[Callable[[], None], str | None] = field(default_factory=dict, kw_only=True)
+    """For each action that may pause: what to call if its step ends without it, and that step's label."""
     at_gate: dict[object, str] = field(default_factory=dict)
     """Keys of effects that may have passed the gate, until the engine knows. Sinks add them from any thread."""
     backoff_until: float = -math.inf

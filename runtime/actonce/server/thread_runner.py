@@ -167,7 +167,7 @@ class ThreadRunner:
         handle = _Job(self)
 
         def begin() -> None:
-            self._keep(handle.begin(job))
+            self.keep(handle.begin(job))
 
         self.post(begin)
         return handle
@@ -188,13 +188,14 @@ class ThreadRunner:
                 raise GateClosed("the replica has ended")
             task = asyncio.current_task()
             assert task is not None
-            self._keep(task)
+            self.keep(task)
             start_folder.set(self._folder)  # the threads of a pool inherit no variables
             return await function()
 
         return anyio.from_thread.run(run, token=self._token)
 
-    def _keep(self, task: asyncio.Task[Any]) -> None:
+    def keep(self, task: asyncio.Task[Any]) -> None:
+        """As in `HandlerRunner`."""
         self._tasks.add(task)  # the loop itself keeps only a weak reference
         task.add_done_callback(self._tasks.discard)
 

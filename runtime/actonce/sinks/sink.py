@@ -21,7 +21,8 @@ from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused,
 from actonce.core.files import anchored, lock_file, require_posix, sync_file, unlock_file
 from actonce.core.hooks import current_hooks, hooked, name_of
 from actonce.core.naming import as_seconds
-from actonce.core.sink import Gate
+from actonce.core.sending import judged, watching_thread
+from actonce.core.sink import Gate, as_receipt
 from actonce.core.values.annotations import signature
 from actonce_crdt import Json
 
@@ -32,11 +33,12 @@ class CallableSink:
     """Performs each effect by calling `fn(body, key)`, an async function or a sync one run in a worker thread.
 
     Its JSON-like result, such as a message id, is the receipt. The optional `lookup(key)` is called the same way, and
-    returns None or False for "not performed".
+    returns None, False or an empty list for "not performed". `lookup_lag_s` and `short_key` are as in `Sink`.
 
     Any exception from `fn` other than `SinkRefused` counts as `SinkUnknown`, because it may have been raised after the
     effect happened; by default the effect is then not repeated. So does running longer than `publish_timeout_s`. A sync
-    function cannot be stopped, and keeps running in its thread.
+    function cannot be stopped, and keeps running in its thread. With `Agent(on_doubt="pause")`, a client's error that
+    proves a refusal counts as `SinkRefused`.
     """
 
     def __init__(
@@ -46,6 +48,8 @@ class CallableSink:
         lookup: Callable[[str], Any] | None = None,
         dedupe_window_s: Duration = 0.0,
         publish_timeout_s: Duration = 60.0,
+        lookup_lag_s: Duration = 0.0,
+        short_key: bool = False,
     ) -> None:
         """
         Raises:
@@ -56,6 +60,8 @@ class CallableSink:
             check_call(lookup, "key")
         self.dedupe_window_s = as_seconds(dedupe_window_s, name="dedupe_window_s")
         self.publish_timeout_s = as_seconds(publish_timeout_s, name="publish_timeout_s")
+        self.lookup_lag_s = as_seconds(lookup_lag_s, name="lookup_lag_s")
+        self.short_key = short_key
         self.can_lookup = lookup is not None
         self._fn = fn
         self._lookup = lookup
@@ -63,13 +69,13 @@ class CallableSink:
     async def publish(self, body: Json, key: str, fence: int, gate: Gate) -> Json:
         hooks = current_hooks.get()
         fn = self._fn if hooks is None else hooks.wrap("effect", name_of(self._fn), self._fn)
-        return await self._call(partial(fn, body, key), gate)
+        return await self._call(partial(watching_thread(fn), body, key), gate)
 
     async def lookup(self, key: str) -> Json | None:
         if self._lookup is None:
             raise SinkUnknown("this sink cannot be asked")
-        found = await self._call(partial(hooked(self._lookup), key), no_gate)
-        return None if found is False else found
+        found: Json = as_receipt(await self._call(partial(hooked(self._lookup), key), no_gate))
+        return found
 
     async def aclose(self) -> None:
         pass
@@ -89,7 +95,7 @@ class CallableSink:
         except (Exception, SystemExit) as error:
             if isinstance(error, TimeoutError) and scope.cancelled_caught:
                 raise SinkUnknown(f"no answer in {self.publish_timeout_s} s") from None
-            raise SinkUnknown(f"{type(error).__name__}: {error}") from error
+            raise judged(error) or SinkUnknown(f"{type(error).__name__}: {error}") from error
 
 
 class FileSink:

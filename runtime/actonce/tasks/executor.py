@@ -144,11 +144,13 @@ class Executor:
         """Runs without a handler, which hold a claim while its seal or its outcome is committed."""
         self._guarded: dict[str, dict[str, Run]] = {"majority": {}, "fenced": {}}
         """By the name of a guard, the runs in `running` that it limits in time."""
-        self._retries: dict[str, tuple[Run, Cancel]] = {}
+        self._retries: dict[str, tuple[Run, Cancel | None]] = {}
         self._due: dict[str, Run] = {}
         """Due retries without a free worker slot, and runs held by a control command."""
         self._interrupted: set[Run] = set()
         """Runs being cancelled by a control command. They restart when allowed."""
+        self._paused: dict[str, Run] = {}
+        """Runs that keep their claims, and restart at `resume`. A handler that is still ending is in `running` too."""
         self._parked: dict[Run, int] = {}
         """Runs that hold no worker slot, because they wait for other tasks or others wait for them -> number of waits.
 
@@ -468,6 +470,10 @@ class Executor:
                 self._conclude(run.task, run.spec, run.epoch, how, last=run)
             else:
                 self._retry(run, how.error, how.outage)
+        elif self.is_paused(run) and self.leaving:
+            self._left[run.task] = self._paused.pop(run.task)
+        elif self.is_paused(run):
+            self._retries[run.task] = (run, None)
         elif run in self._interrupted and not self.leaving:
             self._due[run.task] = run
         self._interrupted.discard(run)
@@ -495,6 +501,23 @@ class Executor:
         self._poison.waiting(run.task)  # if our process ends meanwhile, that is no fault of the task
         if run.job is not None:
             run.job.cancel()
+
+    def pause(self, run: Run) -> None:
+        """As `interrupt`, for a handler whose action is in doubt. The same attempt restarts at `resume`."""
+        run.unloaded = True
+        self._paused[run.task] = run
+        self.interrupt(run)
+
+    def is_paused(self, run: Run) -> bool:
+        """Whether this run was paused, and has been neither resumed nor revoked since."""
+        return self._paused.get(run.task) is run
+
+    def resume(self, run: Run) -> None:
+        """Restart a paused run, once its handler has ended."""
+        if self.is_paused(run):
+            del self._paused[run.task]
+            if run.task in self._retries:
+                self._again(run)
 
     def revoke_deferred(self) -> list[Run]:
         """Revoke and return the runs that await a retry, and the endless polling runs."""
@@ -525,8 +548,10 @@ class Executor:
             waiting.revoked = True
         retry = self._retries.pop(task, None)
         if retry is not None:
-            waiting = retry[0]
-            retry[1].cancel()
+            waiting, timer = retry
+            if timer is not None:
+                timer.cancel()
+        self._paused.pop(task, None)
         run = self.running.get(task)
         if run is not None and (not run.revoked or run in self._interrupted):
             self._interrupted.discard(run)

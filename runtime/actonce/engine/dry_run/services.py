@@ -43,6 +43,7 @@ class _BatchingRunner:
         self.start = runner.start
         self.plain = runner.plain
         self.from_thread = runner.from_thread
+        self.keep = runner.keep
         self.post = runner.post
         self.engine_lazily = runner.engine_lazily
         self.engine_batched = runner.engine_batched
@@ -122,7 +123,16 @@ class _Receipts:
     def leaving(self, run: Run, key: str) -> None:
         pass
 
-    refused = deferred = opened = reopen = leaving
+    refused = deferred = opened = leaving
+
+    def reopen(self, run: Run, key: str, resolution: str) -> None:
+        pass
+
+    def blocked(self, run: Run, key: str, sink: str, body: bytes) -> None:
+        pass
+
+    def suspect(self, run: Run, key: str, sink: str, body: bytes, *, before: int) -> bool:
+        return False
 
     def dismiss(self, run: Run, key: str, error: Step | None) -> None:
         pass

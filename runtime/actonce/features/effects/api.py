@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -23,6 +23,7 @@ from actonce.core.errors import (
     storable,
 )
 from actonce.core.outage_errors import VERDICT
+from actonce.core.sending import Progress, sending
 from actonce.core.settings import Settings
 from actonce.core.sink import RecipientPaused, Sink, is_stamping
 from actonce.core.thread_bridge import ThreadBridge
@@ -30,6 +31,8 @@ from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
 from actonce.features.effects.outbox import EffectLog, Plan, Publish, Refuse, Replay, Settle
+from actonce.features.effects.pauses import Pauses
+from actonce.features.effects.restores import Restore, Restores
 from actonce.features.effects.stalls import Stalls
 from actonce.features.steps.functions import may_differ
 from actonce.features.telemetry.api import ObservedPost
@@ -48,6 +51,8 @@ log = logging.getLogger("actonce.handlers")
 
 CLOCK_ERROR_S = 5.0
 """The assumed maximum skew between two replicas' wall clocks when judging an intent's age."""
+RETRY_MARGIN_S = 600.0
+"""What the tries of the first and the last attempt may add to `retry_for`."""
 OTHER_BODY = (
     "effect %s was recorded with another body, so this one is not posted: where both are meant, give each its own key"
 )
@@ -64,11 +69,15 @@ class EffectServices(ThreadBridge):
     fenced: Fenced
     outbox: EffectLog
     doubts: Doubts
+    pauses: Pauses
+    restores: Restores
     stalls: Stalls
     values: Values
     telemetry: Telemetry
     endpoints: EndpointPools
     """Used on the handler loop only."""
+    progress: dict[str, Progress] = field(default_factory=dict)
+    """By effect key. The handler loop adds to it, and `Leftovers` drops what is no longer needed."""
 
 
 @dataclass(slots=True)
@@ -92,7 +101,12 @@ class Effect:
     """What an intent holds for `body`."""
     _bodies: dict[bytes, bytes] = field(default_factory=dict)
     """The packed bodies at hand, by what an intent holds for them."""
+    _needs_lookup: bool = False
+    """It may have been performed in the history that a restore has lost."""
     _observed: ObservedPost = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._observed = ObservedPost(self.services.telemetry, self.run, sink=self.sink_name, key=self.key)
 
     async def perform(self) -> Json:
         """Return the sink's receipt, new or replayed, or None for an in-doubt effect that the policy skipped.
@@ -103,7 +117,6 @@ class Effect:
             GateClosed: the task was taken over; the handler is being cancelled.
         """
         self.run.doing.add(self.key)
-        self._observed = ObservedPost(self.services.telemetry, self.run, sink=self.sink_name, key=self.key)
         try:
             with self._observed, Hold() as hold:
                 self._stored = await self.services.values.store(self.body, self.run, self.deadline, hold=hold)
@@ -127,16 +140,15 @@ class Effect:
                         if differs and not may_differ.get():
                             self._warn_of_other_body()
                         if receipt is None:
-                            self.lacks_receipt = True
-                            return None
+                            return self._without_receipt(plan)
                         return self._unpack_receipt(await services.values.load(receipt, self.run, self.deadline))
                     case Publish(body, settled):
-                        self.in_doubt = settled is not None
+                        self.in_doubt = self._is_resend_in_doubt(settled)
                         if self._pool.is_backing_off:
                             self._put_off()
                             await self._await_backoff(self._pool.wait_for_backoff)
                             continue
-                        if await self._load_body(body):
+                        if await self._load_body(body) or (self._needs_lookup and await self.find(body)):
                             continue
                         return await self._publish(body, settled)
                     case Settle():
@@ -169,14 +181,45 @@ class Effect:
     def _on_doubt(self) -> str:
         return self.run.spec.on_doubt
 
+    @property
+    def quiet_s(self) -> float:
+        """How long after a request has stopped it may still take effect, or stay invisible to a lookup."""
+        return self.sink.publish_timeout_s + getattr(self.sink, "lookup_lag_s", 0.0)
+
+    @property
+    def _progress(self) -> Progress:
+        run = self.run
+        claim = (run.epoch, run.fence)
+        progress = self.services.progress.setdefault(self.key, Progress(run.task, claim=claim))
+        if progress.claim != claim:  # another replica may have sent it in between
+            progress.claim = claim
+            progress.forget_findings()
+        return progress
+
+    def _without_receipt(self, plan: Replay) -> Json:
+        self.lacks_receipt = True
+        return None
+
+    def _is_resend_in_doubt(self, settled: str | None) -> bool:
+        return settled is not None
+
+    def _leaving(self) -> None:
+        """A request is about to pass the gate."""
+
     def _warn_of_other_body(self) -> None:
         if not is_stamping(self.sink):
             log.warning(OTHER_BODY, self.key)
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
         self.services.stalls.report(self.key)
+        if (restore := self.services.restores.of(self.run.task)) is not None:
+            self._restored(restore)
         self.services.outbox.prepare(self.run, self.key, self.sink_name, self._stored, reply)
         self.services.stalls.watch(self.run, self.key)
+
+    def _restored(self, restore: Restore) -> None:
+        """On the engine, before each plan: the task was open in a backup."""
+        self._needs_lookup = self.sink.can_lookup
 
     async def _load_body(self, recorded: bytes) -> bool:
         """Load the blob of an earlier attempt's body. True if that was needed: it may take long, so plan again."""
@@ -207,10 +250,17 @@ class Effect:
             doubt = self.in_doubt
             await self.services.wait(lambda reply: given_up(self.run, self.key, in_doubt=doubt, reply=reply))
             failed = EffectFailed(failure)
-            if isinstance(error, SinkRefused) and not error.permanent and not doubt:
-                vars(failed)[VERDICT] = asked_s  # nothing has happened, so `retry_for` may wait for the sink
+            is_refusal = isinstance(error, SinkRefused)
+            is_lasting = isinstance(error, SinkRefused) and error.permanent
+            if not is_lasting and ((is_refusal and not doubt) or self._is_resend_safe()):
+                vars(failed)[VERDICT] = asked_s  # so `retry_for` may wait for the sink
             raise failed from error
         await self._back_off(asked_s, attempt)
+
+    def _is_resend_safe(self) -> bool:
+        """Whether a doubt can still be settled without an operator when the task's `retry_for` ends."""
+        outlasts = self.sink.dedupe_window_s > (self.run.spec.retry_for_s or 0.0) + RETRY_MARGIN_S
+        return self.sink.can_lookup or (outlasts and self._on_doubt != "skip")
 
     async def _back_off(self, asked_s: float, attempt: int) -> None:
         settings = self.services.settings
@@ -252,6 +302,7 @@ class Effect:
             nonlocal left
             if doubt is not None and not self.sink.can_lookup and not self._is_refused_again(doubt):
                 raise GateClosed("the sink may have forgotten the key while this waited for it")
+            self._leaving()
             mark = object()
             run.at_gate[mark] = key  # before the check, so that whoever revokes the run and then looks sees it
             try:
@@ -266,14 +317,23 @@ class Effect:
             services.gate.check(run)  # again, and last: waking the engine can take this thread off the processor
 
         try:
-            receipt = await self._pool.publish(unpack_value(self._bodies.get(body, body)), key, run.fence, gate)
+            receipt = await self._send(unpack_value(self._bodies.get(body, body)), gate)
         except (SinkRefused, GateClosed):
             if left:
                 services.tell(lambda: services.outbox.refused(run, key))
             raise
         finally:
             services.gate.arrived(effect)
+        services.progress.pop(key, None)
         return await self._remember(receipt, settled)
+
+    async def _send(self, body: Json, gate: Callable[[], None]) -> object:
+        token = sending.set(self._progress)
+        try:
+            return await self._pool.publish(body, self.key, self.run.fence, gate)
+        finally:
+            with suppress(ValueError):  # the coroutine is being collected in another context
+                sending.reset(token)
 
     async def _is_settled(self, doubt: Settle) -> bool:
         """Resolve an in-doubt effect by a sink lookup or else by the kind's policy. Return False if it must be resent.
@@ -285,19 +345,19 @@ class Effect:
         sink = self.sink
         world = self.services.world
         rule = self._on_doubt
-        quiet_at = doubt.quiet_from + sink.publish_timeout_s
+        quiet_at = doubt.quiet_from + self.quiet_s
         if sink.can_lookup:
-            asked_at = world.now()
-            receipt = await self._look_up(doubt)
-            if receipt is None and asked_at < quiet_at:
-                if await self._gets_receipt_before(quiet_at):
-                    return True
-                receipt = await self._look_up(doubt)
-            if receipt is not None:
-                await self._remember(receipt, "found")
-            return receipt is not None
+            is_quiet = world.now() >= quiet_at and not self._progress.running
+            if await self.find(doubt.body):
+                return True
+            if is_quiet:
+                return False
+            if await self._gets_receipt_before(quiet_at):
+                return True
+            had_thread = bool(self._progress.running)
+            return await self.find(doubt.body) or await self._outwaits_thread() or had_thread
         if rule != "skip" and self._is_refused_again(doubt, in_s=max(0.0, quiet_at - world.now())):
-            return await self._gets_receipt_before(quiet_at)
+            return await self._gets_receipt_before(quiet_at) or await self._outwaits_thread()
         if rule == "ask":
 
             def ask(reply: Callable[[None], None]) -> Callable[[], None]:
@@ -311,6 +371,21 @@ class Effect:
             await self._await_backoff(self._wait_for_sender)
         else:
             await self._give_up()
+        return True
+
+    async def _outwaits_thread(self) -> bool:
+        """If the thread of an earlier call still runs, list the doubt, wait for it or an operator, and return True."""
+        services = self.services
+        progress = self._progress
+
+        async def wait() -> None:
+            while progress.running and not await self._is_answered():  # noqa: ASYNC110
+                await anyio.sleep(services.settings.heartbeat_s)
+
+        if not progress.running:
+            return False
+        services.tell(partial(services.outbox.opened, self.run, self.key))
+        await self._await_backoff(wait)
         return True
 
     async def _give_up(self) -> None:
@@ -331,14 +406,17 @@ class Effect:
             if not await self._is_sender_expected():
                 return
 
-    async def _look_up(self, doubt: Settle) -> Json | None:
-        """Look the effect up at the sink, once its backoff is over."""
+    async def find(self, recorded: bytes) -> bool:
+        """Look the effect up at the sink, once its backoff is over, and record its receipt. `recorded` is its body."""
         body = None
         if self._pool.needs_body:
-            await self._load_body(doubt.body)
-            body = unpack_value(self._bodies.get(doubt.body, doubt.body))
+            await self._load_body(recorded)
+            body = unpack_value(self._bodies.get(recorded, recorded))
         await self._await_backoff(self._pool.wait_for_backoff)
-        return await self._pool.lookup(self.key, body)
+        receipt = await self._pool.lookup(self.key, body)
+        if receipt is not None:
+            await self._remember(receipt, "found")
+        return receipt is not None
 
     async def _is_answered(self) -> bool:
         """Whether an operator or a returning replica resolved the effect while it waited for its sink."""

@@ -16,18 +16,30 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from actonce.core.errors import NoSuchTask, WrongState
+from actonce.core.errors import NoSuchTask, PayloadTooLarge, WrongState
 from actonce.core.world import nothing
-from actonce.features.effects.outbox import Outbox, is_open
+from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on, round_of
 from actonce.features.effects.resends import Resends
+from actonce.features.replay.recorded import summary
+from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
-from actonce_crdt import OPERATOR_EPOCH, Doubt, EffectState, is_dismissed, is_skipped
+from actonce_crdt import (
+    HISTORY_VERSION,
+    OPERATOR_EPOCH,
+    Doubt,
+    EffectState,
+    Note,
+    is_dismissed,
+    is_skipped,
+    unpack_value,
+)
 
 ANSWERS = {"posted": "posted", "resend": "resend", "skip": "skipped"}
 """Operator answer -> stored resolution."""
+RESULT_BYTES_MAX = 16_384
 SENT = ("sending", None)
 
 
@@ -45,8 +57,17 @@ class Doubts:
     """One replica's questions to operators, and their answers."""
 
     def __init__(
-        self, name: str, ledger: Ledger, inbox: Inbox, outbox: Outbox, executor: Executor, *, resends: Resends
+        self,
+        name: str,
+        ledger: Ledger,
+        inbox: Inbox,
+        outbox: Outbox,
+        executor: Executor,
+        *,
+        resends: Resends,
+        steps: Steps,
     ) -> None:
+        self._steps = steps
         self.resends = resends
         self._name = name
         self._ledger = ledger
@@ -89,7 +110,8 @@ class Doubts:
 
     def of(self, task: str) -> list[str]:
         """The effects for which this task awaits an operator: from its local run, or else from the entries."""
-        if self._executor.has(task):
+        run = self._executor.running.get(task) or self._executor.active_run(task)
+        if self._executor.has(task) and not (run is not None and run.spec.pauses):
             return sorted(key for run, key, _ in self._waiters if run.task == task)
         state = self._ledger.state
         if not state.effects_of(task) or self._ledger.task(task).done is not None:
@@ -117,10 +139,14 @@ class Doubts:
             return "person"
         return "person" if over and resolution in SENT else ""
 
-    def resolve(self, key: str, answer: str, reply: Callable[[str], None]) -> None:
+    def resolve(self, key: str, answer: str, reply: Callable[[str], None], result: bytes | None = None) -> None:
         """Record an operator's answer: posted, resend once, or skip. Reply with it, as `TaskCommands` does.
 
+        Args:
+            result: with "posted", the packed receipt that the handler gets.
+
         Raises:
+            PayloadTooLarge: the result exceeds `RESULT_BYTES_MAX`.
             ArchiveDamaged: the row of its task is damaged.
             NoSuchTask: no such effect is known here.
             WrongState: it is neither in doubt nor skipped, or it cannot be resent.
@@ -131,6 +157,8 @@ class Doubts:
             raise NoSuchTask(f"no effect {key!r} is known here: see `actonce doubts list`")
         resolution = ANSWERS[answer]
         confirm = partial(reply, resolution)
+        if result is not None:
+            self._check_result(key, effect, answer, result)
         if is_skipped(effect) and answer == "resend":
             self.resends.check(key, effect.intent)
             self.resends.request(key, confirm)
@@ -151,8 +179,35 @@ class Doubts:
             return
         if answer == "skip":
             epoch = OPERATOR_EPOCH
+        if result is not None:
+            self._steps.write_outside_note(effect.intent.task, Note.SUPPLIED, round_of(key, effect), result)
         clock = self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, resolution, count))
         self._inbox.when_kept(clock, confirm)
+
+    def _check_result(self, key: str, effect: EffectState, answer: str, result: bytes) -> None:
+        self._ledger.require_version(HISTORY_VERSION, "supplying a result")
+        if answer != "posted" or is_skipped(effect):
+            raise WrongState(f"effect {key!r} is skipped or not posted, so no handler would get a result: leave it out")
+        if len(result) > RESULT_BYTES_MAX:
+            raise PayloadTooLarge(f"the result has {len(result):,} bytes, and the limit is {RESULT_BYTES_MAX:,}")
+
+    def absent(self, key: str, effect: EffectState, epoch: int) -> None:
+        """Record that the service has not performed an effect whose task has ended under this claim."""
+        count = effect.doubt.round if effect.doubt is not None else 0
+        self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, "refused", count))
+
+
+def error_of(ledger: Ledger, key: str) -> str | None:
+    """The text of the error that has left an effect in doubt. A crash leaves none."""
+    effect = ledger.tasks.effect(key)
+    if effect is None or effect.intent is None:
+        return None
+    if key.endswith(BLOCKED) and is_skipped(effect):
+        return "it was not called, since it could repeat an effect in doubt"
+    if text := note_on(ledger, effect.intent.task, Note.DOUBTED, key):
+        return str(unpack_value(text))
+    raised = note_on(ledger, effect.intent.task, Note.EFFECT_RAISED, key)
+    return summary(raised) if raised else None
 
 
 def described(effect: EffectState) -> str:

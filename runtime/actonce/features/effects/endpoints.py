@@ -27,6 +27,7 @@ from actonce.core.sink import (
     is_stamping,
     look_up,
     paused_until,
+    shorten,
 )
 from actonce_crdt import Json
 
@@ -43,9 +44,10 @@ def sent_as(effect: str, key: str) -> Iterator[None]:
         _alias.reset(token)
 
 
-def _sink_key(key: str) -> str:
+def _sink_key(sink: Sink, key: str) -> str:
     effect, alias = _alias.get()
-    return alias if key == effect else key
+    key = alias if key == effect else key
+    return shorten(key) if getattr(sink, "short_key", False) else key
 
 
 class Failover:
@@ -64,6 +66,7 @@ class Failover:
         self.one_store = one_store
         self._window_s: float | None = None if one_store or len(sinks) == 1 else 0.0
         self.publish_timeout_s = max(sink.publish_timeout_s for sink in sinks)
+        self.lookup_lag_s = max(getattr(sink, "lookup_lag_s", 0.0) for sink in sinks)
         asked = [sink.can_lookup for sink in sinks]
         self.can_lookup = any(asked) if one_store else all(asked)
         self._pool = endpoint_pool(self)
@@ -133,7 +136,7 @@ class EndpointPool:
             left.remove(endpoint)
             try:
                 with _Told(self, endpoint):
-                    receipt: Json = await endpoint.sink.publish(body, _sink_key(key), fence, gate)
+                    receipt: Json = await endpoint.sink.publish(body, _sink_key(endpoint.sink, key), fence, gate)
                     endpoint.rejected.clear()
                     return receipt
             except SinkRefused as refusal:
@@ -156,7 +159,7 @@ class EndpointPool:
             left.remove(endpoint)
             try:
                 with _Told(self, endpoint):
-                    receipt: Json = await look_up(endpoint.sink, _sink_key(key), body)
+                    receipt: Json = await look_up(endpoint.sink, _sink_key(endpoint.sink, key), body)
             except (SinkRefused, SinkUnknown):
                 if not self._one_store or not left:
                     raise

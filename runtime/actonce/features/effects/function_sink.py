@@ -11,9 +11,19 @@ from typing import Any
 import anyio
 
 from actonce.core.blocks import contextmanager
-from actonce.core.errors import ConfigError, GateClosed, PayloadInvalid, PayloadTooLarge, SinkError, SinkUnknown, told
+from actonce.core.errors import (
+    ConfigError,
+    GateClosed,
+    PayloadInvalid,
+    PayloadTooLarge,
+    SinkError,
+    SinkRefused,
+    SinkUnknown,
+    told,
+)
 from actonce.core.hooks import Hooks, name_of
-from actonce.core.sink import Gate
+from actonce.core.sending import judged
+from actonce.core.sink import Gate, as_receipt
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.options import Effect
@@ -60,13 +70,22 @@ class FunctionSink:
     """A `Sink` for one call of a function."""
 
     def __init__(
-        self, *, bridge: ThreadBridge, options: Effect, invoke: Callable[[], Awaitable[Any]], hooks: Hooks | None = None
+        self,
+        *,
+        bridge: ThreadBridge,
+        options: Effect,
+        invoke: Callable[[], Awaitable[Any]],
+        hooks: Hooks | None = None,
+        pauses: bool = False,
     ) -> None:
         self._hooks = hooks
         self._bridge = bridge
         self._options = options
         self._invoke = invoke
-        self.dedupe_window_s = math.inf if options.on_doubt == "resend" else 0.0
+        assumed_s = math.inf if options.on_doubt == "resend" and not pauses else 0.0
+        self.dedupe_window_s = assumed_s if options.dedupe_window_s is None else options.dedupe_window_s
+        self.lookup_lag_s = options.lookup_lag_s
+        self.short_key = options.short_key
         self.publish_timeout_s = options.timeout_s or 0.0
         self.can_lookup = options.lookup is not None
 
@@ -82,7 +101,10 @@ class FunctionSink:
         except GateClosed as error:  # of a post inside the function, which may have acted before
             raise SinkUnknown(told(error)) from error
         except Exception as error:
-            return Failure(error)
+            meaning = None if isinstance(error, self._options.refusals) else judged(error)
+            if meaning is None or (isinstance(meaning, SinkRefused) and meaning.permanent):
+                return Failure(error)
+            raise meaning from error
         finally:
             _key.reset(token)
         raise SinkUnknown(f"no answer in {self.publish_timeout_s:g} s")
@@ -94,8 +116,7 @@ class FunctionSink:
         if self._hooks is not None:
             lookup = self._hooks.wrap("function", name_of(lookup), lookup)
         with anyio.move_on_after(self._options.timeout_s):
-            found = await call(self._bridge, lookup, (key,), {})
-            return None if found is False else found
+            return as_receipt(await call(self._bridge, lookup, (key,), {}))
         raise SinkUnknown(f"the lookup gave no answer in {self.publish_timeout_s:g} s")
 
     async def aclose(self) -> None:

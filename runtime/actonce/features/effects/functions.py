@@ -9,30 +9,42 @@ Outside a step, an effect is also a step. That gives it a label, and replicates 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from actonce.core.errors import ConfigError, EffectFailed, EffectInDoubt, KeyReused, SinkError, SinkRefused
+from actonce.core.errors import (
+    ConfigError,
+    EffectFailed,
+    EffectInDoubt,
+    KeyReused,
+    PayloadInvalid,
+    SinkError,
+    SinkRefused,
+)
 from actonce.core.outage_errors import VERDICT
+from actonce.core.sending import Progress, judged, watching_thread
 from actonce.core.values.payloads import PACKED_NONE
-from actonce.core.values.typed import has_model, unpack_typed
+from actonce.core.values.receipts import pack_objects, unpack_receipt
+from actonce.core.values.typed import has_model
 from actonce.features.changes.arguments import Changes, effect_changes
 from actonce.features.effects import api
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPool, endpoint_pool
 from actonce.features.effects.function_sink import SINK_PREFIX, Failure, FunctionSink, describe_call
 from actonce.features.effects.options import Effect
-from actonce.features.effects.outbox import Plan, Refuse, Settle
+from actonce.features.effects.outbox import Plan, Refuse, Replay, Settle
+from actonce.features.effects.pausing import PausingEffect, guard_action
 from actonce.features.effects.repeats import refusal
 from actonce.features.replay.identity import of_call
 from actonce.features.replay.operations import Operation
 from actonce.features.replay.records import EFFECT
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.calls import Call, current_task, origin
-from actonce.features.steps.errors import pack_error, rebuild_error
+from actonce.features.steps.errors import is_non_retryable, pack_error, rebuild_error
 from actonce.features.steps.functions import call, inside, result_type, within
 from actonce.features.steps.options import Step, keyed_name
 from actonce.features.telemetry.meters import Outcome
@@ -77,6 +89,7 @@ class FunctionEffects:
             fn=fn,
             args=args,
             kwargs=kwargs,
+            pauses=self._steps.run.spec.pauses and options.on_doubt != "skip",
             returns=result_type(fn) if options.returns is None else options.returns,
             watch=effect_changes.get() or self._watch_of_arguments(options.name, fn, args, kwargs),
         )
@@ -85,10 +98,19 @@ class FunctionEffects:
             relayed = origin.get()
             given = relayed.identity if relayed else None
             operation.describe(given or of_call(fn, args, kwargs, packs=operation.is_packed))
-            return self._perform_in_step(made, operation)
+            return self._guarded(made, operation, partial(self._perform_in_step, made, operation))
         if options.key is None and current_task() is None and not self._steps.is_main_flow():
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
-        return self._perform_as_step(made, self._steps.declare(step, fn, args, kwargs, is_effect=True))
+        own_step = self._steps.declare(step, fn, args, kwargs, is_effect=True)
+        return self._guarded(made, own_step.operation, partial(self._perform_as_step, made, own_step))
+
+    def _guarded(
+        self, made: _Made, operation: Operation, perform: Callable[[], Coroutine[Any, Any, Any]]
+    ) -> Coroutine[Any, Any, Any]:
+        def key() -> str:
+            return self._key(made.label(operation)) if operation.id or operation.has_key else ""
+
+        return guard_action(self._services, self._steps.run, key, perform) if made.pauses else perform()
 
     def _watch_of_arguments(
         self, name: str, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
@@ -110,8 +132,11 @@ class FunctionEffects:
             replay.note(Note.BARRED, key, pack_value(is_barred))
 
     def bar_label(self, label: str) -> None:
-        """Set the bar for the effect with this label, if it has one."""
-        if label:
+        """Set the bar for the effect with this label, if it has one. An agent that pauses is replayed instead."""
+        run = self._steps.run
+        if run.spec.pauses:
+            self._services.tell(partial(self._services.pauses.abandoned, run, label and self._key(label)))
+        elif label:
             self.bar(self._key(label), True)
 
     async def _perform_as_step(self, made: _Made, step: Call) -> Any:
@@ -122,7 +147,9 @@ class FunctionEffects:
                 known = await steps.known(step)
             except Exception as error:  # an effect's error may be replayed as that of its step
                 if step.label:
-                    steps.errors.if_uncaught(error, partial(self._reopen, self._key(made.label(step.operation))))
+                    steps.errors.if_uncaught(
+                        error, partial(self._reopen, made, self._key(made.label(step.operation)), error)
+                    )
                 raise
             perform = partial(self._perform, made, made.label(step.operation), step)
             if known is not None:
@@ -191,9 +218,11 @@ class FunctionEffects:
             fn = made.fn if hooks is None else hooks.wrap("effect", made.options.name, made.fn)
             try:
                 with within(label):
-                    result = await call(self._services, fn, made.args, made.kwargs)
-            except SinkRefused:
-                steps.services.watch("effect may repeat", steps.run, key)
+                    result = await call(self._services, watching_thread(fn), made.args, made.kwargs)
+                steps.services.watch("effect returned", steps.run, made.options.name)
+            except Exception as error:
+                if isinstance(error, SinkRefused) or isinstance(judged(error), SinkRefused):
+                    steps.services.watch("effect may repeat", steps.run, key)
                 raise
             finally:
                 if watched and (changes := watched.changes()):
@@ -202,8 +231,10 @@ class FunctionEffects:
                 steps.function_ended(step)
             return result
 
-        sink = FunctionSink(bridge=self._services, options=made.options, invoke=invoke, hooks=steps.run.hooks)
-        send = _Send(
+        sink = FunctionSink(
+            bridge=self._services, options=made.options, invoke=invoke, hooks=steps.run.hooks, pauses=made.pauses
+        )
+        send = (_PausingSend if made.pauses else _Send)(
             services=self._services,
             run=steps.run,
             key=key,
@@ -221,8 +252,10 @@ class FunctionEffects:
         was_barred = key in steps.replay.history.barred
         try:
             result = await send.outcome()
+            if send.resolution == "posted":
+                await self._check_supplied(made, key, result)
         except Exception as error:
-            steps.errors.if_uncaught(error, partial(self._reopen, key))
+            steps.errors.if_uncaught(error, partial(self._reopen, made, key, error))
             raise
         finally:
             self._running.discard(key)
@@ -232,12 +265,37 @@ class FunctionEffects:
             self._used[label] = made.enclosing
         return result
 
-    def _reopen(self, key: str) -> None:
-        """On the engine: the effect's error has ended the attempt."""
+    async def _check_supplied(self, made: _Made, key: str, result: Json) -> None:
+        """Ask the operator again if the result that was supplied does not fit the effect's type."""
+        services = self._services
+        run = self._steps.run
+
+        def ask_again(why: str, reply: Callable[[], None]) -> None:
+            if services.executor.active_run(run.task) is run:
+                services.outbox.reopen(run, key, "open")
+                services.pauses.note_error(run, key, why)
+                services.pauses.pause(run, key, math.inf)
+            reply()
+
+        try:
+            made.restore(result)
+        except PayloadInvalid as misfit:
+            await services.wait(partial(ask_again, f"the supplied result was not taken: {misfit}"))
+            raise
+
+    def _reopen(self, made: _Made, key: str, error: Exception) -> None:
+        """On the engine: the effect's error has ended the attempt.
+
+        In an agent that pauses, that error is a refusal. Only an operator's retry of the task calls the function again.
+        """
         run = self._steps.run
         outbox = self._services.outbox
-        if self._steps.services.steps.effect_error(run, key) and outbox.resolution(key) == "skipped":
-            outbox.reopen(run, key)
+        if not self._steps.services.steps.effect_error(run, key) or outbox.resolution(key) != "skipped":
+            return
+        if not made.pauses:
+            outbox.reopen(run, key, "open")
+        elif run.attempt >= run.last_attempt or is_non_retryable(error):
+            outbox.reopen(run, key, "refused")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -252,6 +310,7 @@ class _Made:
     fn: Callable[..., Any]
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
+    pauses: bool
     returns: Any
     watch: _Watch | None
 
@@ -267,7 +326,7 @@ class _Made:
         """Unpack what `_Send` returned. None stays None: it also stands for a result that is unknown."""
         if not isinstance(result, bytes) or result == PACKED_NONE:
             return None
-        return unpack_typed(result, self.returns, what=f"the result of effect {self.name!r}")
+        return unpack_receipt(result, self.returns, what=f"the result of effect {self.name!r}")
 
 
 @dataclass(kw_only=True)
@@ -327,13 +386,14 @@ class _Send(api.Effect):
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
         for earlier, is_barred in self.steps.replay.history.barred.copy().items():
-            if is_barred and self.services.outbox.may_repeat(earlier, self.key, self.sink_name, self._stored):
+            if is_barred and self.services.outbox.may_repeat(self.run, earlier, self.key, self.sink_name, self._stored):
+                self.services.outbox.blocked(self.run, self.key, self.sink_name, self._stored)
                 reply(Refuse(refusal(self.sink_name.removeprefix(SINK_PREFIX), earlier)))
                 return
         steps = self.steps.services.steps
         steps.commit_errors(self.run, self.enclosing)
         self.resolution = self.services.outbox.resolution(self.key)
-        if self.resolution == "resend":
+        if self.resolution == "resend" or (self.resolution == "refused" and self.run.spec.pauses):
             steps.set_effect_error(self.run, self.key, b"")
         self._recorded_error = steps.effect_error(self.run, self.key)
         super()._prepare(reply)
@@ -380,7 +440,7 @@ class _Send(api.Effect):
         if not isinstance(receipt, Failure):
             return await super()._remember(receipt, settled)
         found = None
-        if self.sink.can_lookup:
+        if self.sink.can_lookup and not isinstance(self, PausingEffect):  # which has asked already
             with suppress(SinkError):
                 found = await self.pool.lookup(self.key)
         if found is not None:
@@ -396,3 +456,22 @@ class _Send(api.Effect):
             note = self.steps.services.steps.set_effect_error(self.run, self.key, packed)
             self.services.outbox.dismiss(self.run, self.key, note)
         self.services.barrier.when_safe(self.run, reply)
+
+
+class _PausingSend(PausingEffect, _Send):
+    """The same with `on_doubt="pause"`."""
+
+    @property
+    def _progress(self) -> Progress:
+        progress = super()._progress
+        progress.effect = self if self.sink.can_lookup else None
+        return progress
+
+    def _without_receipt(self, plan: Replay) -> Json:
+        return None  # `outcome` tells the answers apart
+
+    def _pack_receipt(self, receipt: object) -> bytes:
+        try:
+            return super()._pack_receipt(receipt)
+        except PayloadInvalid:
+            return self.services.values.pack("the receipt", pack_objects(receipt), with_notes=True)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Literal, get_args
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
-from actonce.core.naming import key_text, parse_duration_s
+from actonce.core.naming import as_seconds, key_text, parse_duration_s
 from actonce.features.steps.options import check_step_name
 from actonce.sinks.sink import check_call
 
@@ -26,17 +26,36 @@ class Effect:
         on_doubt: what to do if it is unknown whether the effect happened, and there is no `lookup`. "raise" raises
             `EffectInDoubt`, "ask" waits for an operator, and "skip" returns None. "resend" calls the function again,
             which is safe only if it passes `idempotency_key()` to a service that deduplicates. The default is "ask"
-            in a task declared with `on_doubt="ask"`, and otherwise "raise".
-        lookup: a function that gets the idempotency key, and returns the effect's result if it happened, or else None.
+            in a task declared with `on_doubt="ask"`, and otherwise "raise". In an agent with `on_doubt="pause"`, every
+            value but "skip" pauses, and only `dedupe_window` allows a resend.
+        lookup: a function that gets the idempotency key, and returns the effect's result if it happened, or else None,
+            False or an empty list.
         timeout: after this long the call is in doubt. Before the function is called again, this much time passes so
-            that the earlier request cannot arrive any more. With `lookup` or "resend" it defaults to 60 s.
+            that the earlier request cannot arrive any more. With `lookup`, `dedupe_window` or "resend" it defaults to
+            60 s.
         returns: the type of the result. It defaults to the function's return annotation.
+        refusals: the classes of errors which prove that nothing has happened, such as a declined card. They reach the
+            handler at once in an agent with `on_doubt="pause"`.
+        dedupe_window: how long the service remembers `idempotency_key()`. A call in doubt is repeated within it.
+        lookup_lag: how long a performed effect may stay invisible to `lookup`, as in a search index.
+        short_key: `idempotency_key()` and the argument of `lookup` are 32 hex digits, which any service accepts.
 
     Raises:
         ConfigError: an option is invalid.
     """
 
-    __slots__ = ("key", "lookup", "name", "on_doubt", "returns", "timeout_s")
+    __slots__ = (
+        "dedupe_window_s",
+        "key",
+        "lookup",
+        "lookup_lag_s",
+        "name",
+        "on_doubt",
+        "refusals",
+        "returns",
+        "short_key",
+        "timeout_s",
+    )
 
     def __init__(
         self,
@@ -47,6 +66,10 @@ class Effect:
         lookup: Callable[[str], Any] | None = None,
         timeout: Duration | None = None,
         returns: Any = None,
+        refusals: type[Exception] | Iterable[type[Exception]] = (),
+        dedupe_window: Duration | None = None,
+        lookup_lag: Duration = 0,
+        short_key: bool = False,
     ) -> None:
         check_step_name(name)
         if on_doubt is not None and on_doubt not in get_args(EffectOnDoubt):
@@ -54,7 +77,7 @@ class Effect:
             raise ConfigError(f"effect {name!r}: on_doubt must be one of {allowed}, not {on_doubt!r}")
         if lookup is not None:
             check_call(lookup, "key")
-        if timeout is None and (lookup is not None or on_doubt == "resend"):
+        if timeout is None and (lookup is not None or dedupe_window is not None or on_doubt == "resend"):
             timeout = RESEND_TIMEOUT_S
         self.name = name
         self.key = None if key is None else key_text(key)
@@ -62,6 +85,12 @@ class Effect:
         self.lookup = lookup
         self.timeout_s = None if timeout is None else parse_duration_s(timeout)
         self.returns = returns
+        self.refusals: tuple[Any, ...] = (refusals,) if not isinstance(refusals, Iterable) else tuple(refusals)
+        if not all(isinstance(one, type) and issubclass(one, Exception) for one in self.refusals):
+            raise ConfigError(f"effect {name!r}: refusals must be classes of exceptions, not {refusals!r}")
+        self.dedupe_window_s = None if dedupe_window is None else as_seconds(dedupe_window, name="dedupe_window")
+        self.lookup_lag_s = parse_duration_s(lookup_lag, allow_zero=True) if lookup_lag else 0.0
+        self.short_key = short_key
 
     def __repr__(self) -> str:
         return f"Effect({self.name!r})" if self.key is None else f"Effect({self.name!r}, key={self.key!r})"

@@ -27,8 +27,10 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce_crdt import OPERATOR_EPOCH, Done, Doubt, EffectState, Intent, Receipt, Step
+from actonce_crdt import OPERATOR_EPOCH, Done, Doubt, EffectState, Intent, Note, Receipt, Step, is_dismissed, read_note
 
+BLOCKED = "-blocked"
+"""Ends the key under which a blocked repeat is listed."""
 SWEEP_MIN = 256
 """Per-effect notes are not swept until there are more than this many."""
 
@@ -40,6 +42,9 @@ class Replay:
     receipt: bytes | None
     body: bytes | None
     """What was recorded; None where only its receipt has come so far."""
+    is_confirmed: bool = False
+    """An operator has said that it happened. `receipt` is then the operator's, if any."""
+    is_dismissed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +89,7 @@ class EffectLog(Protocol):
 
     def resolution(self, key: str) -> str: ...
 
-    def may_repeat(self, earlier: str, key: str, sink: str, body: bytes) -> bool: ...
+    def may_repeat(self, run: Run, earlier: str, key: str, sink: str, body: bytes) -> bool: ...
 
     def leaving(self, run: Run, key: str) -> None: ...
 
@@ -96,7 +101,11 @@ class EffectLog(Protocol):
 
     def dismiss(self, run: Run, key: str, error: Step | None) -> None: ...
 
-    def reopen(self, run: Run, key: str) -> None: ...
+    def reopen(self, run: Run, key: str, resolution: str) -> None: ...
+
+    def blocked(self, run: Run, key: str, sink: str, body: bytes) -> None: ...
+
+    def suspect(self, run: Run, key: str, sink: str, body: bytes, *, before: int) -> bool: ...
 
     def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None: ...
 
@@ -147,8 +156,11 @@ class Outbox:
             reply(Refuse(KeyReused(f"effect {key!r} is one of task {other!r}: leave slashes out of the keys of posts")))
         elif effect is not None and effect.receipt is not None:
             reply(Replay(effect.receipt.receipt, recorded))
-        elif resolution in ("skipped", "posted"):
-            reply(Replay(None, recorded))
+        elif effect is not None and resolution == "skipped":
+            reply(Replay(None, recorded, is_dismissed=is_dismissed(effect)))
+        elif effect is not None and resolution == "posted":
+            supplied = note_on(self._ledger, run.task, Note.SUPPLIED, round_of(key, effect))
+            reply(Replay(supplied, recorded, is_confirmed=True))
         elif effect is None or effect.intent is None:
             self._intend(run, key, sink, body, reply)
         elif effect.intent.sink != sink:  # which cannot say, or refuse, what the other one has done
@@ -309,6 +321,37 @@ class Outbox:
         """Whether its attempt goes on, or was the last one. Else the next one may be sending its effects by now."""
         return not run.revoked or run.is_last or self._is_ours(run, self._ledger.task(run.task).done)
 
+    def may_have_left(self, run: Run, key: str) -> bool:
+        """Whether an effect without an outcome may have happened, so that `prepare` would settle it first."""
+        effect = self._ledger.state.effects.get(key)
+        if effect is None or effect.intent is None or self.is_answered(key):
+            return False
+        if effect.doubt is None:
+            is_untried = self._is_ours(run, effect.intent) and self._tried[key, run.epoch] <= 0
+            return not is_untried or self._unknown_since(run) is not None
+        if effect.doubt.settled == "refused":
+            return not self._is_refusal_final(run, effect)
+        return is_open(effect) or not (self._is_ours(run, effect.doubt) and self._is_unsent(run, key))
+
+    def suspect(self, run: Run, key: str, sink: str, body: bytes, *, before: int) -> bool:
+        """Put an effect in doubt if it is new, or was last known to be unsent before this stamp. True if that was so.
+
+        The doubt opens a new round, in which no sender can vouch that the effect never left.
+        """
+        effect = self._ledger.tasks.effect(key)
+        if not self._gate.is_open(run):
+            return False
+        if effect is None:
+            self._ledger.write(Intent(key, self._ledger.stamp(), self._ledger.name, run.task, run.epoch, sink, body))
+        elif effect.doubt is None or effect.doubt.stamp > before or self.resolution(key) not in ("refused", "resend"):
+            return False
+        self._doubt(run, key, "open", again=1)
+        return True
+
+    def allow_resend(self, run: Run, key: str) -> None:
+        """Resolve a doubt as an operator's "resend" does."""
+        self._doubt(run, key, "resend", again=self.resolution(key) == "refused")
+
     def is_sending(self, run: Run) -> bool:
         """Whether stopping the run now could leave an effect in doubt."""
         state = self._ledger.state
@@ -345,22 +388,33 @@ class Outbox:
         stamp = self._ledger.stamp() if error is None else error.stamp
         self._ledger.write(Doubt(key, stamp, me, OPERATOR_EPOCH, "skipped", count))
 
-    def reopen(self, run: Run, key: str) -> None:
-        """Put a skipped effect in doubt again."""
-        self._doubt(run, key, "open", again=1)
+    def reopen(self, run: Run, key: str, resolution: str) -> None:
+        """Take back the resolution of an effect, which is then in doubt again or has this one."""
+        self._doubt(run, key, resolution, again=1)
 
     def resolution(self, key: str) -> str:
         """How an effect without a receipt was resolved so far, or ""."""
         effect = self._ledger.tasks.effect(key)
         return effect.doubt.settled if effect is not None and effect.receipt is None and effect.doubt else ""
 
-    def may_repeat(self, earlier: str, key: str, sink: str, body: bytes) -> bool:
-        """Whether the effect `key` is new, and has the sink or the body of an earlier one that may have happened."""
+    def may_repeat(self, run: Run, earlier: str, key: str, sink: str, body: bytes) -> bool:
+        """Whether the effect `key` is new, and has the sink and the body of an earlier one that may have happened.
+
+        In an exact agent, either is enough.
+        """
         effect = self._ledger.tasks.effect(earlier)
         if effect is None or effect.intent is None or self._ledger.tasks.effect(key) is not None:
             return False
         is_undone = self.resolution(earlier) in ("refused", "skipped", "resend")
-        return not is_undone and (effect.intent.sink == sink or effect.intent.body == body)
+        alike = (effect.intent.sink == sink, effect.intent.body == body)
+        return not is_undone and (any(alike) if run.spec.is_exact else all(alike))
+
+    def blocked(self, run: Run, key: str, sink: str, body: bytes) -> None:
+        """List a blocked repeat as skipped. Its own key stays unused, since a later attempt may be allowed to act."""
+        key += BLOCKED
+        if not run.revoked and self._ledger.tasks.effect(key) is None:
+            self._ledger.write(Intent(key, self._ledger.stamp(), self._ledger.name, run.task, run.epoch, sink, body))
+            self._doubt(run, key, "skipped")
 
     def _forget(self, run: Run, key: str) -> None:
         for kept in (self._tried, self._adopted, self._resends):
@@ -382,6 +436,17 @@ class Outbox:
     def _release(self, clock: int, run: Run, plan: Publish | Settle, reply: Callable[[Plan], None]) -> None:
         """Reply with `plan` once our entries below `clock` are replicated."""
         self._barrier.when_replicated(clock, run, lambda: reply(plan))
+
+
+def round_of(key: str, effect: EffectState) -> str:
+    """The subject of a note that holds only for the effect's current round."""
+    return f"{effect.doubt.round if effect.doubt is not None else 0} {key}"
+
+
+def note_on(ledger: Ledger, task: str, note: Note, subject: str) -> bytes | None:
+    """The value of the task's latest note of this kind and subject."""
+    found = [step for step in ledger.view_of(task).steps_of(task) if read_note(step)[:2] == (note, subject)]
+    return max(found, key=lambda step: (step.stamp, step.author)).result if found else None
 
 
 def is_open(effect: EffectState | None) -> bool:

@@ -1,6 +1,8 @@
 """Keeps an agent framework, or its model, from making an effect in doubt again under a new key.
 
-An effect that a tool has left in doubt is *barred*: its task begins no effect with the same name or the same arguments.
+An effect that a tool has left in doubt is *barred*: its task begins no effect with the same name and arguments. In an
+exact agent, either is enough. An agent that pauses needs no bars, and only reports abandoned calls here.
+
 The bar is a note, so it outlasts the attempt. It is lifted if the code that stops the error names `EffectInDoubt`.
 That code is found in the error's traceback, whose first frame is the last that the error has reached. Where no name is
 found, the bar stays.
@@ -50,7 +52,8 @@ def refusal(name: str, barred_key: str) -> errors.EffectInDoubt:
 class RepeatGuard:
     """Bars the effects that the tools of one attempt leave in doubt. It lives in the handler's process."""
 
-    def __init__(self, *, bar_key: Callable[[str, bool], None], bar_label: Callable[[str], None]) -> None:
+    def __init__(self, *, bar_key: Callable[[str, bool], None], bar_label: Callable[[str], None], pauses: bool) -> None:
+        self._pauses = pauses
         self._bar_key = bar_key
         self._bar_label = bar_label
         self._errors: dict[str, errors.EffectInDoubt] = {}
@@ -71,7 +74,8 @@ class RepeatGuard:
             raise
         except BaseException as error:
             is_cancelled = not isinstance(error, Exception)  # as by a framework's timeout
-            if is_cancelled or isinstance(error, errors.EffectFailed):  # its resends may have had no answer
+            may_have_acted = is_cancelled or isinstance(error, errors.EffectFailed)  # resends may have had no answer
+            if may_have_acted and not self._pauses:
                 self._bar_label(label)
             raise
         finally:

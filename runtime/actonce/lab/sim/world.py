@@ -76,6 +76,9 @@ class SimRunner:
     def from_thread(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         raise ConfigError("a simulation cannot run calls from a thread that the handler started")
 
+    def keep(self, task: asyncio.Task[Any]) -> None:
+        pass  # its handler refers to it, and a dead process gives it no more answers
+
     def post(self, call: Callable[[], None]) -> None:
         self._process.call_soon(partial(self.block.run, call))
 

@@ -183,6 +183,8 @@ class ProcessAttempt:
             else:
                 one.task.cancel()
                 pending.append(one.task)
+        for _, returned in self._invocations.values():  # of calls that would outlast their cancellation
+            returned.cancel()
         try:
             if pending:
                 with anyio.CancelScope(shield=True):

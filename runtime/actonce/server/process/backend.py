@@ -18,6 +18,7 @@ from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, StepTimeout
 from actonce.core.hooks import CallType, name_of
 from actonce.core.values.payloads import pack_payload
+from actonce.core.values.receipts import pack_objects, unpack_receipt
 from actonce.core.values.typed import Packed, has_model, unpack_typed
 from actonce.core.world import RunAsync
 from actonce.engine.backend import Pending
@@ -244,19 +245,29 @@ class WorkerBackend:
         if options.key is None and not inside.get() and current_task() is None and not self.is_main_flow():
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         returns = result_type(fn) if options.returns is None else options.returns
-        pack = partial(_pack_receipt, options.name, returns)
+        pack_result = partial(_pack_result, returns=returns, pauses=self.run.spec.pauses)
+        pack = partial(_pack_receipt, options.name, pack_result)
         watch = effect_changes.get()
         watch_arguments = partial(self._recorder.watch, options.name, fn, args, kwargs, is_step=not inside.get())
         watched = watch([*args, *kwargs.values()]) if watch else watch_arguments()
         changes = _ArgumentChanges(self._link, watched)
         hooked = self._hooked("effect", options.name, fn)
-        main = Callback(fn=hooked, args=args, kwargs=kwargs, pack=pack, on_begin=changes.check, on_end=changes.send)
+        main = Callback(
+            fn=hooked,
+            args=args,
+            kwargs=kwargs,
+            pack=pack,
+            on_begin=changes.check,
+            on_end=changes.send,
+            wants_retry=lambda error: not isinstance(error, options.refusals),
+        )
         callbacks = {Function.MAIN: main}
         if options.lookup is not None:
             lookup = self._hooked("function", name_of(options.lookup), options.lookup)
-            callbacks[Function.LOOKUP] = Callback(fn=lookup, pack=partial(_pack_found, options.name, returns))
+            callbacks[Function.LOOKUP] = Callback(fn=lookup, pack=partial(_pack_found, options.name, pack_result))
         sent = copy(options)
         sent.lookup = None
+        sent.refusals = ()
         sent.returns = Packed
         number = self._link.declare(
             "effect",
@@ -268,7 +279,8 @@ class WorkerBackend:
         )
 
         def convert(result: Any) -> Any:
-            return None if result is None else _restore(result, returns, what=f"the result of effect {options.name!r}")
+            what = f"the result of effect {options.name!r}"
+            return None if result is None else unpack_receipt(result.data, returns, what=what)
 
         return _Declared(self._link, number, callbacks=callbacks, convert=convert, changes=changes).perform()
 
@@ -325,17 +337,26 @@ def _retries_timeout(options: Step) -> bool:
         return False
 
 
-def _pack_receipt(name: str, returns: Any, result: object) -> bytes:
+def _pack_result(result: object, *, returns: Any, pauses: bool) -> bytes:
     try:
         return pack_payload("the receipt", result, with_notes=has_model(returns))
+    except PayloadInvalid:
+        if not pauses:
+            raise
+        return pack_objects(result).data
+
+
+def _pack_receipt(name: str, pack: Callable[[object], bytes], result: object) -> bytes:
+    try:
+        return pack(result)
     except (PayloadInvalid, PayloadTooLarge) as error:
         log.warning("effect %s is done, but its receipt is None: %s; let it return an id, or plain data", name, error)
         return pack_payload("the receipt", None)
 
 
-def _pack_found(name: str, returns: Any, found: object) -> bytes:
+def _pack_found(name: str, pack: Callable[[object], bytes], found: object) -> bytes:
     """What a lookup found must not become None, which says that the effect did not happen."""
     try:
-        return pack_payload("the receipt", found, with_notes=has_model(returns))
+        return pack(found)
     except (PayloadInvalid, PayloadTooLarge) as error:
         raise PayloadInvalid(f"the lookup of effect {name!r} must return plain or typed data: {error}") from None

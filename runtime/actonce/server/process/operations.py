@@ -73,7 +73,11 @@ class Operations:
     def effect(self, options: Effect, identity: Identity, call: bytes, *, has_lookup: bool) -> _Pending:
         async def function(*shown: Any, **named: Any) -> Any:
             until = min(self._calls.services.gate.until, self._calls.run.until)
-            return await self._invoker.invoke(Function.MAIN, key=idempotency_key(), until=until)
+            try:
+                return await self._invoker.invoke(Function.MAIN, key=idempotency_key(), until=until)
+            except Exception as error:  # only the worker has the declared classes
+                options.refusals = () if self._invoker.wants_retry(error, on_timeout=True) else (type(error),)
+                raise
 
         async def lookup(key: str) -> Any:
             return await self._invoker.invoke(Function.LOOKUP, key)

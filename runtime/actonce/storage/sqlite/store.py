@@ -358,6 +358,7 @@ def read(path: Path, *, agent: str, replica: str) -> tuple[Recovered, int]:
         texts=tuple(row.data for row in rows if row.kind == TEXT),
         archive_head=rows[-1].data if rows[-1].kind == ARCHIVE_HEAD else b"",
         bootstrap=next((row.data for row in reversed(rows) if row.kind == BOOTSTRAP), b""),
+        backup_s=after.get("made_at"),
     )
     return recovered, seq
 

@@ -1,0 +1,170 @@
+"""The engine side of `on_doubt="pause"`: unloads a handler whose action is in doubt, and replays it later.
+
+A paused task keeps its claim, as between two attempts, and holds no worker slot and no thread. Only its open doubt is
+replicated. After a takeover the new owner replays the handler, comes to that doubt, and pauses in turn.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from actonce.core.world import World
+from actonce.features.effects.doubts import error_of
+from actonce.features.effects.outbox import Outbox, is_open
+from actonce.features.steps.service import Steps
+from actonce.model.run import Gate, Run
+from actonce.storage.ledger import Ledger
+from actonce.tasks.alarms import Alarms
+from actonce.tasks.executor import ERROR_CHARS_MAX, Executor
+from actonce_crdt import HISTORY_VERSION, Note, pack_value, stamp_wall_s
+
+POLL_S_MIN = 1.0
+POLL_S_MAX = 300.0
+REPLAYS_MAX = 3
+"""A handler that cancels a finished action in so many replays does not want its result, as after losing a race."""
+
+
+def backoff_s(age_s: float) -> float:
+    """The time until a service is asked again about a doubt of this age."""
+    return min(max(age_s / 4, POLL_S_MIN), POLL_S_MAX)
+
+
+@dataclass(slots=True)
+class _Paused:
+    """A task that was paused here. It is kept over its replays."""
+
+    run: Run
+    due: float = math.inf
+    keys: set[str] = field(default_factory=set)
+    cancellations: Counter[str] = field(default_factory=Counter)
+
+
+class Pauses:
+    """The paused tasks of one replica."""
+
+    def __init__(
+        self, *, world: World, ledger: Ledger, gate: Gate, outbox: Outbox, executor: Executor, steps: Steps
+    ) -> None:
+        self._world = world
+        self._ledger = ledger
+        self._gate = gate
+        self._outbox = outbox
+        self._executor = executor
+        self._steps = steps
+        self._paused: dict[str, _Paused] = {}
+        self._alarms = Alarms[str]()
+
+    def pause(
+        self, run: Run, key: str, wait_s: float, *, error: str = "", backs_off: bool = False, polls: bool = False
+    ) -> None:
+        """List a doubt, and unload its handler until the doubt is resolved or `wait_s` has passed.
+
+        Args:
+            error: what has just failed. It implies `backs_off`.
+            backs_off: wait at least for `backoff_s`.
+            polls: look the effect up at doubling intervals meanwhile.
+        """
+        effect = self._ledger.state.effects.get(key)
+        if effect is None or effect.intent is None:
+            return self.unload(run, 0.0)
+        if run.revoked and not self._executor.is_paused(run):
+            return self.resume(run.task)  # a later run may be waiting for this call to end
+        if error and not (is_open(effect) and error_of(self._ledger, key)):
+            self.note_error(run, key, error)
+        if not self._outbox.is_answered(key):
+            self._outbox.opened(run, key)
+        age_s = self._world.wall() - stamp_wall_s(effect.intent.stamp)
+        if polls:
+            wait_s = min(wait_s, max(age_s, POLL_S_MIN))
+        if error or backs_off:
+            wait_s = max(wait_s, backoff_s(age_s))
+        self.unload(run, wait_s if is_open(self._ledger.state.effects[key]) else 0.0)
+        self._paused[run.task].keys.add(key)
+
+    def note_error(self, run: Run, key: str, error: str) -> None:
+        """Tell the operator why an effect is in doubt."""
+        if self._ledger.mesh_version >= HISTORY_VERSION:
+            self._steps.write_outside_note(run.task, Note.DOUBTED, key, pack_value(error[:ERROR_CHARS_MAX]))
+
+    def unload(self, run: Run, wait_s: float) -> None:
+        """Stop a handler, and replay it after `wait_s`, or sooner if another of its actions asks for that."""
+        if not run.revoked:
+            earlier = self._paused.get(run.task) or _Paused(run)
+            self._paused[run.task] = _Paused(run, cancellations=earlier.cancellations)
+            self._alarms.discard(run.task)
+            self._executor.pause(run)
+        elif not self._executor.is_paused(run):
+            return
+        paused = self._paused[run.task]
+        paused.due = min(paused.due, self._world.now() + wait_s)
+        if paused.due < math.inf:
+            self._alarms.put(run.task, math.ceil(paused.due * 1000))
+
+    def resume(self, task: str) -> None:
+        """Replay the handler of a task at the next tick, if it is paused."""
+        if task in self._paused:
+            self.unload(self._paused[task].run, 0.0)
+
+    def cancelled(self, run: Run, key: str) -> None:
+        """Unload the handler if the action that was cancelled may have happened. "" is an action without a key yet."""
+        outbox = self._outbox
+        if not self._is_running(run):
+            return
+        if outbox.has_receipt(key) or outbox.resolution(key) == "posted" or (not key and run.effects):
+            self.abandoned(run, key)
+        elif outbox.may_have_left(run, key):
+            self.pause(run, key, 0.0, backs_off=True)
+        elif outbox.resolution(key) not in ("skipped", "refused"):
+            outbox.deferred(run, key)
+
+    def abandoned(self, run: Run, key: str) -> None:
+        """Replay a handler that has stopped waiting for an action, so that it gets the outcome after all."""
+        if not self._is_running(run):
+            return
+        count = self._paused[run.task].cancellations[key] if run.task in self._paused else 0
+        is_in_doubt = self._outbox.may_have_left(run, key)
+        is_cut_off = not self._gate.is_open(run)
+        if count < REPLAYS_MAX or is_in_doubt or is_cut_off:
+            self.unload(run, count**2 * POLL_S_MIN)
+            self._paused[run.task].cancellations[key] += not (is_in_doubt or is_cut_off)
+
+    def _is_running(self, run: Run) -> bool:
+        """False for a dry run too."""
+        return not run.revoked and self._executor.running.get(run.task) is run
+
+    def absent(self, run: Run, key: str) -> None:
+        """Record that the service has not performed the effect, which allows one more request."""
+        if not run.revoked and not self._outbox.is_answered(key):
+            self._outbox.allow_resend(run, key)
+
+    def due_in_s(self, task: str) -> float | None:
+        """The time until a paused task is replayed, which is infinite if it needs an operator. None for any other."""
+        paused = self._paused.get(task)
+        if paused is None or not self._executor.is_paused(paused.run):
+            return None
+        return paused.due - self._world.now()
+
+    def changed(self, keys: Iterable[str]) -> None:
+        """Resume the tasks whose doubts these entries resolve, and forget those that have ended."""
+        if not self._paused:
+            return
+        effects = self._ledger.state.effects
+        for key in keys:
+            intent = effects[key].intent if key in effects else None
+            task = key if intent is None else intent.task
+            if task not in self._paused:
+                continue
+            if not self._executor.has(task) or self._ledger.task(task).done is not None:
+                del self._paused[task]
+            elif not all(is_open(effects.get(one)) for one in self._paused[task].keys):
+                self.resume(task)
+
+    def tick(self) -> None:
+        """Replay the handlers that are due."""
+        if self._paused:
+            for task in self._alarms.pop_due(self._world.now() * 1000):
+                if task in self._paused:
+                    self._executor.resume(self._paused[task].run)

@@ -1,0 +1,277 @@
+"""The handler side of `on_doubt="pause"`.
+
+**Invariant: no handler is told that an action failed while it may have happened.** An unknown outcome unloads the
+handler, which is replayed when the service or an operator may know more (`pauses.py`). So does the program's own
+cancellation of such an action, as by `asyncio.wait_for`, since the program would take that for a failure.
+
+A call that has left is not cancelled with its handler. It runs in an asyncio task of its own, and its caller waits for
+it, so the handler's clients stay open and the outcome is recorded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import NoReturn, TypeVar
+
+import anyio
+
+from actonce.core.errors import EffectFailed, GateClosed, SinkError, SinkRefused, SinkUnknown, storable, told
+from actonce.core.outage_errors import Verdict, call_verdict, outage_wait_s
+from actonce.features.effects.api import Effect, EffectServices, log
+from actonce.features.effects.function_sink import Failure
+from actonce.features.effects.outbox import Replay, Settle
+from actonce.features.effects.restores import Restore
+from actonce.features.steps.functions import inside
+from actonce.model.run import Run
+from actonce_crdt import Json, stamp_wall_s
+
+OUTLASTS_S = 60.0
+"""How long a call without a timeout may go on after its caller was cancelled."""
+RESTORED = "the mesh was restored from a backup, and the task may have acted since that was made"
+
+_Result = TypeVar("_Result")
+
+
+async def guard_action(
+    services: EffectServices, run: Run, key: Callable[[], str], perform: Callable[[], Awaitable[_Result]]
+) -> _Result:
+    """Perform a whole call of `ctx.post` or `ctx.effect`, and keep its cancellation from passing for a failure.
+
+    Args:
+        key: returns the action's key, or "" while it has none.
+    """
+
+    def abandon() -> None:
+        services.tell(partial(services.pauses.abandoned, run, key()))
+
+    run.open_actions[abandon] = inside.get()
+    try:
+        return await perform()
+    except (Exception, asyncio.CancelledError) as error:
+        if isinstance(error, asyncio.CancelledError):
+            await _on_engine(services, partial(services.pauses.cancelled, run, key()))
+        if not run.revoked:
+            raise
+    finally:
+        del run.open_actions[abandon]
+    await _stop()
+
+
+class PausingEffect(Effect):
+    """A post of such an agent. `functions.py` makes the same of a function."""
+
+    _is_calling = False
+    """A request has left, or a lookup has begun, and its outcome is not recorded yet."""
+    _is_cancelled = False
+    _has_paused = False
+    _restore: Restore | None = None
+    _failure = ""
+    """Why the latest request or lookup of this run has left the outcome unknown."""
+
+    async def _perform(self) -> Json:
+        services = self.services
+        task = asyncio.create_task(super()._perform())
+        services.world.runner.keep(task)
+        task.add_done_callback(self._ended)
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            self._is_cancelled = True
+            limit_s = 0.0
+            if self._is_calling and not task.done():
+                services.tell(partial(services.pauses.unload, self.run, math.inf))
+                limit_s = self.sink.publish_timeout_s + OUTLASTS_S
+            else:
+                services.tell(partial(services.pauses.cancelled, self.run, self.key))
+            await _outlast(task, limit_s)
+            raise
+        return task.result()
+
+    def _ended(self, task: asyncio.Task[Json]) -> None:
+        if not task.cancelled():
+            task.exception()  # a cancelled caller does not ask for it
+        if self._is_calling and not self._has_paused and (self._is_cancelled or self.run.revoked):
+            self.services.tell(partial(self.services.pauses.resume, self.run.task))
+
+    def _without_receipt(self, plan: Replay) -> Json:
+        if plan.is_dismissed:
+            raise EffectFailed(f"effect {self.key!r} was in doubt, and an operator gave it up")
+        return {"confirmed_by": "operator"} if plan.is_confirmed else super()._without_receipt(plan)
+
+    def _is_resend_in_doubt(self, settled: str | None) -> bool:
+        return False  # a lookup or an operator has said that the earlier requests did nothing
+
+    def _restored(self, restore: Restore) -> None:
+        self._restore = restore
+        if self.services.outbox.suspect(self.run, self.key, self.sink_name, self._stored, before=restore.stamp):
+            world = self.services.world
+            self._progress.quiet_from = world.now() - max(0.0, world.wall() - stamp_wall_s(restore.stamp))
+            self.services.pauses.note_error(self.run, self.key, RESTORED)
+
+    def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:
+        first_s = doubt.intended_s if self._restore is None else min(doubt.intended_s, self._restore.backup_s)
+        return super()._is_refused_again(replace(doubt, intended_s=first_s), in_s)
+
+    # Sending
+
+    def _leaving(self) -> None:
+        if self._is_cancelled and not self._is_calling:
+            raise GateClosed("the call was cancelled")
+        self._is_calling = True
+
+    async def _send(self, body: Json, gate: Callable[[], None]) -> object:
+        """Make one request. A refusal that came too late for the previous run is delivered in its place."""
+        progress = self._progress
+        progress.on_late_end = self._thread_ended
+        progress.judge = self._judge
+        outcome = progress.refusal
+        progress.forget_findings()
+        if outcome is None:
+            with progress.calling():
+                outcome = await self._request(body, gate)
+        if isinstance(outcome, SinkRefused | Failure) and (self.run.revoked or self._is_cancelled):
+            progress.refusal = outcome
+            progress.is_absent = True
+            await self._wait(0.0, lists=False)
+        if isinstance(outcome, SinkRefused):
+            raise outcome
+        return outcome
+
+    async def _request(self, body: Json, gate: Callable[[], None]) -> object:
+        """Return a receipt, or a refusal that holds for the whole action."""
+        try:
+            outcome = await super()._send(body, gate)
+        except SinkRefused as refusal:
+            outcome = refusal
+        except GateClosed:
+            self._is_calling = False
+            raise
+        error = outcome.error if isinstance(outcome, Failure) else outcome
+        if not isinstance(outcome, Failure | SinkRefused) or not isinstance(error, Exception):
+            return outcome
+        if self.in_doubt:
+            raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told(error)}")
+        if self.sink.can_lookup and isinstance(outcome, Failure | _JudgedRefusal):
+            try:  # the function may have made another request before
+                found = await self._pool.lookup(self.key, body)
+            except SinkError as unknown:
+                if isinstance(outcome, SinkRefused) and not outcome.permanent:
+                    raise SinkUnknown(outcome.reason) from unknown
+                found = None
+            return outcome if found is None else found
+        return outcome
+
+    def _judge(self, error: Exception) -> SinkError:
+        """Tell what the error of a sink's or an effect's function says of its action."""
+        verdict = call_verdict(error)
+        if verdict is Verdict.UNKNOWN:
+            return SinkUnknown(told(error))
+        wait_s = outage_wait_s(error, self.services.world.wall())
+        return _JudgedRefusal(told(error), wait_s, permanent=verdict is Verdict.FAILED)
+
+    def _thread_ended(self, results: list[object]) -> None:
+        """Record the result, if any, of a sync function that has outlived its timeout. Any thread."""
+        services = self.services
+
+        async def record() -> None:
+            if results:
+                await self._remember(results[0], "found")
+            services.tell(partial(services.pauses.resume, self.run.task))
+
+        def start() -> None:
+            services.world.runner.start(record)
+
+        services.tell(start)
+
+    async def _pause(self, error: SinkRefused | SinkUnknown, attempt: int) -> None:
+        if isinstance(error, SinkRefused):
+            self._is_calling = False
+            return await super()._pause(error, attempt)
+        self._failure = storable(error.reason)
+        log.warning("effect %s is in doubt: %s", self.key, self._failure, exc_info=error.__cause__)
+        self._observed.count_error()
+        if self.run.revoked or self._is_cancelled:
+            await self._wait(0.0)
+        self._is_calling = False
+
+    # Settling
+
+    async def _is_settled(self, doubt: Settle) -> bool:
+        progress = self._progress
+        if progress.quiet_from is None:
+            progress.quiet_from = doubt.quiet_from
+        left_s = progress.quiet_from + self.quiet_s - self.services.world.now()
+        is_running = bool(progress.running)
+        if not progress.is_absent and self._pool.is_backing_off:
+            await self._wait(self._pool.backoff_s, backs_off=True)
+        if not progress.is_absent and self.sink.can_lookup:
+            if await self._is_found(doubt):
+                return True
+            if is_running or left_s > 0 or self._failure:
+                await self._wait(0.0 if is_running else left_s, backs_off=is_running, polls=True)
+            progress.is_absent = True
+            if self.run.revoked or self._is_cancelled:
+                await self._wait(0.0)
+            self._is_calling = False
+        if progress.is_absent:
+            progress.is_absent = False
+            self.services.tell(partial(self.services.pauses.absent, self.run, self.key))
+            return True
+        if is_running or not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
+            await self._wait(math.inf)
+        if left_s > 0 or self._failure:
+            await self._wait(left_s)
+        return False
+
+    async def _is_found(self, doubt: Settle) -> bool:
+        self._is_calling = True
+        try:
+            return await self.find(doubt.body)
+        except (SinkRefused, SinkUnknown) as error:
+            self._failure = self._failure or f"its lookup failed: {storable(error.reason)}"
+        await self._wait(0.0)
+
+    async def _wait(
+        self, wait_s: float, *, lists: bool = True, backs_off: bool = False, polls: bool = False
+    ) -> NoReturn:
+        """Unload the handler. See `Pauses.pause`."""
+        pauses = self.services.pauses
+        self._has_paused = True
+        pause = partial(pauses.pause, self.run, self.key, wait_s, error=self._failure, backs_off=backs_off, polls=polls)
+        await _on_engine(self.services, pause if lists else partial(pauses.resume, self.run.task))
+        raise GateClosed(f"task {self.run.task!r} is paused, since effect {self.key!r} is in doubt")
+
+
+class _JudgedRefusal(SinkRefused):
+    """A refusal that was read from a client's error, and so speaks only for the function's last request."""
+
+
+async def _on_engine(services: EffectServices, call: Callable[[], None]) -> None:
+    """Wait until the engine has made a call, which may cancel this handler."""
+    services.tell(call)
+    with suppress(asyncio.CancelledError), anyio.CancelScope(shield=True):
+        await services.wait(lambda reply: reply())
+
+
+async def _outlast(task: asyncio.Task[Json], limit_s: float) -> None:
+    """Wait for a task through any cancellation of this one, and cancel it after `limit_s`."""
+    timer = asyncio.get_running_loop().call_later(limit_s, task.cancel)
+    with anyio.CancelScope(shield=True):
+        while not task.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([task])
+    timer.cancel()
+
+
+async def _stop() -> NoReturn:
+    """Cancel this asyncio task anew, so that no timer around it takes the cancellation for its own."""
+    task = asyncio.current_task()
+    assert task is not None
+    task.cancel()
+    await asyncio.sleep(0)
+    raise AssertionError("a cancelled task went on")

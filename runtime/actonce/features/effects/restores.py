@@ -1,0 +1,73 @@
+"""Tells which tasks may have acted without a record, because the mesh was restored from a backup.
+
+The replica that founds a mesh on an imported journal writes a mark into memory, so that all replicas have it. It covers
+the tasks from before it, and their children, whose keys are the same as in the history that was lost.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from actonce.features.memory.service import Memory
+from actonce.model.writes import Put
+from actonce.storage.ledger import Ledger
+from actonce_crdt import pack_value, place, stamp_wall_s, unpack_value
+
+RESTORES = "\x02restores"
+_KEY = place("m", RESTORES, "all")
+
+
+class Restore(NamedTuple):
+    """The span of time whose records are lost."""
+
+    stamp: int
+    """Of the mark."""
+    backup_s: float
+    """The unix time of the backup."""
+
+
+class Restores:
+    """The restores of this mesh, as one replica knows them."""
+
+    def __init__(self, *, ledger: Ledger, memory: Memory, backup_s: float | None) -> None:
+        """`backup_s` is when the backup was made from which our journal was imported, if it was."""
+        self._ledger = ledger
+        self._memory = memory
+        self._backup_s = backup_s
+        self._known: list[Restore] = []
+        self._read_at = -1
+
+    def found(self) -> None:
+        """Write the mark, if this replica has founded its mesh on a backup with open tasks."""
+        ledger = self._ledger
+        backup_s = self._backup_s
+        self._backup_s = None
+        if backup_s is None:
+            return
+        if any(one.done is None for one in ledger.tasks.resident.values()) or any(ledger.dormant.entries()):
+            value = pack_value([*map(list, self._read()), [ledger.stamp(), backup_s]])
+            seen = self._memory.store.cell(_KEY, partial=True).context()
+            self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")
+
+    def of(self, task: str) -> Restore | None:
+        """Return the span in which this task may have acted unrecorded, if there is one."""
+        ledger = self._ledger
+        if self._read_at != ledger.archive.head.number or _KEY in ledger.state.cells:
+            self._read_at = ledger.archive.head.number
+            self._known = self._read()
+        if not self._known:
+            return None
+        found = [one for one in self._known if self._was_open(task, one)]
+        return Restore(max(found).stamp, min(one.backup_s for one in found)) if found else None
+
+    def _was_open(self, task: str, restore: Restore) -> bool:
+        """Whether the task, or one that it descends from, was in the backup and due before the restore."""
+        while task and (submission := self._ledger.task(task).task) is not None:
+            if submission.stamp < restore.stamp:
+                return submission.not_before_ms / 1000 <= stamp_wall_s(restore.stamp)
+            task = submission.parent
+        return False
+
+    def _read(self) -> list[Restore]:
+        cells = self._memory.store.cell(_KEY, partial=True).live
+        return [Restore(*one) for cell in cells for one in unpack_value(cell.value)]
