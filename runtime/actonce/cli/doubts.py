@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import click
 
 from actonce.cli.all_cells import all_rows
 from actonce.cli.client import Client, Refused, part
 from actonce.cli.failure import Failure
-from actonce.cli.options import cell_option, client_options
-from actonce.cli.show import limit_option, print_json, print_lines, print_rows
+from actonce.cli.options import cell_option, client_options, parse_json
+from actonce.cli.show import cell, limit_option, on_terminal, print_json, print_lines, print_rows
 from actonce.core.http_protocol import ROWS_MAX
 
 ANSWERED = {
@@ -18,14 +19,16 @@ ANSWERED = {
     "skipped": "is skipped",
     "resend": "is sent again, once: now, or with the retry if it was still in doubt when its task failed",
 }
+DETAILS = ("user", "error", "short_key")
+"""Release 0.6.0 reports none of these fields."""
 
 
 @click.group(epilog="Example: actonce doubts list")
 def doubts() -> None:
     """List and resolve in-doubt effects.
 
-    An effect is in doubt when a replica died between sending it and recording the response, and the sink cannot tell
-    whether it arrived. A task with on_doubt="ask" waits for your decision. The other rules resolve most cases
+    An effect is in doubt when an error or a crash has left its outcome unknown, and the service cannot tell whether it
+    arrived. A task with on_doubt="pause" or "ask" waits for your decision. The other rules resolve most cases
     automatically, and skip the rest. You can still resend a skipped effect.
     """
 
@@ -39,23 +42,39 @@ def doubts() -> None:
 def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List in-doubt effects.
 
-    Each row shows the effect, what it waits for, its sink, when it was sent, and its body.
+    Each row shows the effect, what it waits for, its sink, when it was sent, and its body. A terminal and --json also
+    show its user, its error, and the short form of its key.
     """
     if settled and skipped:
         raise click.UsageError("give --all or --skipped, not both")
     query = {"skipped": "1"} if skipped else {"all": str(int(settled))}
     rows = all_rows(Client(at, secret_file), "/doubts", query, limit=limit)
     state = ("settled",) if skipped else ("waits", "settled") if settled else ("waits",)
-    print_rows(rows, ("effect", *state, "sink", "since", "sent_by", "body"), as_json)
+    columns = ("effect", *state, "sink", "since", "sent_by", "body")
+    if rows and on_terminal() and not as_json:
+        _print_blocks(rows, (*columns, *DETAILS, "cell"))
+        return
+    has_errors = any(row.get("error") for row in rows)
+    if has_errors and "cell" not in rows[0]:  # scripts find the cell by its position from either end
+        columns = (*columns, *DETAILS)
+    print_rows(rows, columns, as_json)
+
+
+def _print_blocks(rows: list[dict[str, Any]], names: tuple[str, ...]) -> None:
+    """Print each field on a line of its own, since a table of so many columns would fold the ids."""
+    for row in rows:
+        print_lines(f"{name.replace('_', ' '):<11}{cell(row[name])}" for name in names if row.get(name) is not None)
+        click.echo()
 
 
 @doubts.command(epilog="Example: actonce doubts resolve 'pay/order-7/#1' --posted")
 @click.argument("effect", required=False)
-@click.option("--posted", "answer", flag_value="posted", help="It happened. The handler continues without a receipt.")
+@click.option("--posted", "answer", flag_value="posted", help="It happened. The handler continues.")
+@click.option("--result", metavar="JSON", help="With --posted: what the call returns to the handler, as its receipt.")
 @click.option(
     "--resend", "answer", flag_value="resend", help="It did not happen, or a duplicate is harmless. Send it once more."
 )
-@click.option("--skip", "answer", flag_value="skip", help="Do not send it. The handler continues.")
+@click.option("--skip", "answer", flag_value="skip", help='Give it up. With on_doubt="pause", the call raises.')
 @click.option("--all-skipped", is_flag=True, help="Apply to the newest 10,000 effects of `doubts list --skipped`.")
 @click.option("--sink", metavar="NAME", help="With --all-skipped: only the effects of this sink.")
 @cell_option
@@ -63,6 +82,7 @@ def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: 
 def resolve(
     effect: str | None,
     answer: str | None,
+    result: str | None,
     all_skipped: bool,
     sink: str | None,
     at: str,
@@ -79,11 +99,16 @@ def resolve(
         raise click.UsageError("give one of --posted, --resend, --skip")
     if (effect is not None) == all_skipped or (sink is not None and not all_skipped):
         raise click.UsageError("name an effect, or give --all-skipped with an optional --sink")
+    body: dict[str, Any] = {"answer": answer}
+    if result is not None:
+        if answer != "posted" or all_skipped:
+            raise click.UsageError("--result belongs to one effect that has happened: name it, and give --posted")
+        body["result"] = parse_json(result, "--result")
     client = Client(at, secret_file)
     if effect is None:
         _resolve_skipped(client, answer, sink=sink, as_json=as_json)
         return
-    resolution = client.post(f"/doubts/{part(effect)}", {"answer": answer}, cell=_cell_of(client, effect))
+    resolution = client.post(f"/doubts/{part(effect)}", body, cell=_cell_of(client, effect))
     if as_json:
         print_json(resolution)
     else:
@@ -108,9 +133,9 @@ def _resolve_skipped(client: Client, answer: str, *, sink: str | None, as_json: 
     effects = [(row["effect"], row.get("cell")) for row in reversed(rows) if sink in (None, row["sink"])]
     resolutions = []
     try:
-        for effect, cell in effects:
+        for effect, place in effects:
             try:
-                resolutions.append(client.post(f"/doubts/{part(effect)}", {"answer": answer}, cell=cell))
+                resolutions.append(client.post(f"/doubts/{part(effect)}", {"answer": answer}, cell=place))
             except Refused as error:
                 if repr(effect) not in str(error):  # not about this effect: the rest would be refused, too
                     raise

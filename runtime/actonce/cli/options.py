@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Callable
 from functools import reduce
@@ -102,3 +103,11 @@ def read_secret(file: Path | None) -> bytes | None:
             err=True,
         )
     return secret
+
+
+def parse_json(text: str, name: str) -> object:
+    """Parse the value of the argument or option with this name."""
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise click.BadParameter(f"not JSON ({error}). Quote text, as in '\"yes\"'.", param_hint=name) from None

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import click
 
 from actonce.cli.client import Client
-from actonce.cli.options import cell_option, client_options
+from actonce.cli.options import cell_option, client_options, parse_json
 from actonce.cli.show import print_json
 
 
@@ -27,10 +26,7 @@ def signal(task: str, name: str, value: str, key: str | None, at: str, secret_fi
 
     Without --key, a signal that equals the previous one is a repeat, unless the task is waiting for NAME again.
     """
-    try:
-        parsed = json.loads(value)
-    except (ValueError, RecursionError) as error:
-        raise click.BadParameter(f"not JSON ({error}). Quote text, as in '\"yes\"'.", param_hint="VALUE") from None
+    parsed = parse_json(value, "VALUE")
     is_new = Client(at, secret_file).signal(task, name, parsed, key=key)
     if as_json:
         print_json({"task": task, "name": name, "new": is_new})

@@ -167,9 +167,14 @@ class Commands:
         """Remove a task from the dead letters."""
         self._engine.commands.drop(task, reply)
 
-    def resolve_doubt(self, effect: str, answer: str, reply: Callable[[str], None]) -> None:
-        """Resolve an in-doubt effect with "posted", "resend" or "skip". Replies with the resolution that counts."""
-        self._engine.doubts.resolve(effect, answer, reply)
+    def resolve_doubt(
+        self, effect: str, answer: str, reply: Callable[[str], None], *, result: bytes | None = None
+    ) -> None:
+        """Resolve an in-doubt effect with "posted", "resend" or "skip". Replies with the resolution that counts.
+
+        With "posted", `result` is the packed value that the handler gets.
+        """
+        self._engine.doubts.resolve(effect, answer, reply, result=result)
 
     def edit_memory(
         self, name: str, edit: MemoryEdit, reply: Callable[[str | ActonceError], None], *, packed: bytes = b""

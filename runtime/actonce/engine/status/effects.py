@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from actonce.core.sink import shorten
 from actonce.core.times import moment
+from actonce.core.user_keys import user_of
 from actonce.engine.engine import Engine
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import DeadRow, DoubtRow
 from actonce.engine.status.states import effect_state, outcome_state
+from actonce.features.effects.doubts import error_of
+from actonce.model.conversations import split_conversation
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Done, EffectState, State, Task, TaskState, stamp_wall_s
 
@@ -22,6 +26,8 @@ def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") ->
     """An in-doubt effect. `waits` is one of `HINTS` while it is open."""
     intent = effect.intent
     doubt = effect.doubt
+    preview = turn_preview(ledger, ledger.task(intent.task) if intent else TaskState())
+    conversation = preview["conversation"]
     return {
         "effect": key,
         "waits": waits or None,
@@ -31,7 +37,10 @@ def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") ->
         "since": moment(stamp_wall_s(intent.stamp)) if intent else None,
         "sent_by": intent.author if intent else None,
         "body": show_value(intent.body) if intent else None,
-        **turn_preview(ledger, ledger.task(intent.task) if intent else TaskState()),
+        **preview,
+        "error": error_of(ledger, key),
+        "user": user_of(split_conversation(conversation)[1]) if conversation else None,
+        "short_key": shorten(key),
     }
 
 

@@ -302,6 +302,9 @@ class DoubtRow(TurnPreview):
     since: str | None
     sent_by: str | None
     body: Any
+    error: str | None
+    user: str | None
+    short_key: str
 
 
 class ScheduleRow(TypedDict):

@@ -301,11 +301,13 @@ def _no_room(engine: Engine, state: TaskState) -> Reason | None:
 def person(engine: Engine, task: str) -> str | None:
     """The wait reason of a task with an in-doubt effect that a person must resolve, or None."""
     pending = engine.doubts.of(task)
+    if not pending:
+        return None
+    due_s = engine.pauses.due_in_s(task)
+    awaited = "a person" if due_s in (None, math.inf) else "its service, which is asked again, or for a person"
     return (
-        "waits for a person: an effect is in doubt. Check at the sink, then run "
+        f"waits for {awaited}: an effect is in doubt. Check at the sink, then run "
         f"`actonce doubts resolve {shlex.quote(pending[0])}` with --posted, --resend or --skip."
-        if pending
-        else None
     )
 
 

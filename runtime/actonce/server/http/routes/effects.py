@@ -1,12 +1,14 @@
 """Routes that list effects, and resolve those in doubt."""
 
 from functools import partial
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Any, Literal, TypedDict
 
 from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
+from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.results import DoubtRow, PostRow
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import EFFECT_STATES
@@ -51,9 +53,10 @@ async def list_doubts(call: Call) -> HttpResponse:
 
 
 class Resolution(Struct):
-    """An operator's answer about an in-doubt or skipped effect."""
+    """An operator's answer about an in-doubt or skipped effect. With `posted`, the handler gets `result`."""
 
     answer: Literal["posted", "resend", "skip"]
+    result: Any = None
 
 
 class Resolved(TypedDict):
@@ -77,4 +80,10 @@ async def _of_effect(call: Call, effect: str, **_: object) -> None:
 )
 async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Resolved:
     """Resolve an in-doubt or skipped effect."""
-    return Resolved(effect=effect, answer=await call.command(partial(call.commands.resolve_doubt, effect, body.answer)))
+    result = None
+    if body.result is not None:
+        if body.answer != "posted":
+            raise PayloadInvalid('only an effect that has happened has a result: answer "posted", or give no result')
+        result = await call.work_on_body(partial(pack_payload, "the result", body.result))
+    answer: str = await call.command(partial(call.commands.resolve_doubt, effect, body.answer, result=result))
+    return Resolved(effect=effect, answer=answer)

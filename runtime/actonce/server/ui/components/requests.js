@@ -67,6 +67,11 @@ export function heldRequests(row) {
 export function doubtRequest(row) {
   const isAnswered = row.waits?.startsWith("is "); // "is being sent again", or will be at a retry
   const advice = isAnswered ? `It ${row.waits}.` : "Check there whether it arrived.";
+  const known = [
+    ["Error", row.error],
+    ["User", row.user],
+    ["Short key", row.short_key],
+  ].filter(([, value]) => value);
   return block({
     key: row.effect,
     title: [taskName(row), badge(row.waits ? "in doubt" : "skipped", "warn")],
@@ -80,7 +85,7 @@ export function doubtRequest(row) {
       h("code", null, row.sink),
       `. ${advice}`,
     ],
-    values: [["Body", valueView(row.body)]],
+    values: [["Body", row.body], ...known].map(([label, value]) => [label, valueView(value)]),
     actions: doubtButtons(row.effect),
   });
 }

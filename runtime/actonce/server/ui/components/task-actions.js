@@ -91,7 +91,7 @@ export function signalButtons(task, wait, key = `dashboard ${wait.since}`) {
 
 export function checkJson({ target }) {
   try {
-    JSON.parse(target.value);
+    if (target.value || target.required) JSON.parse(target.value);
     target.setCustomValidity("");
   } catch {
     target.setCustomValidity('Write JSON, such as {"approved": true}. Text needs double quotes.');
@@ -100,18 +100,19 @@ export function checkJson({ target }) {
 
 export function doubtButtons(effect) {
   function button(label, answer, dialog) {
-    async function run() {
-      const resolved = await post(pathOf("doubts", effect), { answer });
+    async function run({ result }) {
+      const resolved = await post(pathOf("doubts", effect), { answer, result: result ? parseJson(result) : undefined });
       return `Resolved ${effect}: ${resolved.answer}.`;
     }
     return action({ label, subject: effect, dialog, run });
   }
+  function askForResult() {
+    const dialog = confirmation("Did it happen?", effect, "It counts as posted, and is never sent.")();
+    const input = h("textarea", { name: "result", rows: 3, spellcheck: "false", oninput: checkJson });
+    return { ...dialog, body: [...dialog.body, field("Result for the handler, as JSON (optional)", input)] };
+  }
   return [
-    button(
-      "Mark as posted",
-      "posted",
-      confirmation("Did it happen?", effect, "It counts as posted, and is never sent."),
-    ),
+    button("Mark as posted", "posted", askForResult),
     button("Send again", "resend", confirmation("Send it again?", effect, "If it did arrive, it may happen twice.")),
     button("Give up", "skip", confirmation("Give it up?", effect, "If it did not arrive, it never happens.")),
   ];

@@ -42,12 +42,16 @@ async function explainFailure(turn) {
   if (outcome?.ok === false && typeof outcome.result === "string") turn.error = outcome.result;
 }
 
-/** The chat routes call a turn running while it waits an outage out, which may take hours. */
+/** The chat routes call a turn running while it waits an outage out or has an action in doubt, which may take hours. */
 async function explainDelays(conversation, turns) {
   const { rows } = await getPage("tasks", { conversation, state: "held" }).catch(() => ({ rows: [] }));
   for (const row of rows.filter((one) => one.waiting_for.some((wait) => wait.type === "outage"))) {
     const turn = turns.find((one) => one.task === row.task && OPEN.includes(one.state));
     if (turn) Object.assign(turn, { state: "waiting", delay: `It ${row.waits}.` });
+  }
+  for (const row of await get("doubts").catch(() => [])) {
+    const turn = turns.find((one) => one.task === row.task && OPEN.includes(one.state));
+    if (turn) turn.delay = "Its action is being checked. You can settle it under “Needs you”.";
   }
 }
 

@@ -1,0 +1,53 @@
+"""`actonce doubts` shows why an action is paused, and takes its result."""
+
+import anyio
+import pytest
+from click.testing import CliRunner
+from tests.runtime.cli.test_cli import WAIT_S, Asked
+
+from actonce import Agent, Replica
+from actonce.cli.main import commands
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["pay/1/#1", "--posted", "--result", "ch_1"], "not JSON"),
+        (["pay/1/#1", "--skip", "--result", "1"], "give --posted"),
+        (["--all-skipped", "--posted", "--result", "1"], "one effect"),
+    ],
+)
+def test_a_wrong_result_is_a_usage_error(arguments, message):
+    result = CliRunner().invoke(commands, ["doubts", "resolve", *arguments])
+    assert (result.exit_code, message in result.stderr) == (2, True)
+
+
+@pytest.mark.anyio
+async def test_an_operator_reads_the_error_as_text_and_gives_a_result(tmp_path, monkeypatch):
+    agent = Agent("shop", replay="exact", on_doubt="pause")
+
+    async def charge(euros):
+        raise TimeoutError("[red]no\x1b[2J\tanswer\n")
+
+    @agent.task("pay")
+    async def pay(ctx, euros):
+        return await ctx.effect("charge", charge, euros)
+
+    async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
+        asked = Asked(replica)
+        handle = await replica.submit("pay", 40)
+        with anyio.fail_after(WAIT_S):
+            while not (rows := await asked.json("doubts", "list")):
+                await anyio.lowlevel.checkpoint()
+        head, row = (line.split("\t") for line in (await asked("doubts", "list")).stdout.splitlines())
+        assert head[:6] == ["effect", "waits", "sink", "since", "sent_by", "body"]
+        assert "[red]no [2J answer" in dict(zip(head, row, strict=True))["error"]
+        monkeypatch.setattr("actonce.cli.doubts.on_terminal", lambda: True)
+        shown = (await asked("doubts", "list")).stdout
+        assert "[red]no [2J answer" in shown
+        assert f"short key  {rows[0]['short_key']}\n" in shown
+
+        resolve = ("doubts", "resolve", rows[0]["effect"], "--posted", "--result")
+        assert "not a finite number" in (await asked(*resolve, "NaN")).stderr
+        await asked(*resolve, '{"id": "ch_1"}')
+        assert await handle.result(WAIT_S) == {"id": "ch_1"}
