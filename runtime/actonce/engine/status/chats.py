@@ -40,6 +40,8 @@ from actonce_crdt import (
 
 TurnState = Literal["queued", "running", "waiting", "done", "failed", "stopped"]
 Outage = Literal["", "waiting", "retrying"]
+Cause = Literal["", "step", "action", "doubt"]
+"""What delays a turn: an outage of the service of a step or of an action, or an action whose outcome is unknown."""
 _STOPPED = ("cancelled", "interrupted", "erased", "skipped")
 _APPROVES = pack_value(True)
 
@@ -65,7 +67,8 @@ class ChatTurn:
     is_foreign: bool = False
     """It is a reminder of another kind, of which a user sees only `said`."""
     outage: Outage = ""
-    """How far an outage holds it up, under `retry_for`. A turn that is queued behind such a turn is "waiting" too."""
+    """How far an outage or a paused action holds it up. A turn that is queued behind such a turn is "waiting" too."""
+    delayed_by: Cause = ""
     failed_attempts: int = 0
     steps: Sequence[Step] = field(default=(), repr=False)
     """With the notes that only a reader of the whole chat needs."""
@@ -230,6 +233,7 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
     host = taker or _asker_of(state)
     earlier = _asked_before(engine.ledger.view_of(host), host, state) if host else []
     progress = _state(state if taker is None else engine.ledger.task(taker)) if said is None else "done"
+    outage, cause = _delay(engine, task, state) if said is None and state.done is None else ("", "")
     return ChatTurn(
         task=task,
         stamp=state.task.stamp,
@@ -242,24 +246,35 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         pending=pending,
         said=said,
         is_foreign=_is_foreign(state),
-        outage=_outage(engine, task, state) if said is None else "",
+        outage=outage,
+        delayed_by=cause,
         failed_attempts=state.attempt,
         steps=steps,
         signals=view.signals_of(task),
     )
 
 
-def _outage(engine: Engine, task: str, state: TaskState) -> Outage:
-    if _meets_outage(state):
-        return "waiting" if state.suspended is not None else "retrying"
-    if state.done is not None or state.claim is not None or (head := engine.turns.blocker(task)) is None:
-        return ""
+def _delay(engine: Engine, task: str, state: TaskState) -> tuple[Outage, Cause]:
+    if cause := _cause(engine, state):
+        return "waiting" if cause == "doubt" or state.suspended is not None else "retrying", cause
+    if state.claim is not None or (head := engine.turns.blocker(task)) is None:
+        return "", ""
     ahead = engine.turns.party(state.conversation) or {head: engine.ledger.task(head)}
-    return "waiting" if any(map(_meets_outage, ahead.values())) else ""
+    for earlier in ahead.values():
+        if cause := _cause(engine, earlier):
+            return "waiting", cause
+    return "", ""
 
 
-def _meets_outage(state: TaskState) -> bool:
-    return outage_of(state) is not None and state.cancel is None
+def _cause(engine: Engine, state: TaskState) -> Cause:
+    if state.task is None or state.cancel is not None:
+        return ""
+    spec = engine.agent.tasks.get(state.task.kind)
+    if spec is not None and spec.pauses and engine.doubts.of(state.task.key):
+        return "doubt"
+    if (outage := outage_of(state)) is None:
+        return ""
+    return "action" if outage.is_action else "step"
 
 
 def _asked_before(view: State, host: str, message: TaskState) -> list[Question]:

@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from actonce.core.errors import ActonceError
+from actonce.features.chats.passages import passage_notes
 from actonce.features.chats.questions import (
     NOTES,
     Question,
@@ -79,15 +80,23 @@ class Chats:
         self.record_sent(task, "", Sent(id=message_id))
 
     def record_passage(self, run: Run, number: int, packed: bytes) -> None:
-        """Store what a turn has streamed, even if its user has just stopped it."""
+        """Store what a turn has streamed, even if its user has just stopped it, or it has paused."""
         if self._ledger.mesh_version < NOTES_VERSION:
             return
         done = self._ledger.task(run.task).done
+        was_stopped = done is not None and done.how in ("cancelled", "interrupted") and done.epoch == run.epoch
         if not run.revoked:
             self._steps.write_note(run, Note.STREAMED, str(number), packed)
-        elif run.is_last or (done is not None and done.how in ("cancelled", "interrupted") and done.epoch == run.epoch):
+        elif run.is_last or was_stopped or self._has_paused_with_more(run, number, packed):
             with suppress(ActonceError):
                 self._steps.write_outside_note(run.task, Note.STREAMED, str(number), packed)
+
+    def _has_paused_with_more(self, run: Run, number: int, packed: bytes) -> bool:
+        """Whether a paused run has streamed more than is stored. A replay lacks the events of finished steps."""
+        state = self._ledger.task(run.task)
+        if not (run.spec.pauses and run.unloaded) or state.done is not None or state.epoch != run.epoch:
+            return False
+        return len(packed) > len(passage_notes(self._ledger.view_of(run.task).steps_of(run.task)).get(number, b""))
 
     def note_unheard(self, task: str, fingerprint: str, *, is_unheard: bool) -> None:
         """Nothing is noted where that cannot be written."""
@@ -122,7 +131,7 @@ class Chats:
         reply()
 
     def watch(self, task: str, changed: Callable[[], None]) -> Callable[[], None]:
-        """Call `changed` when the task or its steps get an entry. Returns a function that ends the watch."""
+        """Call `changed` when the task, its steps or its doubts get an entry. The returned function ends the watch."""
         self._watchers.setdefault(task, []).append(changed)
         self._topics += task.startswith(_TOPIC_MARK)
         return partial(self._unwatch, task, changed)
@@ -139,6 +148,8 @@ class Chats:
             state = self._ledger.state
             for key in keys:
                 task = state.steps[key].task if key in state.steps else key
+                if key in state.effects and (effect := state.effects[key]).doubt and effect.intent:
+                    task = effect.intent.task
                 for changed in self._watchers.get(task, ()):
                     changed()
                 if self._topics:

@@ -196,7 +196,7 @@ class MessageWriter:
         reason = "tool-calls" if follower.turn.approvals else "stop"
         metadata = usage_metadata(follower.usage())
         if follower.is_delayed():
-            metadata["delayed"] = True
+            metadata |= {"delayed": True, "delayedBy": follower.turn.delayed_by}
         yield {"type": "finish-step"}
         yield {"type": "finish", "finishReason": reason, "messageMetadata": metadata}
 

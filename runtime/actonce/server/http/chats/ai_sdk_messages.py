@@ -167,7 +167,7 @@ async def stored_answer(
     if turn.payload is None:
         metadata["reminder"] = True
     if is_delayed:
-        metadata["delayed"] = True
+        metadata |= {"delayed": True, "delayedBy": turn.delayed_by}
     if end is None and turn.state == "stopped":
         metadata["stopped"] = True
     try:

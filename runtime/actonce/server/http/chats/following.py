@@ -104,7 +104,7 @@ class TurnFollower:
         return self._conversation.call.queries.chat_activity(self.turn.task, after=self.after).usage
 
     def is_delayed(self) -> bool:
-        """Whether the client is told that an outage holds the turn up."""
+        """Whether the client is told that an outage or a paused action holds the turn up."""
         return bool(self._conversation.outage(self.turn))
 
     def has_acted(self) -> bool:

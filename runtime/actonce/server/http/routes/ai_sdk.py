@@ -41,8 +41,8 @@ FAILOVER = Parameter(
 )
 DELAYS = Parameter(
     "delays",
-    "With `true`, an answer that waits an outage out has `delayed` in its metadata. Between its attempts, its stream "
-    "ends and it is not `running`.",
+    "With `true`, an answer that waits for an outage or a paused action has `delayed` and `delayedBy` in its "
+    "metadata. Between its attempts, its stream ends and it is not `running`.",
 )
 SEEN = Parameter(
     "task", "The turn that the user sees. A copy that arrives late then stops or regenerates no newer one."
