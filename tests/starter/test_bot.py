@@ -98,7 +98,8 @@ def test_a_new_prompt_does_not_stop_a_turn_whose_model_has_just_answered(bot, mo
     assert (len(bot.posts()), model.counts()) == (1, {"model 1": 1, "model 2": 1})
 
 
-def test_an_order_without_a_receipt_is_called_unconfirmed(load, model):
+@pytest.mark.parametrize(("answer", "told"), [("posted", "One coffee is ordered"), ("skip", "given up")])
+def test_an_order_without_a_receipt_waits_for_an_operator(load, model, answer, told):
     def lose(body, key):
         raise ConnectionError("the shop has hung up")
 
@@ -106,7 +107,8 @@ def test_an_order_without_a_receipt_is_called_unconfirmed(load, model):
     with Harness(load("app.bot").agent, sinks={"orders": CallableSink(lose)}) as bot:
         turn = send(bot, "one coffee")
         turn.signal("approval", True)
-        assert turn.result().startswith("The order is unconfirmed")
+        turn.resolve(answer)
+        assert told in turn.result()
 
 
 def test_reminders_stay_apart_if_the_server_repeats_its_ids(bot, model):

@@ -10,7 +10,7 @@ import pytest
 from tests.starter.chatting import Chat, events_of
 from tests.starter.provider import call, text
 
-from actonce import CallableSink, Context, EffectInDoubt, SinkRefused, TaskFailed
+from actonce import CallableSink, Context, SinkRefused, TaskFailed
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -105,11 +105,14 @@ def test_an_effect_that_a_tool_has_timed_out_is_not_made_again(app, chat, provid
 
     app.TOOLS.append(pay)
     provider.script = lambda messages: call("pay")
-    assert "have already run" in chat.say("Pay")
+    turn = chat.send("Pay")
+    chat.bot.skip("2m")
+    turn.resolve("skip")
+    assert "have already run" in turn.result()
     assert charges == [40]
 
 
-def test_the_model_cannot_order_again_after_an_unconfirmed_order(app, provider):
+def test_the_model_cannot_order_again_after_an_order_was_given_up(app, provider):
     def lose(body, key):
         raise ConnectionError("the shop has hung up")
 
@@ -117,8 +120,30 @@ def test_the_model_cannot_order_again_after_an_unconfirmed_order(app, provider):
     with Harness(app.agent, sinks={"orders": CallableSink(lose)}) as bot:
         turn = Chat(bot).send("A tea")
         turn.signal("approval", True)
+        turn.resolve("skip")
         assert "have already run" in turn.result()
         assert len(events_of(turn, "approval")) == 1
+
+
+@pytest.mark.parametrize(("permanent", "told"), [(True, "refused"), (False, "One tea is ordered")])
+def test_the_model_hears_of_a_refused_order_but_not_of_a_shop_that_is_down(app, provider, permanent, told):
+    refusals = [SinkRefused("no", permanent=permanent) for _ in range(1 if permanent else 12)]
+    orders = []
+
+    async def take(body, key):
+        if refusals:
+            raise refusals.pop()
+        orders.append(body)
+
+    provider.replies = [call("buy", item="tea")]
+    with Harness(app.agent, sinks={"orders": CallableSink(take)}) as bot:
+        turn = Chat(bot).send("A tea")
+        bot.crash(at="before return reply")
+        turn.signal("approval", True)
+        bot.skip("10m")
+        assert turn.result() == "Done."
+    assert told in provider.messages[-1]["content"]
+    assert len(orders) == (0 if permanent else 1)
 
 
 def test_a_replay_gets_the_same_failure_although_the_tool_would_now_succeed(app, chat, provider):
@@ -150,7 +175,7 @@ async def plain(ctx: Context):
 async def wrapped(ctx: Context):
     try:
         return await plain(ctx)
-    except EffectInDoubt:
+    except Exception:
         raise RuntimeError("no payment") from None
 
 
@@ -164,9 +189,11 @@ def test_an_effect_in_doubt_never_reaches_the_model(app, chat, provider, tool):
     app.TOOLS.append(tool)
     provider.script = lambda messages: call(tool.__name__)
     chat.bot.crash(at="during effect charge")
-    with pytest.raises(TaskFailed):
-        chat.say("Pay")
+    turn = chat.send("Pay")
+    chat.bot.skip("1m")
     assert len(provider.requests) == 1
+    turn.resolve("skip")
+    assert "have already run" in turn.result()
 
 
 def test_changed_steps_never_reach_the_model(app, provider, caplog):

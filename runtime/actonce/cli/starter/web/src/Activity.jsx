@@ -6,6 +6,7 @@ import { Icon } from "./IconButton.jsx";
 import { Markdown } from "./Markdown.jsx";
 
 const NO_LONGER_OPEN = "this approval was no longer open";
+const WAS_STOPPED = "the turn was stopped";
 const FAILED = /^the tool has failed(: )?/;
 const DEPTH_MAX = 4;
 
@@ -51,7 +52,8 @@ export function Approval({ part, isRunning, onDecide }) {
   const { id, approved } = part.approval ?? {};
   const name = getToolName(part);
   const isOpen = part.state === "approval-requested";
-  const isVoid = part.state === "output-error" && !isFailure(part);
+  const wasStopped = approved && part.errorText === WAS_STOPPED; // Stop does not undo an action
+  const isVoid = part.state === "output-error" && !isFailure(part) && !wasStopped;
   const isApproved = approved && !isVoid;
   return (
     <>
@@ -77,6 +79,7 @@ export function Approval({ part, isRunning, onDecide }) {
           <div className={isApproved ? "outcome yes" : "outcome"}>
             <Icon name={isApproved ? "check" : "close"} />
             {isVoid ? "No longer open" : approved ? "Approved" : "Declined"}
+            {wasStopped && ", then stopped. It may have gone through."}
           </div>
         )}
       </section>

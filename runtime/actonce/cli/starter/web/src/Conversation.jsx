@@ -5,6 +5,11 @@ import { Answer, UserMessage } from "./Message.jsx";
 import { useConversation } from "./useConversation.js";
 
 const SUGGESTIONS = ["What can you do?", "Buy a coffee", "Remind me in 10 seconds to stretch"];
+const DELAYS = {
+  step: ["The model is unavailable.", "The answer will follow when it is back"],
+  action: ["A service that this request needs is unavailable.", "The answer will follow when it is back"],
+  doubt: ["We are checking whether this went through.", "Please do not repeat it. The answer will follow"],
+};
 
 export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
   const { chat, messages, actions, current, isDelayed, isBusy, failure, refusal } = useConversation(id);
@@ -16,6 +21,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
   const startsEmpty = useStartsEmpty(id, isNew);
   const isLoading = messages.length === 0 && !startsEmpty;
   const isWorking = isBusy && !isDelayed;
+  const [delay, outlook] = DELAYS[current?.metadata?.delayedBy] ?? DELAYS.step;
   const latestOfUser = messages.findLast((message) => message.role === "user");
 
   const { send, edit, regenerate, decide } = useMemo(() => {
@@ -82,8 +88,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
         )}
         {isAvailable && isDelayed && (
           <p>
-            <strong>The model is unavailable.</strong> The answer will follow when it is back, even if you close this
-            page. To send another message, press Stop first.
+            <strong>{delay}</strong> {outlook}, even if you close this page. To send another message, press Stop first.
           </p>
         )}
       </div>
