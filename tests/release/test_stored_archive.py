@@ -35,7 +35,8 @@ def test_the_export_restores_archived_tasks_memory_and_a_blob(rig, fixtures):
     maintenance.import_(rig.folder / "a", export, agent="kit", replica="a")
     found = assert_whole(rig.folder / "a")
     assert (found["archived"], found["digest"]) == (stated["archived"], stated["digest"])
-    rig.start("a", "--new")
+    made_at = json.loads((fixtures / "expected.json").read_text())["made_at"]
+    rig.start("a", "--new", KIT_CLOCK=str(made_at + 2 * 3600))  # it would scan each slot that was missed until today
     rig.wait_for_route("/readyz")
     assert rig.get("a", "/memory/large")["value"] == LARGE_VALUE
     assert set(rig.get("a", "/memory/numbers")["value"]) == set(map(str, range(520)))

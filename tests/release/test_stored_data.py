@@ -18,6 +18,13 @@ def expected(fixtures):
     return json.loads((fixtures / "expected.json").read_text())
 
 
+@pytest.fixture(params=["two hours later", pytest.param("today", marks=pytest.mark.soak)])
+def clock(request, rig, expected):
+    """Set the replicas' clock. Each day of absence costs them a scan of the 43,200 slots that their schedule missed."""
+    if request.param != "today":
+        rig.variables["KIT_CLOCK"] = str(expected["made_at"] + 2 * 3600)
+
+
 def differences(where, wanted, found):
     """Additional keys are allowed."""
     if isinstance(wanted, dict) and isinstance(found, dict):
@@ -94,6 +101,7 @@ def test_each_folder_opens_alone(rig, expected):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fixtures", others_soak(FORMATS, but=[FORMATS[0], *FORMATS[4:]]), ids=lambda one: one.name)
+@pytest.mark.usefixtures("clock")
 def test_the_folders_continue_as_a_mesh(rig, expected):
     """In the slow tier, `test_stored_turns.py` continues meshes of formats 2 to 4."""
     rig.unpack_data()
@@ -104,6 +112,7 @@ def test_the_folders_continue_as_a_mesh(rig, expected):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("clock")
 def test_a_new_mesh_continues_from_the_export(rig, fixtures, expected):
     rig.cli("journal", "import", str(fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new", "--roster=a")
