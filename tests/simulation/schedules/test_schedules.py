@@ -22,6 +22,8 @@ from actonce.model.schedule import Missed, Overlap, Schedule, slot_text
 SECONDS = 120
 LATE_S = LAN.suspicion_s + LAN.grace_s + LAN.start_alone_after_s / 10
 """A takeover, and a restart."""
+FEW_TICKS = Settings(heartbeat_s=1.0, tick_s=0.5, contact_window_s=6.0, suspicion_s=6.0, grace_s=3.0)
+"""For scenarios in which the replicas are idle for many minutes."""
 
 
 async def each_second(seed: int, names: str, skew_s: float = 0.0) -> Clockwork:
@@ -122,7 +124,7 @@ def test_missed_slots(missed: Missed, made_up: int) -> None:
     """The mesh is down from 10:05 to 10:47, or so, of a schedule every ten minutes."""
 
     async def scenario() -> None:
-        cluster = Clockwork(1, "ab", "*/10 * * * *", missed=missed)
+        cluster = Clockwork(1, "ab", "*/10 * * * *", missed=missed, settings=FEW_TICKS)
         await cluster.form()
         await cluster.at(600)
         for name in "ab":
@@ -151,7 +153,7 @@ def test_missed_slots(missed: Missed, made_up: int) -> None:
 @pytest.mark.slow
 def test_a_line_that_is_changed_has_missed_nothing() -> None:
     async def scenario() -> None:
-        cluster = Clockwork(1, "a", "20,30 22 * * *")
+        cluster = Clockwork(1, "a", "20,30 22 * * *", settings=FEW_TICKS)
         await cluster.form()
         await cluster.at(999)  # 22:29:59
         cluster.kill("a")
@@ -261,7 +263,7 @@ def test_daylight_saving(start: datetime, expected_utc: list[str], monkeypatch: 
     monkeypatch.setattr(sim_world, "EPOCH_S", start.timestamp())
 
     async def scenario() -> None:
-        slow = Settings(heartbeat_s=10.0, tick_s=5.0, contact_window_s=60.0, suspicion_s=60.0, grace_s=30.0)
+        slow = Settings(heartbeat_s=15.0, tick_s=15.0, contact_window_s=60.0, suspicion_s=60.0, grace_s=30.0)
         cluster = Clockwork(1, "ab", "30 2 * * *", tz="Europe/Berlin", settings=slow)
         cluster.launch()
         await asyncio.sleep(600)

@@ -17,7 +17,8 @@ from actonce.model.loading import load_agent
 @pytest.mark.slow
 @pytest.mark.usefixtures("stand_ins")
 @pytest.mark.parametrize("example", sorted(EXAMPLES.glob("*.py")), ids=lambda path: path.stem)
-def test_every_example_survives_faults(example):
+@pytest.mark.parametrize("numbers", [(1,), pytest.param((2, 3), marks=pytest.mark.soak)], ids=str)
+def test_every_example_survives_faults(example, numbers):
     target = f"{example}:agent"
     order = Order(
         target=target,
@@ -27,8 +28,8 @@ def test_every_example_survives_faults(example):
         patience_s=120.0,  # for the examples' quotas
     )
     faults, make_agent, _ = scenario(order)
-    outcomes = [run_seed(seed, faults, make_agent) for seed in (1, 2, 3)]
-    assert [(outcome.violations, outcome.errors) for outcome in outcomes] == [([], {})] * 3
+    outcomes = [run_seed(seed, faults, make_agent) for seed in numbers]
+    assert [(outcome.violations, outcome.errors) for outcome in outcomes] == [([], {})] * len(numbers)
     assert any(outcome.posts for outcome in outcomes)
 
 

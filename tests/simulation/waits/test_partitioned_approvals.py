@@ -13,8 +13,9 @@ from actonce_crdt import pack_value, unpack_value
 
 TASKS = [f"mail/{number}" for number in range(6)]
 """Enough that each side's steps and posts win for some."""
-UNLOADING = replace(LAN, compact_after_entries=16, archive_after_s=0.1, unload_after_s=2)
-LOADED = replace(LAN, unload_after_s=3_600)
+FEW_TICKS = replace(LAN, tick_s=0.2, heartbeat_s=0.2)
+UNLOADING = replace(FEW_TICKS, compact_after_entries=16, archive_after_s=0.1, unload_after_s=2)
+LOADED = replace(FEW_TICKS, unload_after_s=3_600)
 
 
 class Office:
