@@ -108,7 +108,12 @@ class Harness:
             adapted.sink(name, sink)
         for name, sink in adapted.sinks.items():
             adapted.sinks[name] = RecordingSink(
-                name, sink, is_called=name in self._sinks, sent=self._sent, wall=lambda: self._replica.wall()
+                name,
+                sink,
+                is_called=name in self._sinks,
+                sent=self._sent,
+                wall=lambda: self._replica.wall(),
+                loses_answer=lambda operation: self._replica.loses_answer(operation),
             )
         adapted.check()
         if self._is_strict and agent.replay == "exact":
@@ -126,13 +131,14 @@ class Harness:
         """Stop the replica, and close the given sinks.
 
         Raises:
-            AssertionError: a point of `crash`, `deploy` or `at` was never reached.
+            AssertionError: a point of `crash`, `deploy`, `at` or `lose_answer` was never reached.
         """
         __tracebackhide__ = True
         if not self._replica.loop.is_closed():
             self._replica.close(lambda: close_sinks(self._sinks))
             if error is None:
                 self._replica.points.check_all_reached()
+                self._replica.answers.check_all_reached()
 
     # Tasks
 
@@ -297,6 +303,21 @@ class Harness:
         if adapted.name != self._replica.agent.name:
             raise ConfigError(f"the data belongs to agent {self._replica.agent.name!r}, not to {agent.name!r}")
         self._restart(adapted, at)
+
+    def lose_answer(self, action: str) -> None:
+        """Let the next such action happen, and then lose its answer.
+
+        A post fails with `SinkUnknown`. An effect fails as if its function had ended with `ConnectionResetError`.
+
+        Args:
+            action: such as "post room" or "effect charge". Append "#2" for the second time that it succeeds.
+
+        Raises:
+            ConfigError: `action` names no post or effect.
+        """
+        if not str(action).startswith(("post", "effect")):
+            raise ConfigError(f"action={action!r}: name a post or an effect, such as 'post room' or 'effect charge#2'")
+        self._replica.answers.add_trap(f"during {action}")
 
     def _restart(self, agent: Agent | None, at: str | None) -> None:
         __tracebackhide__ = True

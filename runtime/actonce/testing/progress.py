@@ -19,9 +19,12 @@ from actonce.engine.status import reporting
 from actonce.model.outages import SLOW_WAIT_S, outage_of
 from actonce.model.run import Run
 from actonce.testing.loop import awaited_frames
+from actonce_crdt import stamp_wall_s
 
 DUE_MARGIN_S = 0.0005
 """Keeps rounding from leaving the clock just short of a deadline."""
+SETTLING_S = 600.0
+"""How long lookups and resends may try to settle a doubt before its task counts as resting. They may fail for ever."""
 LIBRARIES = tuple(f"{Path(module.__file__ or '').parent}/" for module in (actonce, anyio, asyncio))
 
 
@@ -33,7 +36,7 @@ def is_at_rest(engine: Engine) -> bool:
         return False
     is_durable = engine.ledger.durable_clock == engine.ledger.next_clock
     all_wait = is_durable and all(_waits(engine, task) for task in [*engine.executor.running, *engine.claims.open])
-    return all_wait and not engine.deadlocks.will_refuse()
+    return all_wait and not engine.leftovers.running and not engine.deadlocks.will_refuse()
 
 
 def _dormant(engine: Engine) -> Iterator[OpenTask]:
@@ -45,7 +48,12 @@ def _waits(engine: Engine, task: str) -> bool:
     if (run := engine.executor.running.get(task)) is not None:
         if engine.waits.will_unload(task) and task in engine.turns.heads_to_unload():
             return False
-        return not run.revoked and bool(engine.executor.idle_waits(run) or engine.doubts.of(task))
+        asks = not run.spec.pauses and engine.doubts.of(task)  # one that pauses is settling its doubt just now
+        return not run.revoked and bool(engine.executor.idle_waits(run) or asks)
+    if (due_in_s := engine.pauses.due_in_s(task)) is not None:
+        if due_in_s == math.inf:  # without a doubt, it awaits a call that has outlasted its handler
+            return bool(engine.doubts.of(task))
+        return due_in_s > 0 and _has_lasting_doubt(engine, task)
     if state.task is None or state.task.kind not in engine.agent.tasks:
         return True
     if (outage := outage_of(state)) is not None and state.tries is not None and state.cancel is None:
@@ -54,6 +62,17 @@ def _waits(engine: Engine, task: str) -> bool:
     if blockers and not any(map(engine.waits.will_unload, blockers)):  # one that is unloaded gives its place up
         return True
     return reporting.task_state(engine, task, state) == "held"
+
+
+def _has_lasting_doubt(engine: Engine, task: str) -> bool:
+    intents = (engine.ledger.state.effects[key].intent for key in engine.doubts.of(task))
+    return any(intent and engine.world.wall() - stamp_wall_s(intent.stamp) > SETTLING_S for intent in intents)
+
+
+def runs_user_code(engine: Engine) -> bool:
+    """Whether a handler runs, or a call or a lookup that has outlasted its handler."""
+    calls = (one.awaited for one in engine.services.for_effects.progress.values())
+    return bool(engine.executor.running or engine.leftovers.running) or any(calls)
 
 
 def has_branches(engine: Engine) -> bool:
@@ -79,6 +98,8 @@ def _due_times(engine: Engine) -> Iterator[float]:
             yield state.task.not_before_ms / 1000
         if state.tries is not None and outage_of(state) is not None:
             yield state.tries.retry_at_ms / 1000 + engine.settings.tick_s  # its timer only makes it ready to claim
+        if (due_in_s := engine.pauses.due_in_s(task)) is not None:
+            yield engine.world.wall() + due_in_s + 0.001  # its alarm is rounded up to a millisecond
         if state.current_wait is not None:
             yield from (condition.until_ms / 1000 for condition in state.current_wait.waits)
     yield from (one.due_ms / 1000 for one in _dormant(engine))

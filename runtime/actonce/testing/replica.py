@@ -62,6 +62,8 @@ class HarnessReplica:
     ) -> None:
         self.agent = agent
         self.points = Points()
+        self.answers = Points()
+        """The actions that have succeeded. A trap here loses the answer instead of crashing."""
         self.errors: dict[str, BaseException] = {}
         """By task, the error that ended its latest run."""
         self.submitted: dict[str, str] = {}
@@ -88,6 +90,10 @@ class HarnessReplica:
         """The virtual time in unix seconds."""
         return self._start_s + self.loop.time()
 
+    def loses_answer(self, action: str) -> bool:
+        """Count a success of this action, such as "post room". Return whether its answer is to be lost."""
+        return self.answers.reach(f"during {action}")
+
     # Processes
 
     def _start(self) -> None:
@@ -111,6 +117,8 @@ class HarnessReplica:
             return world.runner.start(partial(run_handler, replace(services, for_steps=steps, on_error=raised), run))
 
         def step_event(event: str, run: Run, text: str) -> None:
+            if event == "effect returned" and self.loses_answer(f"effect {text}"):
+                raise ConnectionResetError("the test has lost the answer")
             if event != RERUN_WOULD_STOP:
                 watcher.step_event(event, run, text)
             elif self._is_strict:
@@ -314,6 +322,6 @@ class HarnessReplica:
         self.world.tick(early=is_due)
 
     def _awaits_outside(self) -> bool:
-        if not self.engine.executor.running:
+        if not progress.runs_user_code(self.engine):
             return False
         return self.world.runner.has_working_threads or self.loop.awaits_outside(tracked=HarnessRunner.plain)

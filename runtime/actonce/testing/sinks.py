@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
+from actonce.core.errors import SinkUnknown
 from actonce.core.sink import Gate, Sink, is_stamping, look_up
 
 
@@ -28,14 +29,26 @@ class RecordingSink:
     With `is_called`, it passes each call on. Otherwise it accepts every post, and its receipt is `{"id": key}`.
     """
 
-    def __init__(self, name: str, sink: Sink, *, is_called: bool, sent: list[Post], wall: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        name: str,
+        sink: Sink,
+        *,
+        is_called: bool,
+        sent: list[Post],
+        wall: Callable[[], float],
+        loses_answer: Callable[[str], bool],
+    ) -> None:
         self.dedupe_window_s = sink.dedupe_window_s
         self.publish_timeout_s = sink.publish_timeout_s if is_called else 0.0
         self.can_lookup = sink.can_lookup
+        self.lookup_lag_s = getattr(sink, "lookup_lag_s", 0.0)
+        self.short_key = getattr(sink, "short_key", False)
         self._name = name
         self._called = sink if is_called else None
         self._sent = sent
         self._wall = wall
+        self._loses_answer = loses_answer
         if is_called and is_stamping(sink):
             self.stamped = sink.stamped
 
@@ -49,6 +62,8 @@ class RecordingSink:
         earlier = self._find(key) if self.dedupe_window_s else None
         if earlier is None or (now - earlier.at).total_seconds() >= self.dedupe_window_s:
             self._sent.append(Post(self._name, body, key, now))
+        if self._loses_answer(f"post {self._name}"):
+            raise SinkUnknown("the test has lost the answer")
         return receipt
 
     async def lookup(self, key: str) -> Any:

@@ -133,11 +133,14 @@ class Task:
         self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply), repeats=False)
         self._replica.run()
 
-    def resolve(self, answer: Literal["posted", "resend", "skip"]) -> None:
+    def resolve(self, answer: Literal["posted", "resend", "skip"], *, result: object = None) -> None:
         """Resolve its first post or effect that is in doubt or was skipped, as `actonce doubts resolve` does.
 
+        Args:
+            result: with "posted", what the handler gets from the post or effect.
+
         Raises:
-            WrongState: it has none.
+            WrongState: it has none, or no handler would get the result.
         """
         __tracebackhide__ = True
         if answer not in ("posted", "resend", "skip"):
@@ -147,7 +150,10 @@ class Task:
         keys = [key for wanted in ("in doubt", "skipped") for key, state in states.items() if state == wanted]
         if not keys:
             raise WrongState(f"task {self.id!r} has no effect that is in doubt or was skipped")
-        self._replica.command(lambda commands, reply: commands.resolve_doubt(keys[0], answer, reply), repeats=False)
+        packed = None if result is None else pack_payload("the result", result, with_notes=True)
+        self._replica.command(
+            lambda commands, reply: commands.resolve_doubt(keys[0], answer, reply, result=packed), repeats=False
+        )
         self._replica.run()
 
 
