@@ -94,7 +94,7 @@ class StripeClient(Client):
 
     def lookup(self, reference):
         found = self.connect().v1.payment_intents.search({"query": f"metadata['key']:'{reference}'"})
-        return found.data[0].metadata["key"] if found.data else None
+        return next((payment.metadata["key"] for payment in found.data if payment.status == "succeeded"), None)
 
 
 class Smtplib(Client):

@@ -35,6 +35,7 @@ class Service(socketserver.ThreadingTCPServer):
         self.clock = time.monotonic
         self.references = []
         self.stripe_faults = {}
+        self.declined = []
         self._late = []
 
     def __enter__(self):
@@ -132,13 +133,16 @@ class Stripe(Api):
         reference = dict(parse_qsl(self.body()))["metadata[key]"]
         key = self.headers["Idempotency-Key"]
         faults = self.server.stripe_faults
+        if self.server.fault == "refusal":
+            self.server.declined.append(self.intent(reference) | {"status": "requires_payment_method"})
         if key not in faults:
             faults[key] = iter([self.server.take_order(reference)] * 3)
         self.conclude(next(faults[key], None), self.intent(reference))
 
     def do_GET(self):
         query = dict(parse_qsl(urlsplit(self.path).query))["query"]
-        found = [self.intent(key) for key in self.server.visible() if query == f"metadata['key']:'{key}'"]
+        intents = [*map(self.intent, self.server.visible()), *self.server.declined]
+        found = [intent for intent in intents if query == f"metadata['key']:'{intent['metadata']['key']}'"]
         self.answer(200, {"object": "search_result", "data": found, "has_more": False})
 
     def intent(self, reference):
