@@ -39,11 +39,13 @@ from uuid import uuid4
 import actonce
 from actonce import *
 
-agent = Agent("shop", replay={replay!r})
+agent = Agent("shop", replay={replay!r}{options})
 agent.sink("desk", FileSink("desk.jsonl"))
 """
-EXACT_PAGES = ("resume", "deploys")
+EXACT_PAGES = ("resume", "deploys", "effects")
 """Their programs belong to an exact agent."""
+OPTIONS = {"effects": ', on_doubt="pause"'}
+"""Page -> further options of its agent."""
 STAND_IN = "async def {0}(*args, **kwargs):\n    return outside({0!r}, args, kwargs)\n"
 CALL = re.compile(r"(\w+)\(.*\)(?: -> (.+)| raises (\w+))?")
 AT_POINT = re.compile(r"> (?:crash|deploy) (.+)")
@@ -60,6 +62,7 @@ class Example:
     program: str
     transcript: str
     replay: str = "lenient"
+    options: str = ""
 
     def source(self, *, deployed: bool) -> str:
         if self.language != "diff":
@@ -76,7 +79,8 @@ def examples(page: Path) -> list[Example]:
             program = (language, content)
         elif language == "text" and content.startswith("> "):
             replay = "exact" if page.stem in EXACT_PAGES else "lenient"
-            found.append(Example(f"{page.stem}-{len(found) + 1}-{content.split()[2]}", *program, content, replay))
+            name = f"{page.stem}-{len(found) + 1}-{content.split()[2]}"
+            found.append(Example(name, *program, content, replay, OPTIONS.get(page.stem, "")))
     return found
 
 
@@ -144,6 +148,8 @@ class Session:
                 )
             case ["doubts", "resolve", answer]:
                 self.tasks[0].resolve(answer.removeprefix("--"))
+            case ["doubts", "resolve", "--posted", "--result", result]:
+                self.tasks[0].resolve("posted", result=json.loads(result.strip("'")))
             case ["cancel"]:
                 self.tasks[0].cancel()
             case _:
@@ -173,7 +179,7 @@ class Session:
         self.forget_modules()
         first, *named = re.split(r"^# (\w+)\.py\n", self.example.source(deployed=self.is_deployed), flags=re.MULTILINE)
         files = {"bot": first, **dict(zip(named[::2], named[1::2], strict=True))}
-        prelude = PRELUDE.format(replay=self.example.replay)
+        prelude = PRELUDE.format(replay=self.example.replay, options=self.example.options)
         stand_ins = [STAND_IN.format(name) for name in undefined_names(prelude + files["bot"])]
         files["bot"] = "\n".join([prelude, *stand_ins, files["bot"]])
         folder = self.folder / str(len(list(self.folder.iterdir())))

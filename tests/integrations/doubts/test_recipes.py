@@ -1,0 +1,95 @@
+"""The recipes of `effects.md`, as they are printed, against services that act and then fail."""
+
+import contextlib
+import runpy
+
+import pytest
+from tests.docs.pages import DOCS, blocks
+from tests.integrations.doubts.services import FAULTS
+from tests.marks import others_soak
+
+from actonce import Agent, Effect, TaskFailed, idempotency_key
+from actonce.testing import Harness
+
+pytestmark = pytest.mark.slow
+
+ORDER = {"cents": 4000, "customer": "cus_1", "card": "pm_1"}
+
+
+def using(name):
+    return pytest.mark.parametrize("client", [name], indirect=True)
+
+
+@contextlib.contextmanager
+def recipe(library, service, folder):
+    opening, *others = [code for language, code in blocks(DOCS / "howto" / "effects.md") if language == "python"]
+    (code,) = [code for code in others if f"import {library}\n" in code]
+    (folder / "bot.py").write_text(opening + code)
+    with Harness(runpy.run_path(str(folder / "bot.py"))["agent"]) as bot:
+        service.clock = lambda: bot.now.timestamp()
+        yield bot
+
+
+@using("stripe")
+@pytest.mark.parametrize("fault", others_soak([None, *FAULTS, "refusal"], but=["5xx", "refusal"]))
+def test_stripe_charges_once_or_declines(client, fault, monkeypatch, tmp_path):
+    stripe = client.module
+    service = client.service
+    service.fault = fault
+    monkeypatch.setattr(stripe, "api_key", "sk_test_local")
+    monkeypatch.setattr(stripe, "api_base", service.url)
+    monkeypatch.setattr(stripe, "default_http_client", stripe.RequestsClient(timeout=service.timeout_s))
+    with recipe("stripe", service, tmp_path) as bot:
+        told = bot.submit("pay", ORDER, key="заказ-7").result(within="20m")
+    assert (told, len(service.orders())) == (("declined", 0) if fault == "refusal" else ("pi_1", 1))
+
+
+@using("psycopg")
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_row_is_inserted_once(client, fault, monkeypatch, tmp_path):
+    service = client.service
+    service.query("ALTER TABLE orders ADD UNIQUE (key)")
+    service.fault = fault
+    monkeypatch.setenv("DATABASE_URL", service.url)
+    with recipe("psycopg", service, tmp_path) as bot:
+        row = bot.submit("order", "lamp").result(within="10m")
+        with pytest.raises(TaskFailed, match="CheckViolation"):
+            bot.submit("order", "").result()
+    assert service.query("SELECT id, item FROM orders") == [(row, "lamp")]
+
+
+@using("smtplib")
+def test_a_mail_in_doubt_waits_for_an_operator(client, monkeypatch, tmp_path):
+    service = client.service
+    monkeypatch.setenv("SMTP_HOST", f"127.0.0.1:{service.port}")
+    monkeypatch.setattr("socket.getfqdn", lambda: "shop.example.org")  # asks no name server
+    with recipe("smtplib", service, tmp_path) as bot:
+        service.fault = "lost answer"
+        task = bot.submit("welcome", "ann@example.org")
+        bot.skip("1h")
+        task.resolve("posted")
+        assert task.state == "done"
+    assert len(service.orders()) == 1
+
+
+@using("stripe")
+@pytest.mark.parametrize("point", ["during effect charge", "before return"])
+def test_a_stripe_object_keeps_its_fields_but_not_its_api_key(client, point):
+    agent = Agent("shop", replay="exact", on_doubt="pause")
+    intents = client.connect().v1.payment_intents
+
+    def charge():
+        return intents.create({"amount": 4000, "currency": "eur", "metadata": {"key": idempotency_key()}})
+
+    def find(key):
+        return intents.search({"query": f"metadata['key']:'{key}'"}).data[0]
+
+    @agent.task("pay", retries=0)
+    async def pay(ctx, _):
+        payment = await ctx.effect(Effect("charge", lookup=find), charge)
+        return [payment.id, payment.metadata.key, sorted(payment)]
+
+    with Harness(agent) as bot:
+        bot.crash(at=point)
+        told = bot.submit("pay").result(within="10m")
+    assert told == ["pi_1", *client.service.orders(), ["id", "metadata", "object", "status"]]
