@@ -30,6 +30,8 @@ class Progress:
     """The effect of a function with a lookup, which only this process can ask."""
     claim: tuple[int, int] = (0, 0)
     """The epoch and the fencing token for which the following findings hold."""
+    generation: int = 0
+    """Counts `forget_findings`. A call of an unloaded handler may end after a replay has made another request."""
     quiet_from: float | None = None
     """On our clock: no request was running after this."""
     is_absent: bool = False
@@ -38,6 +40,7 @@ class Progress:
 
     def forget_findings(self) -> None:
         """Call this when another request may have been made."""
+        self.generation += 1
         self.quiet_from = None
         self.is_absent = False
         self.refusal = None
@@ -57,6 +60,8 @@ class Progress:
 
 sending: ContextVar[Progress | None] = ContextVar("actonce_sending", default=None)
 """The progress of the effect that a sink publishes here."""
+is_cautious: ContextVar[bool] = ContextVar("actonce_is_cautious", default=False)
+"""A sink may doubt an answer here that the released modes trust, as with `on_doubt="pause"`."""
 
 
 def judged(error: BaseException) -> SinkError | None:

@@ -27,6 +27,7 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown, told
 from actonce.core.limit_headers import COOL_S_MAX, PAUSES, exhausted_s
 from actonce.core.naming import as_seconds
+from actonce.core.sending import is_cautious
 from actonce.core.trace_context import current_trace_headers
 from actonce.core.values.payloads import well_formed
 from actonce.sinks import responses
@@ -76,8 +77,8 @@ class HttpSink:
         classify: called with the `Response` to each post. It returns "posted", "retry" (certainly not performed, try
             later), "failed" (certainly not performed, give up), "unknown" (in doubt), or None for the default verdict.
         found: called with each 2xx `Response` to a lookup. It returns whether the effect was performed, or None if the
-            response does not tell. It also gets a bare "404 page not found", which may be a proxy's, and which means
-            not performed only if it returns False.
+            response does not tell. With `Agent(on_doubt="pause")` it also gets a bare "404 page not found", which may
+            be a proxy's, and which means not performed only if it returns False.
         proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
         ssl_context: for a private authority or a client certificate. By default all sinks share one context.
 
@@ -204,9 +205,7 @@ class HttpSink:
         """Return the receipt in the answer to a lookup, or None if the post is absent."""
         if httpx.codes.is_success(response.status):
             return receipt_of(response.content) if self._is_found(response, what) else None
-        if response.status != httpx.codes.NOT_FOUND or (
-            responses.is_unrouted(response) and self._is_found(response, what)
-        ):
+        if response.status != httpx.codes.NOT_FOUND or (_is_unrouted(response) and self._is_found(response, what)):
             raise SinkUnknown(f"{what}: {response.status} {httpx.codes.get_reason_phrase(response.status)}")
         return None
 
@@ -222,7 +221,7 @@ class HttpSink:
     def _verdict(self, response: Response, reason: str) -> Verdict:
         try:
             verdict = self._classify(response) if self._classify is not None else None
-            if verdict is None and responses.is_unrouted(response):
+            if verdict is None and _is_unrouted(response):
                 return Verdict.RETRY
             return responses.classify(response) if verdict is None else Verdict(verdict)
         except Exception as error:
@@ -341,6 +340,11 @@ def encode_body(body: Any, content_type: str) -> bytes:
     if not content:  # the server could act on the headers alone, before the gate's last check
         raise SinkRefused("the body is empty", permanent=True)
     return content
+
+
+def _is_unrouted(response: Response) -> bool:
+    """Whether a 404 may be a proxy's. Released programs may have a service that means "absent" by the same page."""
+    return responses.is_unrouted(response) and is_cautious.get()
 
 
 def _form_fields(body: object) -> list[tuple[str, str]]:

@@ -9,6 +9,7 @@ from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import BODY, failing, http, opened, published, serving, using
 
 from actonce import ConfigError, HttpSink, SinkRefused, SinkUnknown
+from actonce.core.sending import is_cautious
 
 pytestmark = pytest.mark.anyio
 
@@ -33,7 +34,6 @@ def slack(error, *headers):
         (http(503, NGINX_503), None),
         (http(503, b"", "retry-after-ms: 250"), 0.25),
         (http(529), None),
-        (NO_ROUTE, None),
         (http(403, b'{"error": {"errors": [{"reason": "rateLimitExceeded"}]}}'), None),
         (http(403, b'{"error": {"errors": [{"reason": "userRateLimitExceeded"}]}}'), None),
         (http(403, SECONDARY, "X-RateLimit-Remaining: 4000"), 60),
@@ -183,11 +183,19 @@ async def test_a_post_is_found_under_the_key_that_was_sent():
         await asked(http(404), http(502))
 
 
-async def test_a_proxys_404_means_absent_only_if_the_predicate_says_so():
-    for found in (None, lambda response: True):
-        with pytest.raises(SinkUnknown):
-            await asked(NO_ROUTE, found=found)
-    assert await asked(NO_ROUTE, quote_key=False, found=lambda response: response.status == 200) == (None, ["/k"])
+async def test_a_proxys_404_is_doubted_only_in_an_agent_that_pauses():
+    assert await asked(NO_ROUTE, quote_key=False) == (None, ["/k"])
+    token = is_cautious.set(True)
+    try:
+        for found in (None, lambda response: True):
+            with pytest.raises(SinkUnknown):
+                await asked(NO_ROUTE, found=found)
+        assert await asked(NO_ROUTE, quote_key=False, found=lambda response: response.status == 200) == (None, ["/k"])
+        with pytest.raises(SinkRefused) as refusal:
+            await published(NO_ROUTE)
+        assert not refusal.value.permanent
+    finally:
+        is_cautious.reset(token)
 
 
 async def asynchronous(response):

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from actonce.core.errors import ActonceError
+from actonce.core.sending import is_cautious
 from actonce.features.effects.api import Effect, EffectServices
 from actonce.features.effects.pauses import POLL_S_MIN, backoff_s
 from actonce.features.effects.resends import is_resend
@@ -54,14 +55,16 @@ class Leftovers:
         self._scan_at = now + POLL_S_MIN
         earlier = self._known
         self._known = {}
-        for one in services.doubts.open():
+        for one in list(services.doubts.open()):
             intent = one.effect.intent
             if intent is None or one.waits != "person" or (done := self._ledger.task(intent.task).done) is None:
                 continue
             leftover = self._known[one.key, done] = earlier.get((one.key, done)) or _Leftover(now, now)
             if (progress := services.progress.get(one.key)) is not None and progress.running:
                 leftover.quiet_from = now + POLL_S_MIN
-            if leftover.due <= now and self.running < LOOKUPS_MAX and (effect := self._effect(intent, done)):
+            if progress is not None and progress.is_absent and progress.claim[0] == done.epoch:
+                services.doubts.absent(one.key, one.effect, done.epoch)  # it was refused after the task had ended
+            elif leftover.due <= now and self.running < LOOKUPS_MAX and (effect := self._effect(intent, done)):
                 leftover.due = math.inf
                 self.running += 1
                 services.world.runner.start(partial(self._look_up, effect, one.effect, done, leftover))
@@ -90,6 +93,7 @@ class Leftovers:
         world = self._services.world
         is_quiet = world.now() >= leftover.quiet_from + effect.quiet_s
         is_absent = False
+        is_cautious.set(True)
 
         def ended() -> None:
             self.running -= 1

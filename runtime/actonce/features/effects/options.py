@@ -89,6 +89,8 @@ class Effect:
         if not all(isinstance(one, type) and issubclass(one, Exception) for one in self.refusals):
             raise ConfigError(f"effect {name!r}: refusals must be classes of exceptions, not {refusals!r}")
         self.dedupe_window_s = None if dedupe_window is None else as_seconds(dedupe_window, name="dedupe_window")
+        if self.dedupe_window_s is not None and not self.dedupe_window_s >= 0:
+            raise ConfigError(f"effect {name!r}: dedupe_window must be a duration, not {dedupe_window!r}")
         self.lookup_lag_s = parse_duration_s(lookup_lag, allow_zero=True) if lookup_lag else 0.0
         self.short_key = short_key
 

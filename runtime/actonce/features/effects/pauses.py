@@ -113,10 +113,9 @@ class Pauses:
         outbox = self._outbox
         if not self._is_running(run):
             return
-        if outbox.has_receipt(key) or outbox.resolution(key) == "posted" or (not key and run.effects):
+        has_happened = outbox.has_receipt(key) or outbox.resolution(key) == "posted"
+        if has_happened or outbox.may_have_left(run, key) or (not key and run.effects):
             self.abandoned(run, key)
-        elif outbox.may_have_left(run, key):
-            self.pause(run, key, 0.0, backs_off=True)
         elif outbox.resolution(key) not in ("skipped", "refused"):
             outbox.deferred(run, key)
 
@@ -125,11 +124,12 @@ class Pauses:
         if not self._is_running(run):
             return
         count = self._paused[run.task].cancellations[key] if run.task in self._paused else 0
-        is_in_doubt = self._outbox.may_have_left(run, key)
         is_cut_off = not self._gate.is_open(run)
-        if count < REPLAYS_MAX or is_in_doubt or is_cut_off:
+        if self._outbox.may_have_left(run, key):
+            self.pause(run, key, 0.0, backs_off=True)
+        elif count < REPLAYS_MAX or is_cut_off:
             self.unload(run, count**2 * POLL_S_MIN)
-            self._paused[run.task].cancellations[key] += not (is_in_doubt or is_cut_off)
+            self._paused[run.task].cancellations[key] += not is_cut_off
 
     def _is_running(self, run: Run) -> bool:
         """False for a dry run too."""
@@ -157,10 +157,11 @@ class Pauses:
             task = key if intent is None else intent.task
             if task not in self._paused:
                 continue
-            if not self._executor.has(task) or self._ledger.task(task).done is not None:
+            if self._executor.is_paused(self._paused[task].run):
+                if not all(is_open(effects.get(one)) for one in self._paused[task].keys):
+                    self.resume(task)
+            elif not self._executor.has(task) or self._ledger.task(task).done is not None:
                 del self._paused[task]
-            elif not all(is_open(effects.get(one)) for one in self._paused[task].keys):
-                self.resume(task)
 
     def tick(self) -> None:
         """Replay the handlers that are due."""

@@ -14,6 +14,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
 from typing import NoReturn, TypeVar
@@ -22,6 +23,7 @@ import anyio
 
 from actonce.core.errors import EffectFailed, GateClosed, SinkError, SinkRefused, SinkUnknown, storable, told
 from actonce.core.outage_errors import Verdict, call_verdict, outage_wait_s
+from actonce.core.sending import is_cautious
 from actonce.features.effects.api import Effect, EffectServices, log
 from actonce.features.effects.function_sink import Failure
 from actonce.features.effects.outbox import Replay, Settle
@@ -68,6 +70,8 @@ class PausingEffect(Effect):
     _is_calling = False
     """A request has left, or a lookup has begun, and its outcome is not recorded yet."""
     _is_cancelled = False
+    _holds_replay = False
+    """The handler was cancelled during a call, and is replayed when that ends."""
     _has_paused = False
     _restore: Restore | None = None
     _failure = ""
@@ -75,7 +79,9 @@ class PausingEffect(Effect):
 
     async def _perform(self) -> Json:
         services = self.services
-        task = asyncio.create_task(super()._perform())
+        variables = copy_context()
+        variables.run(is_cautious.set, True)
+        task = asyncio.create_task(super()._perform(), context=variables)
         services.world.runner.keep(task)
         task.add_done_callback(self._ended)
         try:
@@ -85,6 +91,7 @@ class PausingEffect(Effect):
             limit_s = 0.0
             if self._is_calling and not task.done():
                 services.tell(partial(services.pauses.unload, self.run, math.inf))
+                self._holds_replay = True
                 limit_s = self.sink.publish_timeout_s + OUTLASTS_S
             else:
                 services.tell(partial(services.pauses.cancelled, self.run, self.key))
@@ -95,7 +102,7 @@ class PausingEffect(Effect):
     def _ended(self, task: asyncio.Task[Json]) -> None:
         if not task.cancelled():
             task.exception()  # a cancelled caller does not ask for it
-        if self._is_calling and not self._has_paused and (self._is_cancelled or self.run.revoked):
+        if not self._has_paused and (self._holds_replay or (self._is_calling and self.run.revoked)):
             self.services.tell(partial(self.services.pauses.resume, self.run.task))
 
     def _without_receipt(self, plan: Replay) -> Json:
@@ -131,12 +138,14 @@ class PausingEffect(Effect):
         progress.judge = self._judge
         outcome = progress.refusal
         progress.forget_findings()
+        generation = progress.generation
         if outcome is None:
             with progress.calling():
                 outcome = await self._request(body, gate)
         if isinstance(outcome, SinkRefused | Failure) and (self.run.revoked or self._is_cancelled):
-            progress.refusal = outcome
-            progress.is_absent = True
+            if progress.generation == generation:
+                progress.refusal = outcome
+                progress.is_absent = True
             await self._wait(0.0, lists=False)
         if isinstance(outcome, SinkRefused):
             raise outcome
@@ -207,12 +216,13 @@ class PausingEffect(Effect):
             progress.quiet_from = doubt.quiet_from
         left_s = progress.quiet_from + self.quiet_s - self.services.world.now()
         is_running = bool(progress.running)
+        generation = progress.generation
         if not progress.is_absent and self._pool.is_backing_off:
             await self._wait(self._pool.backoff_s, backs_off=True)
         if not progress.is_absent and self.sink.can_lookup:
             if await self._is_found(doubt):
                 return True
-            if is_running or left_s > 0 or self._failure:
+            if is_running or left_s > 0 or self._failure or progress.generation != generation:
                 await self._wait(0.0 if is_running else left_s, backs_off=is_running, polls=True)
             progress.is_absent = True
             if self.run.revoked or self._is_cancelled:

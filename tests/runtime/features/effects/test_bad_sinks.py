@@ -34,7 +34,6 @@ ANSWERS: dict[str, list[bytes]] = {
     "422 (the key was used with another body)": [http(422)],
     "429, or 403 or 503 with `Retry-After`": [http(429), *(http(n, b"", "Retry-After: 0") for n in (403, 503)), GOOD],
     "200 with GraphQL's `errors`, and no `data` or only nulls in it": [http(200, b'{"errors": [{"message": "no"}]}')],
-    "404 with Traefik's own page": [http(404, b"404 page not found\n"), GOOD],
     "500": [http(500)],
     "any other 503": [http(503)],
     "503 with nginx's own page, as from `limit_req`": [http(503, NGINX_503), GOOD],

@@ -1,0 +1,218 @@
+"""Doubts that need real threads, worker processes or journals. The simulator has the rest, in `test_pausing.py`."""
+
+import asyncio
+import contextlib
+import math
+import threading
+import time
+from pathlib import Path
+
+import anyio
+import httpx
+import pytest
+
+from actonce import Agent, CallableSink, ConfigError, Effect, Replica, SinkUnknown, Step, idempotency_key
+from actonce.integrations.effects import effect
+from actonce.storage.sqlite.backup import export_journal, import_journal
+from actonce.storage.sqlite.store import FILE_NAME
+from actonce.testing import Harness
+
+pytestmark = pytest.mark.anyio
+modes = pytest.mark.parametrize("mode", [None, "pause"])
+
+
+@contextlib.asynccontextmanager
+async def running(agent, folder):
+    with anyio.fail_after(60):
+        async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as replica:
+            await replica.settled()
+            yield replica
+
+
+async def listed(replica, path="/doubts"):
+    async with httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False) as http:
+        while not (rows := (await http.get(path)).json()):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    return rows
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mode", "has_lookup"), [(None, True), ("pause", True), ("pause", False)])
+async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode, has_lookup):
+    agent = Agent("shop", on_doubt=mode)
+    rows, calls, told, unlocked = [], [], [], threading.Event()
+
+    def insert():
+        calls.append(idempotency_key())
+        unlocked.wait(30)
+        rows.append(7)
+        return rows
+
+    @agent.task("book")
+    def book(ctx, payload):
+        try:
+            return ctx.effect(Effect("insert", lookup=(lambda key: rows) if has_lookup else None, timeout=0.2), insert)
+        except Exception as error:
+            told.append(error)
+
+    async with running(agent, tmp_path) as replica:
+        task = await replica.submit("book", None)
+        await listed(replica)
+        await asyncio.sleep(1.5)
+        unlocked.set()
+        assert (await task.result(), len(calls), told) == ([7], 1, [])
+
+
+@pytest.mark.slow
+async def test_a_step_that_abandons_its_action_in_a_thread_is_replayed(tmp_path):
+    agent = Agent("shop", on_doubt="pause")
+    charges = []
+
+    def charge():
+        time.sleep(2)
+        charges.append(idempotency_key())
+        return "paid"
+
+    @agent.task("pay")
+    def pay(ctx, payload):
+        for _ in range(3):
+            with contextlib.suppress(Exception):
+                return ctx.step(Step("tool", timeout=1), lambda: ctx.effect("charge", charge))
+
+    async with running(agent, tmp_path) as replica:
+        assert (await (await replica.submit("pay", None)).result(), len(charges)) == ("paid", 1)
+
+
+class DeclinedError(Exception):
+    pass
+
+
+in_worker = Agent("shop", on_doubt="pause")
+
+
+@in_worker.task("pay", executor="process")
+def pay_in_worker(ctx, path):
+    def decline():
+        raise DeclinedError
+
+    def charge():
+        book = Path(path)
+        if not book.exists():
+            book.touch()
+            raise KeyError("before it acted")
+        book.write_text(book.read_text() + idempotency_key())
+        raise ConnectionResetError
+
+    with contextlib.suppress(DeclinedError):
+        ctx.effect(Effect("first card", refusals=DeclinedError), decline)
+    return ctx.effect(
+        Effect("charge", lookup=lambda key: key in Path(path).read_text() and key, timeout=2, short_key=True), charge
+    )
+
+
+@pytest.mark.slow
+async def test_a_worker_process_pauses_too(tmp_path):
+    async with running(in_worker, tmp_path / "a") as replica:
+        key = await (await replica.submit("pay", str(tmp_path / "book"), key="заказ")).result()
+    assert (tmp_path / "book").read_text() == key
+    assert len(bytes.fromhex(key)) == 16
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mode", "has_lookup"), [(None, True), ("pause", True), ("pause", False)])
+async def test_a_task_that_was_open_in_a_backup_and_its_child_do_not_act_again(tmp_path, mode, has_lookup):
+    agent = Agent("shop", guard="majority", on_doubt=mode)
+    booked = []
+    lookup = (lambda key: key in booked) if has_lookup else None
+    agent.sink("tables", CallableSink(lambda day, key: booked.append(key), lookup=lookup))
+
+    @agent.task("book")
+    async def book(ctx, day):
+        await ctx.post("tables", day)
+
+    @agent.task("ask")
+    async def ask(ctx, day):
+        await ctx.wait_for("approval")
+        await ctx.gather(await ctx.spawn("book", day))
+        await ctx.post("tables", day)
+
+    async with running(agent, tmp_path / "old") as replica:
+        task = await replica.submit("ask", "Friday", key=7)
+        export_journal(tmp_path / "old" / FILE_NAME, tmp_path / "backup", live=True)
+        await replica.signal("ask/7", "approval", True)
+        await task.result()
+    (tmp_path / "new").mkdir()
+    import_journal(tmp_path / "new", tmp_path / "backup", agent="shop", replica="a")
+    async with running(agent, tmp_path / "new") as replica:
+        await (await replica.submit("book", "Monday")).result()
+    async with running(agent, tmp_path / "new") as replica:  # the mark outlasts the founder's process
+        await replica.signal("ask/7", "approval", True)
+        if has_lookup:
+            await (await replica.submit("ask", "Friday", key=7)).result()
+        else:
+            assert "restored from a backup" in (await listed(replica))[0]["error"]
+    assert len(booked) == len(set(booked)) == 3
+
+
+async def test_a_lenient_agent_blocks_only_a_real_repeat_and_lists_it(tmp_path):
+    agent = Agent("events")
+    sent = []
+
+    @effect
+    async def mail(to):
+        sent.append(to)
+        if to == "bob":
+            raise SinkUnknown("504")
+
+    @effect
+    async def alert(about):
+        sent.append(f"alert about {about}")
+
+    @agent.task("invite")
+    async def invite(ctx, payload):
+        for send, to in [(mail, "bob"), (alert, "bob"), (mail, "cy"), (mail, "bob")]:
+            with contextlib.suppress(Exception):
+                await send(to)
+
+    async with running(agent, tmp_path) as replica:
+        await (await replica.submit("invite", None)).result()
+        (blocked,) = await listed(replica, "/doubts?skipped=1")
+    assert sent == ["bob", "alert about bob", "cy"]
+    assert (blocked["sink"], blocked["body"]["args"]) == ("effect:mail", ["bob"])
+
+
+@modes
+def test_retry_for_waits_out_the_5xx_of_a_sink_that_deduplicates(mode):
+    agent = Agent("shop", on_doubt=mode)
+    outage = [SinkUnknown("502")] * 12
+
+    async def place(body, key):
+        if outage:
+            raise outage.pop()
+        return "ordered"
+
+    agent.sink("orders", CallableSink(place, dedupe_window_s=math.inf, publish_timeout_s=1))
+
+    @agent.task("buy", retries=0, retry_for="2h")
+    async def buy(ctx, item):
+        return await ctx.post("orders", item)
+
+    with Harness(agent, sinks=agent.sinks) as bot:
+        task = bot.submit("buy", "tea")
+        bot.skip("10m")
+        assert task.result() == "ordered"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"refusals": "CardError"},
+        {"refusals": [KeyError()]},
+        {"dedupe_window": "soon"},
+        {"dedupe_window": -1},
+        {"lookup_lag": -1},
+    ],
+)
+def test_bad_options_are_refused(options):
+    with pytest.raises(ConfigError):
+        Effect("charge", **options)
