@@ -5,9 +5,10 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from actonce_crdt.entries import Done, Record
+from actonce_crdt.entries import Done, Record, Step
 from actonce_crdt.indexes import PartIndex
 from actonce_crdt.lattice import least
+from actonce_crdt.step import READ_SUFFIX, READS
 
 from .entries import Proposal
 
@@ -25,10 +26,11 @@ def join_parts(a: Proposal, b: Proposal) -> Proposal:
 
 
 def spent_parts(records: Collection[Record]) -> set[Record]:
-    """Find the parts among a task's entries that no run can need again, whatever arrives later."""
+    """Find the proposals and recorded reads of a task that no run can need again, whatever arrives later."""
     parts = {record for record in records if type(record) is Proposal}
     if [record for record in records if type(record) is Done and record.ok and not record.how]:
-        return {*parts}
+        reads = [one for one in records if type(one) is Step and one.name[: len(READS)] == READS]
+        return {*parts, *[note for note in reads if note.name.endswith(READ_SUFFIX)]}
     return {part for part in parts if (part.data or part.reference) and as_published(part) in parts}
 
 

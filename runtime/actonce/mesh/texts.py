@@ -17,13 +17,17 @@ from hashlib import blake2b
 
 from actonce.core.journal import TEXT, Row
 from actonce.mesh.wire.messages import Edit, Push
+from actonce.model.writes import Revision
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import Staged
 from actonce.storage.scopes import scope_of_name
 from actonce.storage.slots import slot_of_scope
-from actonce_crdt import TextDelta, TextDocument, UpdateGap, UpdateInvalid, Version, merge_text_updates
-from actonce_crdt.drafts import Piece
+from actonce_crdt import HISTORY_VERSION, TextDelta, TextDocument, UpdateGap, UpdateInvalid, Version, merge_text_updates
+from actonce_crdt.drafts import Draft, Piece
 from actonce_crdt.text_forks import TextFork
+from actonce_crdt.text_merge import merge
+from actonce_crdt.text_rivals import Clash
+from actonce_crdt.texts import PlannedEdit
 from actonce_crdt.wire import CLIENT_MAX
 
 GENERATION = "\x01"
@@ -84,11 +88,35 @@ class Texts:
         self._fresh.append(delta)
         return delta
 
-    def stage(self, staged: Staged, name: str, base: str, number: int, pieces: Iterable[Piece]) -> tuple[int, int]:
-        """Prepare an edit for `publish`. Returns how much it adds and deletes."""
+    def revise(self, revision: Revision) -> PlannedEdit:
+        """Make a handler's edit as `edit` does, or prepare it for `publish` if the ledger is staging."""
+        edit = self._plan(revision)
+        if (staged := self._ledger.staged) is None:
+            self._fresh.append(self.document.make(edit))
+            return edit
         if staged.fork is None:
             staged.fork = self._idle_forks.pop() if self._idle_forks else TextFork(self._new_client_id())
-        return self.document.edit_fork(staged.fork, self._stored_name(name), base, number, tuple(pieces))
+        self.document.make_in(staged.fork, edit)
+        return edit
+
+    def _plan(self, revision: Revision) -> PlannedEdit:
+        stored = self._stored_name(revision.name)
+        base = revision.base
+        if not revision.is_whole:
+            return self.document.plan_edit(stored, base.text, base.number, revision.pieces)
+        present = self.document.read(stored)
+        appended = revision.text[len(base.text) :]
+        if revision.pieces == ((0, len(base.text)), appended):  # as exact on an old version as on any other
+            pieces: tuple[Piece, ...] = ((0, len(present.text)), appended)
+        elif self._ledger.mesh_version >= HISTORY_VERSION:
+            return self.document.plan_rewrite(stored, base.text, revision.text)
+        else:  # earlier releases read neither marks nor flags
+            pieces = Draft.between(present.text, merge(base.text, present.text, revision.text)).pieces
+        return self.document.plan_edit(stored, present.text, present.number, pieces)
+
+    def clashes(self, name: str) -> list[Clash]:
+        """List the clashes in a text."""
+        return self.document.clashes(self._stored_name(name))
 
     def _new_client_id(self) -> int:
         unique = f"{self._ledger.client_id}.{self._ledger.stamp()}".encode()

@@ -139,9 +139,10 @@ class Contents:
         """The union with another replica's row. A complete row repairs an incomplete one."""
         return Contents({**self.entries, **other.entries}, min(self.damaged_at, other.damaged_at))
 
-    def without_spent_proposals(self) -> Contents:
-        """Drop the proposals that are over, so that a row keeps no second copy of results, payloads and memory."""
-        spent = spent_parts(self.records)
+    def without_spent_parts(self) -> Contents:
+        """Drop the entries that are over, so that a row keeps no second copy of results, payloads and memory."""
+        if not (spent := spent_parts(self.records)):
+            return self
         return Contents({data: one for data, one in self.entries.items() if one not in spent}, self.damaged_at)
 
     def view(self) -> State:

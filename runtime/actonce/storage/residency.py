@@ -229,7 +229,7 @@ class Residency:
             self.idle[task] = None
         ids = self._archived_ids.setdefault(task, {})
         records = contents.records
-        spent = spent_parts(records) if Proposal in map(type, records) else set()
+        spent = spent_parts(records)
         for record in spent & ids.keys():
             self._state.remove(ids.pop(record))
         for record in records:
@@ -330,8 +330,7 @@ class Residency:
         return row
 
     def _write(self, key: str, contents: Contents, before: ArchiveRow | None) -> ArchiveRow:
-        if Proposal in map(type, contents.entries.values()):
-            contents = contents.without_spent_proposals()
+        contents = contents.without_spent_parts()
         row = make_row(key, contents)
         if row != before:
             self.memory.correct(contents.records)

@@ -161,6 +161,10 @@ class Values(ThreadBridge):
             return stored
         return await self._wait(run, deadline, partial(self.blobs.load, ref, task=run.task))
 
+    def resolve(self, run: Run, stored: bytes) -> bytes:
+        """As the function `resolve`. Any thread but the engine's."""
+        return resolve(self.blobs.local, stored, run)
+
     async def unpack(self, stored: bytes, run: Run, deadline: AttemptDeadline | None = None) -> Any:
         """Like `load`, and unpack the value."""
         return unpack_value(await self.load(stored, run, deadline))

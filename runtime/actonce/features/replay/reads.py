@@ -1,59 +1,298 @@
-"""Reads of `ctx.memory` before a wait. A rerun sees current values, unless those lead it off its path. Pure."""
+"""A run's reads of `ctx.memory`. Pure.
+
+**Invariant: a recorded result stays with the memory that it was made from.** A rerun reads current memory. It starts
+again with what an earlier run has read, which is then *pinned*, in two cases:
+
+- A name has changed, and a finished operation may have been given it. That name keeps its recorded *versions*, so the
+  task removes and rewrites only what that operation has handled.
+- The run still leaves its path before a wait. It then gets the *values* that were read, which it may not overwrite.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Iterator
 from itertools import count
 from typing import Any
 
 import msgpack
 
 from actonce.features.replay.history import History
-from actonce.features.replay.operations import Divergence
-from actonce.features.replay.recorded import MEMORY
-from actonce.features.replay.records import Pin
+from actonce.features.replay.operations import Divergence, Operation
+from actonce.features.replay.read_notes import TAKEN, Key, Noted, Place, ReadNotes, tag
+from actonce.features.replay.recorded import BEGINNING, MEMORY, SIGNALS, is_approval
+from actonce.features.replay.records import EFFECT, MAIN, STEP, WAIT, Pin, Record
 from actonce_crdt import parse_ref
 
 BYTES_MAX = 64 * 1024
-"""For the reads before one wait. Further ones are not recorded."""
+"""For the values before one wait. Further ones are not recorded."""
 READ_BYTES = 32
+VERSIONS_MAX = 64
+"""For one name between two operations. Further reads count as reads of the last version."""
+NAMES_PER_PIN = 12
 
-_Key = tuple[str, str]
-"""A name in memory, and what is read of it."""
+SKIPPABLE = "\0"
+"""In place of a step's label, for code that a framework skips once it has recorded its next step."""
+
+_KEPT = f"{MEMORY} kept"
+_FRESH = f"{MEMORY} fresh"
+_INPUT: Key = ("", "input")
+"""The digest of a step with a key, which its record lacks."""
 
 
 class Reads:
-    """The reads of one run outside its steps. Any thread."""
+    """The reads of one run. Any thread."""
 
-    def __init__(self, history: History, *, reopened_epoch: int) -> None:
+    def __init__(
+        self, history: History, *, reopened_epoch: int, attempt: int, has_versions: bool, load: Callable[[bytes], bytes]
+    ) -> None:
+        """`has_versions`: the mesh version allows their notes. `load` reads a note that is a blob."""
+        self.has_versions = has_versions
+        self.is_active = False
+        """The run has read a version, or has inherited notes."""
+        self.unwritten: deque[tuple[str, bytes]] = deque()
+        """The notes that must be written before the next operation runs."""
+        self.round = 0
+        """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
         self._pins = history.pins
-        self._recorded: dict[str, dict[_Key, Any]] = {
-            wait: dict(msgpack.unpackb(note.result, use_list=False))
-            for wait, note in history.reads.items()
-            if note.base_epoch > reopened_epoch
-        }
+        self._notes = ReadNotes(history.reads, load)
+        self._fresh_pin = f"{_FRESH} {attempt}"
+
+        self._values: dict[str, Noted] = {}
         """By the wait that followed them, until the run has come to that."""
-        self._current: dict[_Key, Any] = {}
+        self._new_values: Noted = {}
         self._room = BYTES_MAX
-        self._stale: set[_Key] = set()
-        self._has_changed = False
+        self._stale: set[Key] = set()
+        self._has_other_values = False
+
+        self._ahead: dict[Record, str] = {}
+        """The operations that followed reads and led to an outcome, with their tags, until the run comes to them."""
+        self._skipped: list[tuple[str, int]] = []
+        """The replayed steps whose functions had read, each with its `round`."""
+        self._with_reads: set[str] = set()
+        self._new_versions: dict[str, Noted] = {}
+        """What was read since the last operation, under "", and in each running step."""
+        self._numbers: Counter[Key] | None = None
+        self._last_reads: Noted = {}
+        """The recorded version that the latest read has got, or None for the current one."""
+        self._replayed: Noted = {}
+        self._changed: set[str] = set()
+        """The names of which the run has seen newer versions."""
+        self._harmless: set[str] = set()
+        """Of those, the names of which it has only read single values."""
+        self._outdated: set[str] = set()
+        """Of those, the names that a finished operation may have been given."""
+        self._served: set[str] = set()
+        """The names for which it has been given older versions."""
+        if history.reads:
+            self._inherit(history, reopened_epoch)
+
+    def _inherit(self, history: History, reopened_epoch: int) -> None:
+        self.is_active = True
+        self._values = self._notes.values(after_epoch=reopened_epoch)
+        self._with_reads = self._notes.has(Place.INSIDE)
+        noted = self._notes.has(Place.BEFORE)
+        last = max((one.began for one in history.records.values() if one.is_binding), default=BEGINNING)
+        tags = {one: tag(one.id) for one in history.records.values() if one.began <= last}
+        self._ahead = {one: its_tag for one, its_tag in tags.items() if its_tag in noted}
+
+    # Versions
+
+    def version(self, name: str, what: str, current: Any, *, is_blind: bool = False) -> Any:
+        """Note a read, and return the version that an earlier run has read here, or else None. See `differs`.
+
+        Args:
+            is_blind: a write asks, and the handler sees nothing. That write keeps its first version without a restart,
+                unless the handler has seen a newer one.
+        """
+        key = (name, what)
+        self.is_active = True
+        self._numbers = numbers = self._numbers or Counter()
+        number = numbers[key]
+        numbers[key] += 1
+        recorded = next((noted[key] for noted in self._notes_ahead() if key in noted), ())
+        earlier = next((version for first, version in reversed(recorded) if first <= number), None)
+        if is_blind and name in self._changed:
+            earlier = None
+        used = earlier if earlier is not None and (is_blind or self.is_kept(name)) else current
+        self._last_reads[key] = earlier if used is earlier else None
+        runs = self._new_versions.setdefault("", {}).setdefault(key, [])
+        if not runs or (runs[-1][1] != used and len(runs) < VERSIONS_MAX):
+            runs.append((number, used))
+        return earlier
+
+    def differs(self, name: str, *, is_harmless: bool = False) -> bool:
+        """Report that a name is not as in its earlier version. Returns whether the run is to get that version.
+
+        Args:
+            is_harmless: the read is of a single value, such as a token. That matters only if the name is written.
+        """
+        if self.is_kept(name):
+            self._served.add(name)
+            return True
+        if not is_harmless:
+            self._harmless.discard(name)
+        elif name not in self._changed:
+            self._harmless.add(name)
+        self._changed.add(name)
+        return False
+
+    def choose(self, name: str, what: str, current: Any) -> Any:
+        """Return what the handler gets of a counter or a text, which is its own version."""
+        earlier = self.version(name, what, current)
+        return earlier if earlier is not None and earlier != current and self.differs(name) else current
+
+    def is_kept(self, name: str) -> bool:
+        """Whether the run gets the recorded versions of this name."""
+        return bool(self._pins) and self._has_pin(_KEPT, name) and not self.is_released(name)
+
+    def is_released(self, name: str) -> bool:
+        """Whether this attempt has failed with the recorded versions of the name, and so reads it anew."""
+        return self._has_pin(self._fresh_pin, name)
+
+    def _has_pin(self, kind: str, name: str) -> bool:
+        return any(pin.startswith(f"{kind} ") and tag(name) in pin for pin in self._pins)
+
+    def took(self, name: str, item: tuple[Any, ...]) -> None:
+        """Note a popped item, which another task may remove before a rerun."""
+        self._new_versions.setdefault("", {}).setdefault((name, TAKEN), []).append(item)
+
+    def taken(self, name: str) -> set[tuple[Any, ...]]:
+        """The items that an earlier run has popped from here on."""
+        return {item for noted in self._notes_ahead() for item in noted.get((name, TAKEN), ())}
+
+    def read_in_step(self, step: str, name: str, what: str, version: Any) -> None:
+        """Note a read by a step's function, on which a later write of the handler may rest."""
+        self.is_active = True
+        self._last_reads[name, what] = None
+        self._new_versions.setdefault(step, {}).setdefault((name, what), [(0, version)])
+
+    def last_read(self, name: str, what: str) -> Any:
+        """The recorded version on which the run's work rests, or None. A removal takes no more than that."""
+        if (name, what) in self._last_reads:
+            return self._last_reads[name, what]
+        version, its_round = self.of_skipped_steps(name, what) or (None, -1)
+        return version if its_round == self.round else None
+
+    def of_skipped_steps(self, name: str, what: str) -> tuple[Any, int] | None:
+        """The latest such read by a step that this run has replayed, and the `round` of that step."""
+        for step, its_round in reversed(self._skipped):
+            for _, version in self._notes.versions[Place.INSIDE, step].get((name, what), ()):
+                return version, its_round
+        return None
+
+    def _notes_ahead(self) -> Iterator[Noted]:
+        return (self._notes.versions[Place.BEFORE, one] for one in list(self._ahead.values()))
+
+    # Operations
+
+    def matched(self, operation: Operation, record: Record) -> None:
+        """The run has come to a recorded operation. Raises `Divergence` if it has come with other memory."""
+        if self._changed and self._may_be_outdated(operation, record):
+            self.outdate()
+        if record.group.scope or not (record.is_binding or self._ahead):
+            return
+        if record.has_outcome and tag(record.id) in self._with_reads:
+            self._skipped.append((tag(record.id), self.round))
+            for key in self._notes.versions[Place.INSIDE, tag(record.id)]:
+                self._last_reads.pop(key, None)
+        for key, runs in self._take_versions().items():
+            first = runs if key[1] == TAKEN else [(0, runs[0][1])]
+            if key[1] == TAKEN or key not in self._replayed:
+                self._replayed.setdefault(key, []).extend(first)
+        passed = record.began if record.position.branch == MAIN and not record.is_parallel else BEGINNING
+        self._ahead.pop(record, None)
+        while (first_ahead := next(iter(self._ahead), None)) is not None and first_ahead.began <= passed:
+            del self._ahead[first_ahead]
+
+    def begins(self, operation: Operation) -> None:
+        """An operation outside any step is about to run. Queue the notes on what it may be given."""
+        renewed = {key: runs for key, runs in self._replayed.items() if key[0] in self._changed}
+        renewed = {key: runs for key, runs in renewed.items() if not self.is_released(key[0])}
+        self._replayed = {}
+        self._queue(Place.RENEWED, operation.id, {(name, TAKEN): [] for name, _ in renewed} | renewed)
+        versions = self._take_versions()
+        if operation.keyed_input is not None:
+            versions[_INPUT] = [(0, operation.keyed_input)]
+        known = self._notes.versions.get((Place.BEFORE, tag(operation.id)), {}) if versions else {}
+        if known != {key: tuple(runs) for key, runs in versions.items()}:
+            self._queue(Place.BEFORE, operation.id, versions)
+
+    def step_ended(self, label: str) -> None:
+        """Queue the note on what the function of a step has read."""
+        self._queue(Place.INSIDE, label, self._new_versions.pop(SKIPPABLE, {}) | self._new_versions.pop(label, {}))
+
+    def _take_versions(self) -> Noted:
+        self._numbers = None
+        return self._new_versions.pop("", {})
+
+    def _queue(self, place: Place, operation: str, noted: Noted) -> None:
+        if noted and self.has_versions:
+            self.unwritten.extend(self._notes.pack(place, operation, noted))
+
+    def _may_be_outdated(self, operation: Operation, record: Record) -> bool:
+        """Whether it has finished, and cannot be shown to have had this input. A changed approval has its own rules."""
+        if not record.is_binding or record.group.type == WAIT or operation.is_built_in or operation.may_differ:
+            return False
+        if record.group.type == STEP and operation.has_key:
+            noted = self._notes.versions.get((Place.BEFORE, tag(record.id)), {})
+            return noted.get(_INPUT) != ((0, operation.keyed_input),)
+        if record.group.type in (STEP, EFFECT):
+            has_same_objects = operation.surrounding_words == record.surrounding_words
+            return not (operation.is_all_data and has_same_objects and operation.has_input_of(record))
+        wait = record.sealed_by
+        is_asked = wait is not None and (wait.event or is_approval(wait.group.target.removeprefix(SIGNALS)))
+        return not (is_asked or operation.has_input_of(record))
+
+    # Restarts
+
+    def outdate(self) -> None:
+        """A finished operation may rest on what has changed. Raises `Divergence` if that could lose anything."""
+        self._outdated |= self._changed
+        if (restart := self._keep(self._changed - self._harmless)) is not None:
+            raise restart
+
+    def replaces(self, name: str) -> None:
+        """The run replaces or removes a part of this name. Raises `Divergence` as `outdate` does."""
+        self._harmless.discard(name)
+        if name in self._outdated and (restart := self._keep([name])) is not None:
+            raise restart
+
+    def release(self, replaced: Collection[str]) -> None:
+        """The handler has failed, and may be waiting for what was hidden from it. Raises `Divergence` to show that."""
+        if names := self._served.difference(replaced):
+            raise _restart("it has failed with the memory that it had read before", self._fresh_pin, names)
+
+    def cure(self, cause: Divergence | None = None) -> Divergence | None:
+        """Return how the run starts again with recorded reads, if it has had others, which may explain `cause`."""
+        if cause is not None and cause.pin is not None and cause.pin[0].startswith(MEMORY):
+            return cause
+        if self._has_other_values and MEMORY not in self._pins:
+            return Divergence("memory has changed since it was read", pin=(MEMORY, Pin.INPUT), is_accepted=True)
+        return None if cause is None or cause.is_accepted else self._keep(self._changed - self._harmless)
+
+    def _keep(self, names: Collection[str]) -> Divergence | None:
+        new = [name for name in names if not self._has_pin(_KEPT, name)]
+        return _restart("memory has changed since its steps ran", _KEPT, new) if new else None
+
+    # Values
 
     def read(self, name: str, what: str, value: Any) -> Any:
         """What the handler gets in place of this current value."""
         key = (name, what)
-        recorded = next((one[key] for one in list(self._recorded.values()) if key in one), value)
+        recorded = next((one[key] for one in list(self._values.values()) if key in one), value)
         self._stale.discard(key)
         if recorded != value:
-            self._has_changed = True
+            self._has_other_values = True
             if MEMORY in self._pins:
                 self._stale.add(key)
                 return recorded
         stored = value[1] if isinstance(value, tuple) else value
         size = READ_BYTES + len(name) + len(what) + (len(stored) if isinstance(stored, bytes | str) else 0)
         is_blob = isinstance(stored, bytes) and parse_ref(stored) is not None  # it may be deleted meanwhile
-        if key not in self._current and size <= self._room and not is_blob:
+        if key not in self._new_values and size <= self._room and not is_blob:
             self._room -= size
-            self._current[key] = value
+            self._new_values[key] = value
         return value
 
     def read_each(self, name: str, what: str, items: Iterator[Any]) -> Iterator[Any]:
@@ -65,22 +304,26 @@ class Reads:
 
     def is_recorded(self, name: str, what: str) -> bool:
         """Whether an earlier run made this read before a wait that is still ahead."""
-        return any((name, what) in one for one in list(self._recorded.values()))
+        return any((name, what) in one for one in list(self._values.values()))
 
     def is_stale(self, name: str, what: str) -> bool:
         """Whether the latest such read has got another value than the current one."""
         return (name, what) in self._stale
 
-    def wait_begins(self, wait: str, is_written: Callable[[str], bool]) -> bytes:
-        """The note for the reads since the last wait; empty for none. What the handler replaces is read anew."""
-        reads = [(key, value) for key, value in self._current.copy().items() if not is_written(key[0])]
-        self._recorded.pop(wait, None)
-        self._current = {}
+    def wait_begins(
+        self, wait: str, is_written: Callable[[str], bool], *, is_approval: bool
+    ) -> list[tuple[str, bytes]]:
+        """Return the note, if any, for the values since the last wait. What the handler replaces is left out."""
+        values = {key: value for key, value in self._new_values.copy().items() if not is_written(key[0])}
+        self.round += not (is_approval and self._served)
+        self._values.pop(tag(wait), None)
+        self._new_values = {}
         self._room = BYTES_MAX
-        return msgpack.packb(reads) if reads else b""
+        if values and not self.has_versions:
+            return [(wait, msgpack.packb(list(values.items())))]
+        return list(self._notes.pack(Place.WAIT, wait, values))
 
-    def cure(self) -> Divergence | None:
-        """How the run starts again with the recorded values, if it has had others."""
-        if MEMORY in self._pins or not self._has_changed:
-            return None
-        return Divergence("memory has changed since it was read", pin=(MEMORY, Pin.INPUT), is_accepted=True)
+
+def _restart(why: str, kind: str, names: Collection[str]) -> Divergence:
+    subject = " ".join([kind, *map(tag, sorted(names)[:NAMES_PER_PIN])])
+    return Divergence(why, pin=(subject, Pin.INPUT), is_accepted=True)

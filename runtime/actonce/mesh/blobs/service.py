@@ -94,6 +94,7 @@ class Blobs:
         self._membership = membership
         self._links = (members, followers)
         self._note = note
+        self.local = world.blobs
         self.inline_bytes_max = settings.inline_bytes_max
         self.uploads = Uploads(world=world, settings=settings, membership=membership, sessions=members)
         self.downloads = Downloads(world=world, settings=settings, sessions=self._sessions)
