@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator
-from itertools import count
+from itertools import count, takewhile
 from typing import Any
 
 import msgpack
@@ -200,10 +200,11 @@ class Reads:
             first = runs if key[1] == TAKEN else [(0, runs[0][1])]
             if key[1] == TAKEN or key not in self._replayed:
                 self._replayed.setdefault(key, []).extend(first)
-        passed = record.began if record.position.branch == MAIN and not record.is_parallel else BEGINNING
         self._ahead.pop(record, None)
-        while (first_ahead := next(iter(self._ahead), None)) is not None and first_ahead.began <= passed:
-            del self._ahead[first_ahead]
+        is_in_order = record.position.branch == MAIN and not record.is_parallel
+        for earlier in list(takewhile(lambda one: one.began < record.began, self._ahead)):
+            if is_in_order or (earlier.is_skippable and not operation.is_skippable):
+                del self._ahead[earlier]
 
     def begins(self, operation: Operation) -> None:
         """An operation outside any step is about to run. Queue the notes on what it may be given."""

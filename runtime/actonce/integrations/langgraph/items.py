@@ -31,6 +31,8 @@ def write_item(context: Context | SyncContext, put: StorePut) -> None:
     if put.namespace[:1] == [_REFRESH]:
         _refresh(context, put.namespace[1:], put.key)
         return
+    if put.deletes is not None and put.deletes != item_digest(context, put.namespace, put.key):
+        return
     items = context.memory.map(_name("items", put.namespace))
     field = _digest([put.key])
     _replace_ttl(context, put, field)
@@ -67,6 +69,11 @@ def _refresh(context: Context | SyncContext, namespace: Sequence[str], key: str)
 def read_item(context: Context | SyncContext, namespace: Sequence[str], key: str) -> bytes | None:
     """The item with this key, if there is one."""
     return _read(context, namespace, _digest([key]))
+
+
+def item_digest(context: Context | SyncContext, namespace: Sequence[str], key: str) -> bytes:
+    """Tells the present item with this key from any other, and from none."""
+    return digest(read_item(context, namespace, key) or b"")
 
 
 def _read(context: Context | SyncContext, namespace: Sequence[str], field: str) -> bytes | None:

@@ -10,7 +10,6 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-import msgspec
 from langgraph.errors import GraphInterrupt
 
 from actonce import ConfigError, Context
@@ -137,5 +136,6 @@ class _Envelope:
         run = self._run
         call = self._call
         with run.session.lock:
-            changes = [call.writes, list(map(msgspec.structs.astuple, call.puts)), run.mutations.end_effect(call.key)]
+            puts = [(put.namespace, put.key, put.item, put.ttl_s) for put in call.puts]  # all that 0.6.0 reads
+            changes = [call.writes, puts, run.mutations.end_effect(call.key)]
         return list(run.serde.dumps_typed(changes)) if any(changes) else []

@@ -130,6 +130,8 @@ class StorePut(_Stored, frozen=True, tag="put"):
     key: str
     item: bytes | None
     ttl_s: float | None
+    deletes: bytes | None = None
+    """The digest of the item that a deletion has found. A replay leaves any other item in place."""
 
 
 class Chunks(_Stored, frozen=True, tag="chunks"):

@@ -25,7 +25,14 @@ from langgraph.store.base import (
 
 from actonce import ConfigError, MemoryInvalid
 from actonce.integrations.langgraph.calls import put_in_store
-from actonce.integrations.langgraph.items import read_item, read_items, read_namespaces, refresh_of, write_item
+from actonce.integrations.langgraph.items import (
+    item_digest,
+    read_item,
+    read_items,
+    read_namespaces,
+    refresh_of,
+    write_item,
+)
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import current_run
 from actonce.integrations.langgraph.session import require_context
@@ -96,7 +103,9 @@ def _put(op: PutOp) -> None:
         created_at = now if earlier is None else _unpack(earlier)["created_at"]
         fields = {"namespace": op.namespace, "key": op.key, "created_at": created_at, "updated_at": now}
         _, item = _serde.dumps_typed(fields | {"value": dict(op.value)})
-    _write(StorePut(namespace=list(op.namespace), key=op.key, item=item, ttl_s=None if op.ttl is None else op.ttl * 60))
+    ttl_s = None if op.ttl is None else op.ttl * 60
+    deletes = item_digest(context, op.namespace, op.key) if item is None and current_run() is not None else None
+    _write(StorePut(namespace=list(op.namespace), key=op.key, item=item, ttl_s=ttl_s, deletes=deletes))
 
 
 def _refresh(namespace: tuple[str, ...], key: str) -> None:
