@@ -148,6 +148,11 @@ class Detector:
                 self._named.add(str(line))
                 self._report(text)
 
+    def name_line(self, text: str) -> None:
+        """Report a fault at the app's line that runs here."""
+        if (lines := self.lines()) and not any(map(Place.is_allowed, lines)):
+            self._report(f"{lines[0]}: {text}")
+
     # Changes by steps
 
     def lines(self) -> list[Place]:
