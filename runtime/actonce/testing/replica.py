@@ -21,6 +21,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.job import run_handler
 from actonce.engine.services import HandlerServices
 from actonce.features.steps.api import RERUN_WOULD_STOP
+from actonce.features.steps.calls import Call
 from actonce.lab.sim.blobs import BlobDisk
 from actonce.lab.sim.disk import Disk
 from actonce.model.agent import Agent
@@ -29,7 +30,7 @@ from actonce.testing import progress
 from actonce.testing.loop import ManualLoop
 from actonce.testing.points import Points, Watcher
 from actonce.testing.world import NAME, HarnessRunner, HarnessWorld
-from actonce_crdt import Done, Floor, Record, Task
+from actonce_crdt import Done, Floor, Intent, Record, Task
 
 WORKING_STRIDE = 0.25
 """The clock jumps by this share of the time since the last activity. What only a tick notices is that late."""
@@ -75,6 +76,8 @@ class HarnessReplica:
         self._is_strict = is_strict
         self.obstacles: list[str] = []
         """What a rerun would stop at or get wrong, until a strict harness raises it."""
+        self._losses: dict[str, dict[Run, dict[str, None]]] = {}
+        """In a strict test, the `Recorder.losses` of each run of each unfinished task."""
         self._start_s = start_s
         self._timeout_s = math.inf if timeout_s is None else timeout_s * (DETECTOR_SLOWDOWN if is_strict else 1)
         self._rng = random.Random(seed)
@@ -113,8 +116,13 @@ class HarnessReplica:
 
         def perform(services: HandlerServices, run: Run) -> Cancel:
             self.errors.pop(run.task, None)
-            steps = replace(services.for_steps, watch=step_event, on_call=watcher.step_called)
+            steps = replace(services.for_steps, watch=step_event, on_call=step_called)
             return world.runner.start(partial(run_handler, replace(services, for_steps=steps, on_error=raised), run))
+
+        def step_called(run: Run, step: Call) -> None:
+            if self._is_strict and step.arguments:
+                self._losses.setdefault(run.task, {})[run] = step.arguments.losses
+            watcher.step_called(run, step)
 
         def step_event(event: str, run: Run, text: str) -> None:
             if event == "effect returned" and self.loses_answer(f"effect {text}"):
@@ -154,8 +162,18 @@ class HarnessReplica:
             self._active_at = self.loop.time()
         if isinstance(record, Task):
             self.submitted[record.key] = record.kind
+            self._check_losses(record.parent)
+        elif isinstance(record, Intent):
+            self._check_losses(record.task)
         elif isinstance(record, Done):
             self.ended[record.key] = record
+            self._losses.pop(record.key, None)
+
+    def _check_losses(self, task: str) -> None:
+        """Fail a strict test whose task acts after a change that a rerun would go on without."""
+        for losses in self._losses.get(task, {}).values():
+            self.obstacles += [f"task {task!r} would act without a change after a long wait: {one}" for one in losses]
+            losses.clear()
 
     def restart(self) -> None:
         """Kill the process, if it lives, and start the next one."""

@@ -22,7 +22,7 @@ from actonce.features.changes.optional import dump_most, load_fitting
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import SELF, Change, Snapshot
 from actonce.model.run import Run
-from actonce_crdt import pack_value, unpack_value
+from actonce_crdt import Note, pack_value, read_note, unpack_value
 
 BYTES_MAX = 96 * 1024
 """Of a note. Larger changes go into a blob."""
@@ -64,8 +64,11 @@ class Recorder:
         self.warn = warn
         self.generators: dict[object, bool] = {}
         """Those that a call has had, and whether a skipped one has."""
+        self.losses: dict[str, None] = {}
+        """Describes the changes that a rerun would go on without, and that a later action may need."""
         self._run = run
         self._shared: dict[int, Shared] = {}
+        self._at_start = Shared(run, run.spec.handler).note_start() if _may_restore(run) else None
 
     def watch(
         self,
@@ -110,6 +113,7 @@ class Arguments:
         self.before = before
         self.restored: list[object] = []
         """The containers that `restore` has changed, but for optional changes."""
+        self.losses = recorder.losses
         self._recorder = recorder
         self._name = name
         self._fn = fn
@@ -163,7 +167,15 @@ class Arguments:
             reason = reason or ("" if any(map(self.before.is_registered, optional)) else other_reason)
         if reason:
             self._recorder.warn(cannot_repeat(self._name, f"{self._with_parameter(reason)}: {CURE}"), stops=False)
+            self._note_loss(changes)
         return note
+
+    def _note_loss(self, changes: list[Change]) -> None:
+        """Add to `losses` if any of these changes cannot be stored, other than one that fills a cache."""
+        try:
+            self.before.dump(list(filterfalse(self.before.fills_cache, changes)))
+        except Unstorable as error:
+            self.losses[cannot_repeat(self._name, f"{self._with_parameter(str(error))}: {CURE}")] = None
 
     def _is_optional(self, change: Change) -> bool:
         if self._recorder.is_exact:
@@ -182,6 +194,8 @@ class Arguments:
         reason = f"{self._with_parameter(why)}: {CURE}"
         needed = [one for one in changes if not (self._is_optional(one) or self._may_lose(one))]
         self._recorder.warn(cannot_repeat(self._name, reason), stops=bool(needed))
+        if not needed and not all(map(self.before.fills_cache, changes)):
+            self.losses[cannot_repeat(self._name, reason)] = None
         return {"lost": reason, "roots": sorted({self.before.layers.node(one.target).way()[0].key for one in needed})}
 
     def _with_parameter(self, text: str) -> str:
@@ -233,6 +247,12 @@ class Arguments:
         optional = load_fitting(before, _text_of(note["optional"])) if "optional" in note else []
         required = [(one, is_fitting) for one, is_fitting in checked if is_fitting or not is_made(one)]
         return [*required, *((one, True) for one in optional)]
+
+
+def _may_restore(run: Run) -> bool:
+    """Whether an earlier run may have recorded changes. A worker's copy of the run has no records that could tell."""
+    is_copy = not run.has_begun
+    return is_copy or any(read_note(step)[0] is Note.CHANGED for step in run.steps)
 
 
 def is_large(changes: bytes) -> bool:

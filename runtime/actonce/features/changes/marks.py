@@ -56,4 +56,6 @@ def is_made(change: Change) -> bool:
     target, action, key, value, _ = change
     if action in ("append", "replace"):
         return bool(list(target)[key:] == value)
+    if isinstance(target, set):
+        return (key in target) == (action == "set")
     return _value_at(target, key) is ABSENT if action == "delete" else bool(_value_at(target, key) == value)

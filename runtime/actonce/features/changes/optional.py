@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from actonce.features.changes.encoding import Unstorable
-from actonce.features.changes.marks import fits, mark_of
+from actonce.features.changes.marks import fits, is_made, mark_of
 from actonce.features.changes.snapshots import Change, Snapshot
 
 
@@ -34,6 +35,9 @@ def dump_most(
 def load_fitting(before: Snapshot, text: str) -> list[Change]:
     """The changes in a text of `dump_most` whose places hold what they held in the first run."""
     try:
-        return [one for one in before.load(text) if fits(before, one)]
+        fitting = [one for one in before.load(text) if fits(before, one)]
     except (LookupError, ValueError, AttributeError, TypeError):
         return []
+    for change in filter(before.is_registered, fitting):
+        before.note_write(change, partial(is_made, change))
+    return fitting

@@ -17,13 +17,18 @@ from typing import Any
 from actonce.features.changes.encoding import module_name
 from actonce.features.changes.layers import Layers
 from actonce.features.changes.objects import COLLECTIONS, Kind, add_app_package, is_of_app, kind_of, package_of
+from actonce.features.changes.paths import Node
+from actonce.features.changes.undo import Write, note_write, undo_writes
 from actonce.features.replay.identity import captured
+from actonce.model.run import Run
 
 VALUES_MAX = 5_000
 """How many values inside the app's variables are looked at, the outermost first."""
 
 _users: dict[int, weakref.ref[Any] | None] = {}
 """The id of a living object -> the attempt that has it in its state, or None once a second one has had it."""
+_at_start = weakref.WeakValueDictionary[int, Layers]()
+"""The id of an attempt that may restore changes -> what the app's variables held before its handler began."""
 
 
 class Shared:
@@ -46,6 +51,12 @@ class Shared:
         self._state = state
         self._names = names
         self._attempt = weakref.ref(attempt)
+        self._at_start = _at_start.get(id(attempt))
+
+    def note_start(self) -> Layers:
+        """Note which objects are older than the attempt. That counts for as long as the caller keeps the result."""
+        _at_start[id(self._attempt())] = self.held
+        return self.held
 
     @cached_property
     def variables(self) -> dict[str, Any]:
@@ -107,21 +118,37 @@ class Shared:
     def is_registered(self, value: object) -> bool:
         """Whether it may be the run's own although a variable holds it, as after `open_orders[user] = Order()`.
 
-        That is an object in a global collection which no other attempt has had, with all that is inside it.
+        That is an object in a global collection which the attempt can `claim`, with all that is inside it.
         """
+        entry = self._entry_of(value)
+        if entry is not None and entry.value is value:
+            self.claim(value)
+        return entry is not None and _users.get(id(entry.value)) is self._attempt
+
+    def _entry_of(self, value: object) -> Node | None:
+        """Find the object in a global collection that is this value, or holds it."""
         way = self._outliving.node(value).way() if id(value) in self._outliving.seen else []
-        items = (one.value for holder, one in pairwise(way) if kind_of(holder.value) in COLLECTIONS)
-        entry = next((one for one in items if kind_of(one) is Kind.OBJECT), None)
-        if entry is value:
-            self.claim(entry)
-        return entry is not None and _users.get(id(entry)) is self._attempt
+        items = (one for holder, one in pairwise(way) if kind_of(holder.value) in COLLECTIONS)
+        return next((one for one in items if kind_of(one.value) is Kind.OBJECT), None)
+
+    def note_write(self, way: list[Node], write: Write) -> None:
+        """Keep a replay's write for `undo_writes`, if it is to an object under a new key of a global dict."""
+        run = self._attempt()
+        entry = next(filter(None, (self._entry_of(node.value) for node in way)), None)
+        if entry is None or entry.parent is None or self._at_start is None or not isinstance(run, Run):
+            return
+        holder = entry.parent.value
+        if isinstance(holder, dict) and (self._at_start.content(holder) or {}).get(entry.key) is None:
+            note_write(entry.value, run, write)
 
     def claim(self, value: object) -> bool:
-        """The attempt has this object in its state. Returns whether it is the only one that has had it."""
+        """The attempt has this object in its state. Returns whether no other has had it, and it is not older."""
+        undo_writes(value, self._attempt())
         if id(value) not in _users:
+            is_older = self._at_start is not None and id(value) in self._at_start.seen
             with suppress(TypeError):  # it is a collection, or has slots
                 weakref.finalize(value, _users.pop, id(value), None)
-                _users[id(value)] = self._attempt
+                _users[id(value)] = None if is_older else self._attempt
         elif _users[id(value)] is not self._attempt:
             _users[id(value)] = None
         return _users.get(id(value), self._attempt) is self._attempt

@@ -30,6 +30,7 @@ from actonce.features.changes.objects import (
 )
 from actonce.features.changes.paths import Node, follow
 from actonce.features.changes.sharing import Shared
+from actonce.features.changes.undo import Write
 
 SELF = "self"
 """The root that is the object of a method."""
@@ -143,12 +144,24 @@ class Snapshot:
         is_in_client = not self._is_state and any(map(is_client_by_name, (*classes, type(change.value))))
         return is_in_client or any(map(is_mail, classes)) or self.is_registered(change)
 
+    def note_write(self, change: Change, is_made: Callable[[], bool]) -> None:
+        """Note how to undo a loaded change, in case its object turns out to be shared."""
+        target, action, key, _, _ = change
+        old = self.layers.content(target)
+        if action == "table":
+            inverse = Change(target, "table", value=target.copy())
+        elif action in ("append", "replace"):
+            inverse = Change(target, "replace", key, old[key:])
+        else:
+            inverse = Change(target, "set" if key in old else "delete", key, old.get(key))
+        self._shared.note_write(self.layers.node(target).way(), Write(change.place, is_made, inverse.apply))
+
     def _outlives_run(self, value: object) -> bool:
         return value in self._shared or not self._shared.claim(value)
 
     def _is_set_up(self, change: Change) -> bool:
         """Whether it opens a client, fetches a secret or fills a cache. The next call that needs it does that again."""
-        target, action, key, value, old = change
+        _, action, _, value, old = change
         kind = kind_of(value)
         if (
             action != "set"
@@ -160,8 +173,13 @@ class Snapshot:
         is_first = old is None or old is ABSENT
         if self._is_client(value) or (kind is Kind.SECRET and is_first):
             return True
-        is_cache = is_first and not isinstance(value, GENERATORS) and _is_internal(self.layers.node(target), key)
+        is_cache = self.fills_cache(change) and not isinstance(value, GENERATORS)
         return (is_cache or kind is Kind.CLIENT or can_be_closed(value)) and not self.can_store(value)
+
+    def fills_cache(self, change: Change) -> bool:
+        """Whether it gives a first value to a private attribute, or to one of a method's own object."""
+        is_first = change.action == "set" and (change.old is None or change.old is ABSENT)
+        return is_first and _is_internal(self.layers.node(change.target), change.key)
 
     def can_store(self, value: object) -> bool:
         """Whether `dump` takes a change to this value, unless it is too large."""

@@ -6,6 +6,7 @@ stand before that one. They say what it would have said, or else stop it.
 
 from __future__ import annotations
 
+import io
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -13,7 +14,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from actonce.features.changes.encoding import Unstorable
-from actonce.features.changes.objects import COLLECTIONS, is_of_app, kind_of
+from actonce.features.changes.objects import COLLECTIONS, Kind, is_of_app, kind_of
 from actonce.features.changes.paths import Node
 from actonce.features.changes.snapshots import Change, Snapshot
 from actonce.features.replay.identity import field_names, of_value
@@ -55,12 +56,16 @@ def _content(value: Any) -> Any:
 
 
 def ignored(before: Snapshot, change: Change) -> bool:
-    """Whether that release went on without this change, since it did not see it, or took its value for a client."""
+    """Whether that release went on without this change, since it did not see it, or took its value for a client.
+
+    A buffer or a secret does not pass for a client here: the task would act without its content, or with the old one.
+    """
     target, action, key, value, _ = change
     node = before.layers.node(target)
     if action == "table" or not _is_seen(node) or not all(_has_content(one.value) for one in node.way()):
         return True
-    is_client = not _has_content(value) and not of_value(value)
+    is_data = isinstance(value, io.BytesIO | io.StringIO) or kind_of(value) is Kind.SECRET
+    is_client = not is_data and not _has_content(value) and not of_value(value)
     return kind_of(target) not in COLLECTIONS and (key not in _content(target) or is_client)
 
 

@@ -220,7 +220,7 @@ def test_any_other_change_stops_an_exact_rerun_and_a_strict_first_run(old, make,
 
 
 @pytest.mark.parametrize(
-    ("name", "make"), [("other", io.BytesIO), ("_private", lambda: b"x" * 9_000_000)], ids=["buffer", "large cache"]
+    ("name", "make"), [("other", object), ("_private", lambda: b"x" * 9_000_000)], ids=["no data", "large cache"]
 )
 def test_a_lenient_rerun_goes_on_without_a_change_that_release_4_ignored(name, make, caplog):
     def change(order):

@@ -1,0 +1,137 @@
+"""A replay gives no other task its old values, and no action leaves a strict test without a change that it needs."""
+
+import io
+from dataclasses import dataclass, field
+
+import pytest
+from pydantic import SecretStr
+from tests.simulation.replay.deploying import release
+
+from actonce import Agent, TaskFailed
+from actonce.testing import Harness
+
+CATALOGUES = {}
+ORDERS = {}
+
+
+class Catalogue:
+    euros_in_file = 40
+
+    def __init__(self):
+        self.euros = None
+
+    def price(self):
+        self.euros = self.euros or self.euros_in_file
+        return self.euros
+
+
+@dataclass
+class Order:
+    euros: int = 100
+    attachment: object = None
+    _parts: list = field(default_factory=list)
+
+
+@pytest.fixture(autouse=True)
+def empty_globals():
+    CATALOGUES.clear()
+    ORDERS.clear()
+
+
+@pytest.mark.parametrize("replay", ["lenient", "exact"])
+@pytest.mark.parametrize("imported", [["berlin"], []], ids=["made on import", "made on first use"])
+def test_a_replay_leaves_no_old_price_in_a_global_cache(replay, imported, monkeypatch, caplog):
+    agent = Agent("shop", replay=replay)
+
+    @agent.task("order")
+    async def order(ctx, payload):
+        euros = await ctx.step("price", CATALOGUES.setdefault("berlin", Catalogue()).price)
+        await ctx.sleep("2h")
+        return euros
+
+    def start_process(euros):
+        monkeypatch.setattr(Catalogue, "euros_in_file", euros)
+        CATALOGUES.clear()
+        CATALOGUES.update({shop: Catalogue() for shop in imported})
+
+    start_process(40)
+    with Harness(agent) as bot:
+        ada = bot.submit("order")
+        bot.skip("1h")
+        start_process(55)
+        bot.crash()
+        assert ada.result(within="3h") == 40
+        assert bot.submit("order").result(within="3h") == 55
+    assert ("no longer has the old values" in caplog.text) == (not imported)
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["to any task", "to its child after a restart"])
+def test_a_task_hands_on_the_order_that_it_has_put_into_a_global_dict(restarts):
+    agent = Agent("shop")
+
+    @agent.task("order")
+    async def order(ctx, payload):
+        ORDERS["ada"] = Order()
+        await ctx.step("coupon", setattr, ORDERS["ada"], "euros", 75)
+        await ctx.sleep("2h")
+        if restarts:
+            await ctx.spawn("bill", None)
+        return ORDERS["ada"].euros
+
+    billed = []
+
+    @agent.task("bill")
+    async def bill(ctx, payload):
+        await ctx.effect("bill", lambda one: billed.append(one.euros), ORDERS["ada"])
+
+    with Harness(agent) as bot:
+        ada = bot.submit("order")
+        bot.skip("1h")
+        if restarts:
+            ORDERS.clear()
+            bot.crash()
+        assert ada.result(within="3h") == 75
+        if not restarts:
+            bot.submit("bill")
+        bot.skip("1m")
+    assert billed == [75]
+
+
+def mailing(render, act, old=None):
+    async def job(ctx, payload):
+        order = Order(attachment=old)
+        await ctx.step("render", render, order)
+        await ctx.sleep("1h")
+        await act(ctx, order)
+
+    return release(job)
+
+
+def post(ctx, order):
+    return ctx.post("out", bool(order.attachment or order._parts))
+
+
+@pytest.mark.parametrize(("old", "make"), [(None, io.BytesIO), (SecretStr("old"), lambda: SecretStr("new"))])
+def test_no_mail_leaves_without_its_buffer_or_with_an_old_secret(old, make):
+    with Harness(mailing(lambda order: setattr(order, "attachment", make()), post, old)) as bot:
+        with pytest.raises(TaskFailed, match=r"order\.attachment holds a"):
+            bot.submit("job").result(within="2h")
+        assert bot.posts() == []
+
+
+@pytest.mark.parametrize("act", [post, lambda ctx, order: ctx.effect("send", bool, order)], ids=["post", "effect"])
+@pytest.mark.parametrize(
+    "render",
+    [lambda order: setattr(order, "attachment", iter([b"%PDF"])), lambda order: order._parts.append(io.BytesIO())],
+    ids=["no data", "private list"],
+)
+def test_a_strict_test_fails_at_an_action_after_a_lost_change(render, act):
+    says = "would act without a change.*step 'render'"
+    with pytest.raises(AssertionError, match=says), Harness(mailing(render, act), strict=True) as bot:
+        bot.submit("job").result(within="2h")
+
+
+def test_a_lost_cache_fails_no_strict_test():
+    with Harness(mailing(lambda order: setattr(order, "_index", "x" * 9_000_000), post), strict=True) as bot:
+        bot.submit("job").result(within="2h")
+        assert bot.posts() == [False]
