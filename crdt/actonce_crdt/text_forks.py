@@ -4,13 +4,12 @@ An update continues the clock of its client, so one that is never applied would 
 has a client id of its own, and may be used again only after its last update has been applied to the document.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from pycrdt import Doc, Text, merge_updates
 
 from .drafts import Change
-from .text_updates import ROOT_PREFIX
 
 
 class TextFork:
@@ -20,14 +19,13 @@ class TextFork:
         self._doc: Doc[Any] = Doc(client_id=client_id)
         self._updates: list[bytes] = []
 
-    def edit(self, source: Doc[Any], name: str, before: str, changes: Iterable[Change]) -> None:
-        """Catch up with the document, and change the text that reads `before` there."""
+    def edit(self, source: Doc[Any], write: Callable[[Doc[Any]], None]) -> None:
+        """Catch up with the document, and make an edit that was planned there."""
         self._doc.apply_update(source.get_update(self._doc.get_state()))
-        text = self._doc.get(ROOT_PREFIX + name, type=Text)
         subscription = self._doc.observe(lambda event: self._updates.append(event.update))
         try:
             with self._doc.transaction():
-                apply_changes(text, before, changes)
+                write(self._doc)
         finally:
             self._doc.unobserve(subscription)
 

@@ -368,7 +368,7 @@ def _read_deletes(cursor: Cursor) -> dict[int, Ranges]:
 
 def units(text: str) -> int:
     """Length in UTF-16 code units."""
-    return len(text) + sum(character > "\uffff" for character in text) if not text.isascii() else len(text)
+    return len(text) if text.isascii() else len(text.encode("utf-16-le", "surrogatepass")) // 2
 
 
 def encode_text_update(blocks: tuple[Block, ...], deleted: Mapping[int, Ranges]) -> bytes:

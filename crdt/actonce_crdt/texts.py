@@ -7,6 +7,10 @@ fresh as in the logs.
 The library merges sequences (YATA: Nicolaescu, Jahns, Derntl, Klamma: "Near real-time peer-to-peer shared editing on
 extensible data types", 2016). Concurrent insertions at one position follow each other and are not interleaved.
 
+Readers get a view of what is stored. It has an equal replacement once (`text_rivals`). And a rewrite stores a last line
+with a line break, so that no concurrent line can run into it. The view lacks that break while the text's *flag*, a root
+of its own, is not empty.
+
 Not guaranteed: that concurrent edits make sense together. If one replica deletes characters while another writes beside
 them, both edits apply. Nor is convergence guaranteed for blocks with origins that no library would write, which a
 holder of the secret can forge: no replica is harmed, but texts and digests may diverge from then on.
@@ -17,26 +21,30 @@ rewrite the texts into an empty one.
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, Final
 
 from pycrdt import Doc, Subscription, Text, TextEvent, TransactionEvent
 
-from .drafts import Piece, Track, changes, difference
+from .drafts import Change, Piece, Track, changes, difference
 from .errors import DocumentPoisoned, UpdateInvalid
 from .ranges import Ranges
 from .text_forks import TextFork, apply_changes, utf8_size
+from .text_merge import Splice, differences, ends_open, is_open, rebase, spliced, terminated
+from .text_rivals import Clash, Rivals, by_sentences, write_marked, write_splices
 from .text_updates import (
     BLOCKS_MAX,
     CLIENTS_MAX,
     ROOT_PREFIX,
+    Chains,
     TextDelta,
     TextUpdates,
     canonical_text_update,
     count_parts,
     encode_text_update,
+    units,
 )
 from .updates import encode_state_vector
 from .wire import CLIENT_MAX, CLOCK_MAX
@@ -46,6 +54,8 @@ PARTS_MAX: Final = BLOCKS_MAX // 2
 """With so many parts a document is edited no more: what others write meanwhile must still fit into an update of all."""
 VERSIONS_MAX: Final = 256
 """Versions of a text that a draft may be older than the text and still be put exactly where it was meant."""
+_FLAG: Final = "\x02"
+"""Begins the name of a flag."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,11 +70,33 @@ class Version:
 NOTHING: Final = Version()
 
 
+@dataclass(frozen=True, slots=True)
+class PlannedEdit:
+    """An edit of a text as it is now, to be made in the document or in a fork."""
+
+    name: str
+    write: Callable[[Doc[Any]], None]
+    added: int
+    """Characters."""
+    deleted: int
+    """UTF-16 units."""
+
+
 class _Root:
     """One text."""
 
-    def __init__(self, text: Text) -> None:
+    def __init__(self, name: str, text: Text, chains: Chains) -> None:
+        self.name = name
+        self.flag = _FLAG + blake2b(name.encode(), digest_size=DIGEST_BYTES).hexdigest()
         self.text = text
+        self.rivals = Rivals(text, chains)
+        self.has_new_marks = False
+        self.is_flagged = False
+        self.stored = ""
+        self.fixes: list[Splice] = []
+        self.fixed = ""
+        """`stored` with its `fixes`. Only the flag lies between this and `version`."""
+        self.clashes: list[Clash] = []
         self.version = NOTHING
         self.deltas: deque[list[tuple[str, int]]] = deque(maxlen=VERSIONS_MAX)
         self.raw: list[list[Mapping[str, Any]]] = []
@@ -74,17 +106,37 @@ class _Root:
     def _changed(self, event: TextEvent) -> None:
         self.raw.append(event.delta)  # type: ignore[attr-defined]
 
-    def refresh(self) -> int:
-        """After a transaction. Returns by how many UTF-8 bytes the text grew."""
-        before = self.version.text
-        now = str(self.text)
+    def refresh(self, *, is_flagged: bool) -> int:
+        """Renew the view after a transaction. Returns by how many UTF-8 bytes it grew."""
+        stored = str(self.text)
         raw = self.raw
         self.raw = []
-        if now == before:
+        is_rewritten = self.has_new_marks or is_flagged != self.is_flagged
+        if stored == self.stored and not raw and not is_rewritten:
             return 0
-        self.deltas.append(_read_delta(before, now, raw))
-        self.version = Version(now, self.version.number + 1)
+        before = self.version.text
+        fixes, self.clashes = self.rivals.read(stored)
+        self.fixed = spliced(stored, fixes)
+        now = self.fixed.removesuffix("\n") if is_flagged else self.fixed
+        if now != before:
+            is_exact = not (is_rewritten or fixes or self.fixes) and (now == stored) == (before == self.stored)
+            self.deltas.append(_read_delta(self.stored, stored, raw) if is_exact else _compared(before, now))
+            self.version = Version(now, self.version.number + 1)
+        self.stored = stored
+        self.fixes = fixes
+        self.is_flagged = is_flagged
+        self.has_new_marks = False
         return utf8_size(now) - utf8_size(before)
+
+    def prepare(self, doc: Doc[Any], *, is_flagged: bool) -> Text:
+        """Begin an edit in the document or in a fork: set the flag, and make the stored text read as `fixed`."""
+        if is_flagged and not self.is_flagged:
+            doc.get(ROOT_PREFIX + self.flag, type=Text).insert(0, "1")
+        elif self.is_flagged and not is_flagged:
+            doc.get(ROOT_PREFIX + self.flag, type=Text).clear()
+        text = doc.get(ROOT_PREFIX + self.name, type=Text)
+        apply_changes(text, self.stored, [Change(at, stop - at, new) for at, stop, (new,) in reversed(self.fixes)])
+        return text
 
     def hash(self, name: str) -> bytes:
         """Of the text and its name."""
@@ -134,7 +186,12 @@ class TextDocument:
     @property
     def names(self) -> list[str]:
         """Of all texts that were ever written to, sorted."""
-        return sorted(self._roots)
+        return sorted(name for name in self._roots if not name.startswith(_FLAG))
+
+    def clashes(self, name: str) -> list[Clash]:
+        """List the clashes in a text that nobody has edited away, in order."""
+        root = self._roots.get(name)
+        return root.clashes if root is not None else []
 
     def read(self, name: str) -> Version:
         """A text as it is now; empty if there is none."""
@@ -181,22 +238,51 @@ class TextDocument:
 
     def edit(self, name: str, base: str, number: int, pieces: Sequence[Piece]) -> TextDelta:
         """Make a draft of version `number`, whose text was `base`, part of the text as it is now."""
-        self._check_sound()
-        root = self._root(name)
-        with self._doc.transaction():
-            apply_changes(root.text, root.version.text, changes(base, pieces, root.track(number, base)))
-        return self._own([name])
+        return self.make(self.plan_edit(name, base, number, pieces))
 
-    def edit_fork(self, fork: TextFork, name: str, base: str, number: int, pieces: Sequence[Piece]) -> tuple[int, int]:
-        """As `edit`, but change only the fork. Returns what `TextDelta.added` and `taken` would."""
+    def plan_edit(self, name: str, base: str, number: int, pieces: Sequence[Piece]) -> PlannedEdit:
+        """Plan what `edit` does."""
         self._check_sound()
         root = self._root(name)
         before = root.version.text
         made = changes(base, pieces, root.track(number, base))
-        fork.edit(self._doc, name, before, made)
-        added = "".join(change.insert for change in made)
+
+        def write(doc: Doc[Any]) -> None:
+            apply_changes(root.prepare(doc, is_flagged=root.fixed != before), before, made)
+
         deleted = "".join(before[change.at : change.at + change.delete] for change in made)
-        return len(added), len(deleted.encode("utf-16-le")) // 2
+        return PlannedEdit(name, write, sum(len(change.insert) for change in made), units(deleted))
+
+    def plan_rewrite(self, name: str, base: str, new: str) -> PlannedEdit:
+        """Plan to merge a whole version, which was made from `base`, with the text as it is now."""
+        self._check_sound()
+        root = self._root(name)
+        present = root.version.text
+        before = terminated(present)
+        splices = by_sentences(before, rebase(base, present, new))
+        after = spliced(before, splices)
+        is_flagged = bool(after) and ends_open(base, present, new)
+
+        def write(doc: Doc[Any]) -> None:
+            text = root.prepare(doc, is_flagged=is_flagged)
+            if len(root.fixed) > len(before):  # an edit by position has left the hidden break on a line of its own
+                del text[utf8_size(before) :]
+            elif is_open(root.fixed) and (not is_flagged or any(splice.stop == len(before) for splice in splices)):
+                write_marked(text, len(text), "", ["\n"])
+            write_splices(text, before, splices)
+
+        deleted = "".join(present[splice.start : splice.stop] for splice in splices)
+        return PlannedEdit(name, write, max(0, len(after) - is_flagged - len(present) + len(deleted)), units(deleted))
+
+    def make(self, edit: PlannedEdit) -> TextDelta:
+        """Make an edit that was planned just now."""
+        with self._doc.transaction():
+            edit.write(self._doc)
+        return self._own([edit.name])
+
+    def make_in(self, fork: TextFork, edit: PlannedEdit) -> None:
+        """As `make`, but change only the fork."""
+        fork.edit(self._doc, edit.write)
 
     def _own(self, names: list[str]) -> TextDelta:
         """What the last transaction of our own did."""
@@ -205,7 +291,7 @@ class TextDocument:
         deltas: list[TextDelta] = []
         for update in updates:
             deltas.append(self._updates.parse(update))
-            self._updates.take(deltas[-1])
+            self._note(deltas[-1])
         self._refresh(names)
         made = merge_text_updates(deltas)
         self._count(made)
@@ -230,10 +316,7 @@ class TextDocument:
         if not delta:
             return []
         try:
-            self._updates.take(delta)
-            names = {self._updates.root_of(block) for block in delta.blocks}
-            for name in sorted(names):
-                self._root(name.removeprefix(ROOT_PREFIX))
+            names = self._note(delta)
             self._doc.apply_update(delta.update)
         except BaseException as error:
             # As in `Document`: a panic is a BaseException, and may have left half of the update.
@@ -242,9 +325,20 @@ class TextDocument:
                 raise DocumentPoisoned(self._poison) from error
             raise
         self._own_updates = []
-        self._refresh(self._roots if delta.deleted else (name.removeprefix(ROOT_PREFIX) for name in names))
+        flags = {name for name in names if name.startswith(_FLAG)}
+        self._refresh(self.names if delta.deleted or flags else names)
         self._count(delta)
-        return sorted(name.removeprefix(ROOT_PREFIX) for name in names)
+        return sorted(names - flags)
+
+    def _note(self, delta: TextDelta) -> set[str]:
+        """Record the blocks of a change, and return the names of their roots."""
+        self._updates.take(delta)
+        names = set()
+        for block in delta.blocks:
+            root = self._root(self._updates.root_of(block).removeprefix(ROOT_PREFIX))
+            root.has_new_marks |= root.rivals.add(block)
+            names.add(root.name)
+        return names
 
     def _count(self, delta: TextDelta) -> None:
         """Exactly only now and then: the library joins what one client wrote in a row."""
@@ -267,13 +361,16 @@ class TextDocument:
         if self._watch is None:  # not before there is a text: a library's document and its observer are never freed
             self._watch = self._doc.observe(self._committed)
         if root is None:
-            root = self._roots[name] = _Root(self._doc.get(ROOT_PREFIX + name, type=Text))
+            root = self._roots[name] = _Root(name, self._doc.get(ROOT_PREFIX + name, type=Text), self._updates.chains)
         return root
 
     def _refresh(self, names: Iterable[str]) -> None:
         self._digest = None
         for name in names:
-            self.bytes += self._roots[name].refresh()
+            root = self._roots[name]
+            if (flag := self._roots.get(root.flag)) is not None:
+                flag.raw.clear()
+            self.bytes += root.refresh(is_flagged=flag is not None and len(flag.text) > 0)
 
     def _check_sound(self) -> None:
         if self._poison:
@@ -312,6 +409,16 @@ def _read_delta(before: str, after: str, raw: Sequence[Sequence[Mapping[str, Any
         if "".join(built) + old[at:].decode(errors="replace") == after:
             return made
     return _coarse(before, after)
+
+
+def _compared(before: str, after: str) -> list[tuple[str, int]]:
+    """Describe a rewrite by the characters that differ, so that an edit by position finds its place within a line."""
+    made = []
+    at = 0
+    for start, stop, new in differences(before, after):
+        made += [("keep", start - at), *_coarse(before[start:stop], new)]
+        at = stop
+    return made
 
 
 def _coarse(before: str, after: str) -> list[tuple[str, int]]:

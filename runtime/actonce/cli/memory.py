@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import click
 
@@ -63,13 +64,17 @@ def _read_pages(client: Client, name: str) -> dict[str, Any]:
 
 @memory.command(epilog="Example: actonce memory get mood")
 @click.argument("name")
+@click.option("--file", type=click.Path(dir_okay=False, path_type=Path), help="Write a text to this file, exactly.")
 @client_options
-def get(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
+def get(name: str, file: Path | None, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Print the value under NAME.
 
     Values are printed as JSON, and texts as they are. --json adds who wrote the value, when, and any conflicts.
     """
     found = _read_pages(Client(at, secret_file), name)
+    if file is not None:
+        _write_file(file, found)
+        return
     if as_json:
         print_json(found)
         return
@@ -85,6 +90,24 @@ def get(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
             click.echo(f"  {text} by {value['replica']}, {value['task'] or 'a person'}", err=True)
 
 
+def _write_file(file: Path, found: dict[str, Any]) -> None:
+    if found["shape"] != "text":
+        raise ConfigError(f"{found['name']!r} is a {found['shape']}, and --file is for a text: redirect the output")
+    try:
+        file.write_bytes(found["value"].encode())
+    except OSError as error:
+        raise ConfigError(f"cannot write {file}: {error.strerror}") from None
+
+
+def _read_file(file: BinaryIO) -> str:
+    """Keep line ends and a byte order mark, so that an export has the same bytes."""
+    data = file.read()
+    if b"\0" not in data:  # UTF-16 may pass for UTF-8
+        with suppress(UnicodeDecodeError):
+            return data.decode()
+    raise ConfigError("the file is not UTF-8 text: save it as UTF-8")
+
+
 @memory.command(
     "set",
     epilog="""Example: actonce memory set mood '"good"' --ttl 1h
@@ -92,17 +115,19 @@ def get(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     After --, VALUE may begin with "-": actonce memory set balance -- -5""",
 )
 @click.argument("name")
-@click.argument("value")
+@click.argument("value", required=False)
 @click.option("--field", default="", help="Set this field of the map NAME.")
 @click.option("--ttl", default=None, help="Expire the value after this long: 90s, 1h, 7d.")
 @click.option("--text", is_flag=True, help="NAME is a shared text, and VALUE is its new content.")
+@click.option("--file", type=click.File("rb"), help="NAME is a shared text, and this UTF-8 file is its new content.")
 @client_options
 def set_(
     name: str,
-    value: str,
+    value: str | None,
     field: str,
     ttl: str | None,
     text: bool,
+    file: BinaryIO | None,
     at: str,
     secret_file: Path | None,
     as_json: bool,
@@ -110,8 +135,14 @@ def set_(
     """Store the JSON VALUE under NAME.
 
     It replaces every value that this replica knows there, including conflicting ones. With --text, VALUE is plain
-    text and only the differing part is edited, so concurrent edits elsewhere in the text survive.
+    text and only the differing parts are edited, so concurrent edits elsewhere in the text survive.
     """
+    if file is not None:
+        if value is not None:
+            raise click.UsageError("give either VALUE or --file")
+        value, text = _read_file(file), True
+    if value is None:
+        raise click.UsageError("Missing argument 'VALUE'.")
     if text and (field or ttl):
         raise ConfigError("a text has neither fields nor a ttl: leave out --field and --ttl")
     if text:

@@ -55,5 +55,5 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         evidence += [f"{one['by']} (epoch {one['epoch']}) may have sent it" for one in row["unknown"]]
         yield f"doubt      {row['effect']} at {row['sink']}: {'; '.join(evidence)}"
     for row in found["memory"]:
-        values = "; ".join(f"{one['by']} {one['at']} {cell(one['value'])}" for one in row["values"])
+        values = "; ".join(f"{one['by']} {one['at']} {cell(one['value'])}".lstrip() for one in row["values"])
         yield f"memory     {row['shape']} {row['name']} {row['member']}: {values}"

@@ -374,7 +374,7 @@ class Queries:
 
     def report(self, *, limit: int | None = None) -> Steps[dict[str, Any]]:
         """The partition report: see `actonce.engine.status.partition_report`."""
-        return archived_disputes.report(self._engine.ledger, self._engine.memory.store, limit=limit)
+        return archived_disputes.report(self._engine.ledger, self._engine.memory, limit=limit)
 
     def dispute_counts(self) -> tuple[int, int]:
         """Two cheap numbers, for resident and archived tasks, that change whenever `report` may have more to say."""

@@ -82,14 +82,11 @@ class Texts:
         for stored in filter(self._is_erased, names):
             self._ledger.eraser.mark_dirty(scope_of_name(stored))
 
-    def edit(self, name: str, base: str, number: int, pieces: Iterable[Piece]) -> TextDelta:
-        """Make the edit. The caller writes an entry in the same turn: that takes it to the disk, and to the others."""
-        delta = self.document.edit(self._stored_name(name), base, number, tuple(pieces))
-        self._fresh.append(delta)
-        return delta
-
     def revise(self, revision: Revision) -> PlannedEdit:
-        """Make a handler's edit as `edit` does, or prepare it for `publish` if the ledger is staging."""
+        """Make an edit, or prepare it for `publish` if the ledger is staging.
+
+        The caller writes an entry in the same turn: that takes it to the disk, and to the others.
+        """
         edit = self._plan(revision)
         if (staged := self._ledger.staged) is None:
             self._fresh.append(self.document.make(edit))
@@ -123,7 +120,7 @@ class Texts:
         return 1 + int.from_bytes(blake2b(unique, digest_size=8).digest()) % CLIENT_MAX
 
     def publish(self, staged: Staged) -> bool:
-        """Make the edits of a proposal, as `edit` does. Returns False if they do not fit the texts that we have."""
+        """Make the edits of a proposal, as `revise` does. Returns False if they do not fit the texts that we have."""
         if staged.body.text:
             try:
                 delta = self.document.parse(staged.body.text)
@@ -136,7 +133,7 @@ class Texts:
         return True
 
     def replace(self, stored: str, text: str) -> bool:
-        """As `edit`, for a whole text by its name in the document. Returns whether it has changed."""
+        """As `revise`, for a whole text by its name in the document. Returns whether it has changed."""
         version = self.document.read(stored)
         if version.text == text or self._is_erased(stored):
             return False

@@ -356,6 +356,19 @@ async def test_what_a_replica_shows_of_its_quotas(asked: Asked) -> None:
 
 @pytest.mark.slow
 @pytest.mark.anyio
+async def test_a_text_is_imported_and_exported_byte_for_byte(asked: Asked, tmp_path: Path) -> None:
+    source, copy = tmp_path / "in.md", tmp_path / "out.md"
+    for text in ("- Zürich\n\n", "\ufeff- Zürich\r\n- 😀 \x1b[1m", "- a long file\n" * 18_000):
+        source.write_bytes(text.encode())
+        assert (await asked("memory", "set", "MEMORY.md", "--file", str(source))).exit_code == 0
+        await asked("memory", "get", "MEMORY.md", "--file", str(copy))
+        assert copy.read_bytes() == source.read_bytes()
+    source.write_bytes("- notes".encode("utf-16-le"))
+    assert "save it as UTF-8" in (await asked("memory", "set", "MEMORY.md", "--file", str(source))).stderr
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
 async def test_memory(asked: Asked) -> None:
     assert (await asked("memory", "set", "mood", '"good"')).stdout == "mood is remembered\n"
     assert (await asked("memory", "set", "users", "[1]", "--field", "ada", "--ttl", "1h")).exit_code == 0

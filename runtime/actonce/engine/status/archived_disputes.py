@@ -14,7 +14,7 @@ from typing import Any
 from actonce.core.archive import RowFlag
 from actonce.engine.status import counts, partition_report
 from actonce.engine.status.steps import Steps
-from actonce.features.memory.store import MemoryStore
+from actonce.features.memory.service import Memory
 from actonce.storage.archive_rows import read_contents, subject
 from actonce.storage.ledger import Ledger
 from actonce_crdt import State
@@ -26,7 +26,7 @@ SORT_KEYS = {"ran_twice": "task", "doubled": "effect", "doubts": "effect"}
 """The sections that are about tasks, and the field that orders each."""
 
 
-def report(ledger: Ledger, store: MemoryStore, *, limit: int | None = None) -> Steps[dict[str, Any]]:
+def report(ledger: Ledger, memory: Memory, *, limit: int | None = None) -> Steps[dict[str, Any]]:
     """The report on the resident and the archived tasks. One that is archived meanwhile appears once.
 
     `limit` lowers the number of archived tasks that are examined.
@@ -36,7 +36,8 @@ def report(ledger: Ledger, store: MemoryStore, *, limit: int | None = None) -> S
     intents = (state.effects[key].intent for key in counts.unsettled_effects(state))
     resident = ledger.residency.rows.disputed.union(state.disputes.disputed, (one.task for one in intents if one))
     total = ledger.archive.head.disputed - len(ledger.residency.rows.disputed)
-    on_resident = yield from partition_report.read_report(state, store, view_of=partial(_view_of, ledger))
+    on_resident = yield from partition_report.read_report(state, memory.store, view_of=partial(_view_of, ledger))
+    on_resident["memory"] += partition_report.text_clashes(memory.texts)
     found: dict[str, list[partition_report.Row]] = defaultdict(list)
     examined = 0
     left_out = 0

@@ -10,7 +10,8 @@ memory writes of a losing outcome that cannot be taken back.
 out one of them, and confirmed it to both.
 - `doubts`: effects for which it is unknown whether, or how often, they were sent, with the rule that was applied.
 This includes an effect in flight when its process learned that it had lost the task: `unknown` names that process.
-- `memory`: places that hold concurrent values, with their authors; null is a removal.
+- `memory`: places that hold concurrent values, with their authors; null is a removal. `text_clashes` adds
+the passages that a text has in several versions, whose authors are not known.
 
 So for each effect, the sink saw at least `sends` requests, and at most `unknown` more.
 
@@ -34,6 +35,7 @@ from actonce.engine.status.blobs import show_value
 from actonce.engine.status.steps import Steps, finish, slices
 from actonce.features.memory.scopes import is_index, is_scoped, local_name
 from actonce.features.memory.store import MemoryStore
+from actonce.mesh.texts import Texts
 from actonce_crdt import (
     SHAPES,
     Cell,
@@ -115,6 +117,15 @@ def memory(state: State, keys: list[str], store: MemoryStore | None = None) -> I
                 "values": values,
                 **turns,
             }
+
+
+def text_clashes(texts: Texts) -> Iterator[Row]:
+    """Yield a row of the section `memory` for each clash in a text."""
+    for name in texts.names:
+        for clash in texts.clashes(name):
+            values = [{"by": "", "stamp": 0, "at": "", "value": version or None} for version in clash]
+            turns: Row = {"turns": []} if is_scoped(name) else {}
+            yield {"shape": "text", "name": local_name(name), "member": "", "values": values, **turns}
 
 
 def _not_undone(history: list[Record]) -> Row:
