@@ -83,8 +83,10 @@ class ReadNotes:
     def pack(self, place: Place, operation: str, noted: Noted) -> Iterator[tuple[str, bytes]]:
         """Yield the subjects and contents of the notes for these reads."""
         subject = f"{READS}{place} {tag(operation)}"
-        if others := [(key, value) for key, value in noted.items() if key[1] != TEXT]:
+        if others := [(key, value) for key, value in noted.items() if key[1] not in (TEXT, TAKEN)]:
             yield subject, msgpack.packb(others)
+        if taken := [(key, value) for key, value in noted.items() if key[1] == TAKEN]:  # which may be too large
+            yield subject, msgpack.packb(taken)
         for key in [key for key in noted if key[1] == TEXT]:
             yield subject, msgpack.packb([(key, [(number, self._once(text)) for number, text in noted[key]])])
 

@@ -21,7 +21,7 @@ from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence, Operation
 from actonce.features.replay.read_notes import TAKEN, Key, Noted, Place, ReadNotes, tag
 from actonce.features.replay.recorded import BEGINNING, MEMORY, SIGNALS, is_approval
-from actonce.features.replay.records import EFFECT, MAIN, STEP, WAIT, Pin, Record
+from actonce.features.replay.records import EFFECT, MAIN, POST, STEP, WAIT, Pin, Record
 from actonce_crdt import parse_ref
 
 BYTES_MAX = 64 * 1024
@@ -35,7 +35,7 @@ SKIPPABLE = "\0"
 """In place of a step's label, for code that a framework skips once it has recorded its next step."""
 
 _KEPT = f"{MEMORY} kept"
-_FRESH = f"{MEMORY} fresh"
+_SWITCHED = f"{MEMORY} switched"
 _INPUT: Key = ("", "input")
 """The digest of a step with a key, which its record lacks."""
 
@@ -56,7 +56,7 @@ class Reads:
         """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
         self._pins = history.pins
         self._notes = ReadNotes(history.reads, load)
-        self._fresh_pin = f"{_FRESH} {attempt}"
+        self._switch_pin = f"{_SWITCHED} {attempt}"
 
         self._values: dict[str, Noted] = {}
         """By the wait that followed them, until the run has come to that."""
@@ -84,6 +84,8 @@ class Reads:
         """Of those, the names that a finished operation may have been given."""
         self._served: set[str] = set()
         """The names for which it has been given older versions."""
+        self._replaced: set[str] = set()
+        self._taken: dict[str, dict[str, tuple[Any, ...]]] = {}
         if history.reads:
             self._inherit(history, reopened_epoch)
 
@@ -132,7 +134,7 @@ class Reads:
             return True
         if not is_harmless:
             self._harmless.discard(name)
-        elif name not in self._changed:
+        elif name not in self._changed and name not in self._replaced:
             self._harmless.add(name)
         self._changed.add(name)
         return False
@@ -148,7 +150,11 @@ class Reads:
 
     def is_released(self, name: str) -> bool:
         """Whether this attempt has failed with the recorded versions of the name, and so reads it anew."""
-        return self._has_pin(self._fresh_pin, name)
+        return self._switches(name) % 2 == 1
+
+    def _switches(self, name: str) -> int:
+        """How often this attempt has switched between the recorded and the current version: at most three times."""
+        return sum(pin.startswith(f"{self._switch_pin} ") and tag(name) in pin for pin in self._pins)
 
     def _has_pin(self, kind: str, name: str) -> bool:
         return any(pin.startswith(f"{kind} ") and tag(name) in pin for pin in self._pins)
@@ -157,9 +163,12 @@ class Reads:
         """Note a popped item, which another task may remove before a rerun."""
         self._new_versions.setdefault("", {}).setdefault((name, TAKEN), []).append(item)
 
-    def taken(self, name: str) -> set[tuple[Any, ...]]:
-        """The items that an earlier run has popped from here on."""
-        return {item for noted in self._notes_ahead() for item in noted.get((name, TAKEN), ())}
+    def taken(self, name: str) -> dict[str, tuple[Any, ...]]:
+        """The items that an earlier run has popped, in order and by member. The caller removes those that it pops."""
+        if name not in self._taken:
+            items = sorted(item for noted in self._notes_ahead() for item in noted.get((name, TAKEN), ()))
+            self._taken[name] = {item[0]: item for item in items}
+        return self._taken[name]
 
     def read_in_step(self, step: str, name: str, what: str, version: Any) -> None:
         """Note a read by a step's function, on which a later write of the handler may rest."""
@@ -189,7 +198,7 @@ class Reads:
     def matched(self, operation: Operation, record: Record) -> None:
         """The run has come to a recorded operation. Raises `Divergence` if it has come with other memory."""
         if self._changed and self._may_be_outdated(operation, record):
-            self.outdate()
+            self.outdate(is_asked=_is_asked(record))
         if record.group.scope or not (record.is_binding or self._ahead):
             return
         if record.has_outcome and tag(record.id) in self._with_reads:
@@ -208,7 +217,7 @@ class Reads:
 
     def begins(self, operation: Operation) -> None:
         """An operation outside any step is about to run. Queue the notes on what it may be given."""
-        renewed = {key: runs for key, runs in self._replayed.items() if key[0] in self._changed}
+        renewed = {key: runs for key, runs in self._replayed.items() if key[0] in self._changed - self._outdated}
         renewed = {key: runs for key, runs in renewed.items() if not self.is_released(key[0])}
         self._replayed = {}
         self._queue(Place.RENEWED, operation.id, {(name, TAKEN): [] for name, _ in renewed} | renewed)
@@ -232,7 +241,7 @@ class Reads:
             self.unwritten.extend(self._notes.pack(place, operation, noted))
 
     def _may_be_outdated(self, operation: Operation, record: Record) -> bool:
-        """Whether it has finished, and cannot be shown to have had this input. A changed approval has its own rules."""
+        """Whether it has finished, and cannot be shown to have had this input."""
         if not record.is_binding or record.group.type == WAIT or operation.is_built_in or operation.may_differ:
             return False
         if record.group.type == STEP and operation.has_key:
@@ -241,28 +250,40 @@ class Reads:
         if record.group.type in (STEP, EFFECT):
             has_same_objects = operation.surrounding_words == record.surrounding_words
             return not (operation.is_all_data and has_same_objects and operation.has_input_of(record))
-        wait = record.sealed_by
-        is_asked = wait is not None and (wait.event or is_approval(wait.group.target.removeprefix(SIGNALS)))
-        return not (is_asked or operation.has_input_of(record))
+        return not operation.has_input_of(record)
 
     # Restarts
 
-    def outdate(self) -> None:
-        """A finished operation may rest on what has changed. Raises `Divergence` if that could lose anything."""
+    def outdate(self, *, is_asked: bool = False) -> None:
+        """A finished operation may rest on what has changed. Raises `Divergence` if that could lose anything.
+
+        Args:
+            is_asked: it shows what is to be approved. Unless the handler changes the name, the rules of approvals apply.
+        """
         self._outdated |= self._changed
-        if (restart := self._keep(self._changed - self._harmless)) is not None:
+        names = self._changed & self._replaced if is_asked else self._changed - self._harmless
+        if (restart := self._keep(names)) is not None:
             raise restart
 
     def replaces(self, name: str) -> None:
         """The run replaces or removes a part of this name. Raises `Divergence` as `outdate` does."""
         self._harmless.discard(name)
-        if name in self._outdated and (restart := self._keep([name])) is not None:
+        self._replaced.add(name)
+        read_in_steps = (key[0] for step, _ in self._skipped for key in self._notes.versions[Place.INSIDE, step])
+        is_outdated = name in self._outdated or (name in self._changed and name in read_in_steps)
+        if is_outdated and (restart := self._keep([name])) is not None:
             raise restart
+        if self._switches(name) == 1:
+            raise self._switch("its error may not have come from the memory that it had read", [name])
 
-    def release(self, replaced: Collection[str]) -> None:
+    def release(self) -> None:
         """The handler has failed, and may be waiting for what was hidden from it. Raises `Divergence` to show that."""
-        if names := self._served.difference(replaced):
-            raise _restart("it has failed with the memory that it had read before", self._fresh_pin, names)
+        if names := self._served - self._replaced:
+            raise self._switch("it has failed with the memory that it had read", names)
+
+    def _switch(self, why: str, names: Collection[str]) -> Divergence:
+        first = min(map(self._switches, names))
+        return _restart(why, f"{self._switch_pin} {first}", [name for name in names if self._switches(name) == first])
 
     def cure(self, cause: Divergence | None = None) -> Divergence | None:
         """Return how the run starts again with recorded reads, if it has had others, which may explain `cause`."""
@@ -323,6 +344,12 @@ class Reads:
         if values and not self.has_versions:
             return [(wait, msgpack.packb(list(values.items())))]
         return list(self._notes.pack(Place.WAIT, wait, values))
+
+
+def _is_asked(record: Record) -> bool:
+    """Whether it is a post that leads up to an approval."""
+    wait = record.sealed_by if record.group.type == POST else None
+    return wait is not None and bool(wait.event or is_approval(wait.group.target.removeprefix(SIGNALS)))
 
 
 def _restart(why: str, kind: str, names: Collection[str]) -> Divergence:
