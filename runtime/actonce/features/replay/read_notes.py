@@ -18,7 +18,7 @@ from actonce_crdt.step import READS
 
 TEXT = "t"
 TAKEN = "taken"
-"""The list items that the handler has popped."""
+"""The items that the handler has popped, and the single values that it has deleted."""
 
 Key = tuple[str, str]
 """A name in memory, and what is read of it."""

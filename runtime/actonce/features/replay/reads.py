@@ -258,7 +258,7 @@ class Reads:
         """A finished operation may rest on what has changed. Raises `Divergence` if that could lose anything.
 
         Args:
-            is_asked: it shows what is to be approved. Unless the handler changes the name, the rules of approvals apply.
+            is_asked: it shows what is to be approved. Unless the handler changes the name, the approval decides.
         """
         self._outdated |= self._changed
         names = self._changed & self._replaced if is_asked else self._changed - self._harmless
