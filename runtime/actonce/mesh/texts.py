@@ -105,6 +105,8 @@ class Texts:
         appended = revision.text[len(base.text) :]
         if revision.pieces == ((0, len(base.text)), appended):  # as exact on an old version as on any other
             pieces: tuple[Piece, ...] = ((0, len(present.text)), appended)
+        elif not revision.text and present.text.startswith(base.text):  # a clear leaves what was appended since
+            pieces = ((len(base.text), len(present.text)),)
         elif self._ledger.mesh_version >= HISTORY_VERSION:
             return self.document.plan_rewrite(stored, base.text, revision.text)
         else:  # earlier releases read neither marks nor flags

@@ -54,6 +54,8 @@ class Reads:
         """The notes that must be written before the next operation runs."""
         self.round = 0
         """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
+        self.has_replayed_step = False
+        """Since the last wait."""
         self._pins = history.pins
         self._notes = ReadNotes(history.reads, load)
         self._switch_pin = f"{_SWITCHED} {attempt}"
@@ -176,12 +178,12 @@ class Reads:
         self._last_reads[name, what] = None
         self._new_versions.setdefault(step, {}).setdefault((name, what), [(0, version)])
 
-    def last_read(self, name: str, what: str) -> Any:
+    def last_read(self, name: str, what: str, *, spans_waits: bool = True) -> Any:
         """The recorded version on which the run's work rests, or None. A removal takes no more than that."""
         if (name, what) in self._last_reads:
             return self._last_reads[name, what]
         version, its_round = self.of_skipped_steps(name, what) or (None, -1)
-        return version if its_round == self.round else None
+        return version if spans_waits or its_round == self.round else None
 
     def of_skipped_steps(self, name: str, what: str) -> tuple[Any, int] | None:
         """The latest such read by a step that this run has replayed, and the `round` of that step."""
@@ -201,6 +203,7 @@ class Reads:
             self.outdate(is_asked=_is_asked(record))
         if record.group.scope or not (record.is_binding or self._ahead):
             return
+        self.has_replayed_step |= record.has_outcome and record.group.type == STEP and not operation.is_built_in
         if record.has_outcome and tag(record.id) in self._with_reads:
             self._skipped.append((tag(record.id), self.round))
             for key in self._notes.versions[Place.INSIDE, tag(record.id)]:
@@ -338,6 +341,7 @@ class Reads:
         """Return the note, if any, for the values since the last wait. What the handler replaces is left out."""
         values = {key: value for key, value in self._new_values.copy().items() if not is_written(key[0])}
         self.round += not (is_approval and self._served)
+        self.has_replayed_step = False
         self._values.pop(tag(wait), None)
         self._new_values = {}
         self._room = BYTES_MAX
