@@ -28,7 +28,7 @@ class Hunk(NamedTuple):
 def hunks(old: Sequence[str], new: Sequence[str]) -> list[Hunk]:
     """List the changes that make `new` of `old`, in order."""
     shared = set(old).intersection(new)
-    found = []
+    found: list[Hunk] = []
     stop = right = 0
     while True:  # items that only one side has need no search
         size = _equal_items(old, new, stop, right)
@@ -45,9 +45,12 @@ def _slid(old: Sequence[str], found: list[Hunk]) -> list[Hunk]:
     made = found[:1]
     for hunk in found[1:]:
         last = made[-1]
-        stop = last.stop + hunk.stop - hunk.start
-        if not hunk.new and old[last.stop : hunk.start] == old[stop : hunk.stop]:
-            made[-1] = Hunk(last.start, stop, last.new)
+        deleted = hunk.stop - hunk.start
+        by = int(last.start == last.stop and deleted > 1) if hunk.new else deleted
+        if by and old[last.stop : hunk.start] == old[last.stop + by : hunk.start + by]:
+            made[-1] = Hunk(last.start, last.stop + by, last.new)
+            if hunk.new:
+                made.append(Hunk(hunk.start + by, hunk.stop, hunk.new))
         else:
             made.append(hunk)
     return made

@@ -26,6 +26,7 @@ SPLICES_MAX = 512
 _REPLACED = 251
 _DELETED = 252
 """The widths of the two kinds of mark. A tombstone's width costs nothing, and other edits hardly ever leave these."""
+_MID_LINE = re.compile(r"(?<=[ \u3002])[^\n]")
 _SENTENCE_END = re.compile(r"(?<=\n)|(?<=[^\W\d]{3}[.!?] )(?=\S)|(?<=\u3002)(?=\S)")
 
 Clash = tuple[str, ...]
@@ -135,14 +136,15 @@ class Rivals:
         for rivals in self._locate(stored):
             versions = {start: stored[start:stop] for start, stop, _ in rivals}
             for (start, stop, _), (later, end, _) in combinations(rivals, 2):
-                sentences = _sentences(stored[later:end])
-                own = middle(sentences, _sentences(stored[start:stop]))
-                repeated.append((later, later + len("".join(sentences[: own.start]))))
-                repeated.append((end - len("".join(sentences[own.stop :])), end))
+                lines = stored[later:end].splitlines(keepends=True)
+                own = middle(lines, stored[start:stop].splitlines(keepends=True))
+                repeated.append((later, later + len("".join(lines[: own.start]))))
+                if not (own.new and own.stop):  # they differ only by added lines
+                    repeated.append((end - len("".join(lines[own.stop :])), end))
                 if own.start or not own.stop:
                     versions.pop(later, None)
             orphans = [stop for _, stop, was_deleted in rivals if was_deleted]
-            breaks |= {stop for stop in orphans[-1:] if "\n" not in stored[stop - 1 : stop + 1]}
+            breaks |= {stop for stop in orphans[-1:] if _MID_LINE.match(stored, stop)}
             if orphans or len(versions) > 1:
                 clashes.append((rivals[0][0], (*versions.values(), *([""] if orphans else []))))
         hidden = Ranges.of(repeated)

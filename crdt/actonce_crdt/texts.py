@@ -134,7 +134,7 @@ class _Root:
             doc.get(ROOT_PREFIX + self.flag, type=Text).insert(0, "1")
         elif self.is_flagged and not is_flagged:
             doc.get(ROOT_PREFIX + self.flag, type=Text).clear()
-        text = doc.get(ROOT_PREFIX + self.name, type=Text)
+        text: Text = doc.get(ROOT_PREFIX + self.name, type=Text)
         apply_changes(text, self.stored, [Change(at, stop - at, new) for at, stop, (new,) in reversed(self.fixes)])
         return text
 

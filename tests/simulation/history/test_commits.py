@@ -414,3 +414,19 @@ def test_a_planted_bug_is_caught(scenario, owner, name, bug, bug_patch):
     bug_patch.setattr(owner, name, bug)
     with pytest.raises(AssertionError):
         run(scenario)
+
+
+def test_a_rewrite_that_two_replicas_publish_counts_once():
+    def log(ctx):
+        notes = ctx.memory.text("notes")
+        notes.set(f"{notes}\npaid".replace("40", "50") if str(notes) else "fee 40")
+
+    async def scenario():
+        shop = await Shop(log).open()
+        await shop.call(log)
+        await shop.result(await shop.cut_at(Done, log), on="b")
+        await shop.settle()
+        assert [engine.texts.read("notes").text for engine in shop.live()] == ["fee 50\npaid"] * 3
+        assert shop.engine("b").texts.clashes("notes") == []
+
+    run(scenario)

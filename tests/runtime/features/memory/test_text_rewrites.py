@@ -6,10 +6,10 @@ import pytest
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
-from tests.simulation.history.test_commits import Shop
 
 from actonce import Agent
-from actonce_crdt import Done
+from actonce.model.writes import Revision
+from actonce_crdt import Version
 
 NOTES = "- Ann lives in Bern\n- The fee is 40\n- The rent is 700"
 EDITS = [{"Bern": "Oslo", "40": "50", "700": "800"}, {"40": "50", "700": "900"}]
@@ -76,17 +76,13 @@ def test_a_mesh_of_the_last_version_merges_and_stores_nothing_hidden():
     run(scenario)
 
 
-def test_a_rewrite_that_two_replicas_publish_counts_once():
-    def log(ctx):
-        notes = ctx.memory.text("notes")
-        notes.set(f"{notes}\npaid".replace("40", "50") if str(notes) else "fee 40")
-
+@pytest.mark.parametrize(("pieces", "text", "expected"), [((), "", "b;"), (((0, 2), "b;"), "a;b;", "a;b;b;")])
+def test_a_clear_or_an_append_on_a_recorded_version_keeps_a_later_append(pieces, text, expected):
     async def scenario():
-        shop = await Shop(log).open()
-        await shop.call(log)
-        await shop.result(await shop.cut_at(Done, log), on="b")
-        await shop.settle()
-        assert [engine.texts.read("notes").text for engine in shop.live()] == ["fee 50\npaid"] * 3
-        assert await clashes(shop) == []
+        lab = MemoryLab()
+        engine = await lab.form()
+        await lab.do(lambda memory: memory.text("notes").append("a;b;"))
+        engine.memory.write([Revision("notes", Version("a;", -1), pieces, text, is_whole=True)], "")
+        assert str(lab.view().text("notes")) == expected
 
     run(scenario)
