@@ -11,16 +11,18 @@ MODEL = "x = await ctx.step('model', model, x)"
 EACH = "x = await asyncio.gather(*(ctx.step('model', model, item) for item in x))"
 OTHER = "await ctx.step('other', model, [])"
 POST = "await ctx.post('out', x)"
+CHILD = "await ctx.spawn('child', x)"
 SLEEP = "await ctx.sleep(0.8)"
 APPROVAL = "await ctx.wait_for('approval')"
 REGISTER = "x = ctx.memory['register']"
 TEXT = "x = str(text).split()"
 STORIES = {
-    "child": ["x = list(notes)", "notes.clear()", "await ctx.spawn('child', x)", APPROVAL, "add", "crash"],
+    "child": ["x = list(notes)", "notes.clear()", CHILD, APPROVAL, "add", "crash"],
     "new step before a write": [REGISTER, MODEL, "add", "crash", OTHER, "ctx.memory['register'] = x"],
     "error before a rewrite": [TEXT, MODEL, "add", "crash", OTHER, "error", "text.set(as_lines(x))"],
     "length of a text after a wait": [TEXT, SLEEP, MODEL, POST, "add", "crash", "text.delete(0, len(text))"],
     "look at a text before a rewrite": [TEXT, MODEL, SLEEP, "add", "crash", "if str(text): text.set(as_lines(x))"],
+    "deletion after a wait": [REGISTER, SLEEP, "del ctx.memory['register']", EACH, CHILD, "add", "crash"],
     "step for each field": ["x = [fields[key] for key in fields]", "fields.clear()", EACH, POST, "add", "crash"],
     "step for each item": ["x = list(notes)", "notes.clear()", EACH, POST, "add", "crash"],
     "step for each part": [REGISTER, "del ctx.memory['register']", EACH, POST, "add", "crash"],

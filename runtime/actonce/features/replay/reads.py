@@ -311,6 +311,7 @@ class Reads:
             self._has_other_values = True
             if MEMORY in self._pins:
                 self._stale.add(key)
+                self._outdated |= self._changed & {name}
                 return recorded
         stored = value[1] if isinstance(value, tuple) else value
         size = READ_BYTES + len(name) + len(what) + (len(stored) if isinstance(stored, bytes | str) else 0)
