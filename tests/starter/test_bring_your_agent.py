@@ -201,13 +201,15 @@ def test_a_crash_repeats_no_call_and_the_next_turn_has_the_history(port, model, 
 
 
 @pytest.mark.parametrize("library", BOTS)
-def test_a_crash_during_the_refund_fails_the_turn_and_refunds_once(port, model, library):
+def test_a_crash_during_the_refund_pauses_the_turn_and_refunds_once(port, model, library):
     harness, refunds = port(library)
     with harness as bot:
         bot.crash(at="during effect")
-        with pytest.raises(TaskFailed, match="EffectInDoubt"):
-            ask_for_refund(bot).result()
-    assert (refunds, len(model.requests)) == ([40], 2)
+        turn = ask_for_refund(bot)
+        assert len(model.requests) == 2
+        turn.resolve("posted")
+        assert turn.result() == "Answer 2."
+    assert refunds == [40]
 
 
 @pytest.mark.parametrize("library", BOTS)
@@ -276,8 +278,9 @@ def test_a_marked_mcp_tool_answers_and_is_not_repeated_after_a_crash(load, monke
         with Harness(load("app.bot").agent) as bot:
             assert bot.submit("reply", {"chat": "ada", "text": "a.md"}).result() == "written"
             bot.crash(at="during effect")
-            with pytest.raises(TaskFailed, match="EffectInDoubt"):
-                bot.submit("reply", {"chat": "ada", "text": "b.md"}).result()
+            turn = bot.submit("reply", {"chat": "ada", "text": "b.md"})
+            turn.resolve("posted", result="found on disk")
+            assert "found on disk" in turn.result()
     assert sys.modules["app.mine"].paths == ["a.md", "b.md"]
 
 
