@@ -46,7 +46,7 @@ def make_agent(_):
 
     @agent.task("pay")
     async def pay(ctx, payload):
-        await ctx.effect(Effect("bank", on_doubt="ask"), transfer)
+        return await ctx.effect(Effect("bank", on_doubt="ask"), transfer)
 
     return agent
 
@@ -102,6 +102,11 @@ def test_after_a_split_the_commands_cover_both_cells(cells, tmp_path):
     assert "0 cells list" in actonce("doubts resolve pay/none --posted", status=1)
     actonce(f"doubts resolve {doubts[0][1]} --posted")
     assert cells.call(paying.result, 60) is None
+
+    paying = cells.call(cells.home.submit, "pay", None, key=moving("", "again-{}".format))
+    ((cell, effect),) = next(rows for _ in range(ASKS_MAX) if (rows := listed("doubts list")))
+    actonce(f"doubts resolve {effect} --posted --result 7")
+    assert (cell, cells.call(paying.result, 60)) == ("two", 7)
 
 
 @pytest.mark.slow

@@ -1,7 +1,6 @@
 """What a chat shows while its turn waits an outage out, and what its user can do meanwhile."""
 
 import asyncio
-from contextlib import aclosing
 from dataclasses import replace
 from datetime import timedelta
 
@@ -9,12 +8,11 @@ import pytest
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, read_events
 from tests.simulation.chats.ui_pages import Page, screen
+from tests.simulation.chats.watched_pages import WatchedPage
 
 from actonce import Agent
 from actonce.server.http.chats.conversation import UNAVAILABLE
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
-
-QUERY = "failover=true&delays=true"
 
 
 class Cafe:
@@ -64,31 +62,6 @@ class Cafe:
         if is_down:
             raise ConnectionError("secret")
         return f"Answer to {text}"
-
-
-class WatchedPage(Page):
-    """Asks to be told of delays, as the browser module does."""
-
-    def read(self, query=""):
-        return super().read(f"{query}&{QUERY}")
-
-    async def _post(self, continued=None, **fields):
-        body = {"id": self.chat, "messages": self.messages, **fields}
-        await self._read(await self.user.request(f"POST /ai-sdk/reply?{QUERY}", body), continued)
-
-    async def shown(self):
-        await self.load()
-        lines = zip(screen(self.messages), self.messages, strict=True)
-        return [f"{line} (delayed)" if one.get("metadata", {}).get("delayed") else line for line, one in lines]
-
-    async def next_attempt(self):
-        """Follow the chat's changes until the next attempt runs, and return its chunks."""
-        changes = await self.user.request("GET /chat-reminders/reply/ada?changes=true")
-        async with asyncio.timeout(100), aclosing(changes.stream) as parts:
-            async for part in parts:
-                if b"version" in part and (await self.load())["running"]:
-                    break
-        return await read_events(await self.user.request(f"GET /ai-sdk/reply/ada/stream?{QUERY}"))
 
 
 def test_a_delayed_answer_is_shown_on_every_replica_and_after_a_failover():

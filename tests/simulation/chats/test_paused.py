@@ -6,7 +6,7 @@ from contextlib import aclosing
 import pytest
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, person
-from tests.simulation.chats.test_outages import WatchedPage
+from tests.simulation.chats.watched_pages import WatchedPage
 
 from actonce import Agent, Effect, SinkRefused, idempotency_key
 
@@ -94,6 +94,34 @@ def test_a_chat_goes_on_after_its_paused_turn_is_stopped():
         assert "an action had already been started" in stopped
         assert (answer, len(shop.orders)) == ("Hello", 1)
         assert "secret" in (await shop.operator.ask("GET /doubts"))[0]["error"]
+
+    run(scenario)
+
+
+class SlowShop(Shop):
+    """Takes an order and never answers, but can look it up."""
+
+    async def reply(self, ctx, message):
+        await ctx.effect(Effect("buy", lookup=self.find, timeout=10), self.buy, "tea")
+
+    async def buy(self, item):
+        self.orders.append(idempotency_key())
+        await asyncio.Event().wait()
+
+    async def find(self, key):
+        return key in self.orders
+
+
+def test_stop_during_an_order_that_can_be_looked_up_needs_no_operator():
+    async def scenario():
+        shop = SlowShop()
+        page = await shop.open()
+        await page.user.send("buy")
+        await asyncio.sleep(2)
+        await page.user.ask("POST /ai-sdk/reply/ada/stop", {})
+        await asyncio.sleep(60)
+        assert [row["state"] for row in await shop.operator.ask("GET /posts")] == ["posted"]
+        assert (await shop.operator.ask("GET /doubts"), len(shop.orders)) == ([], 1)
 
     run(scenario)
 

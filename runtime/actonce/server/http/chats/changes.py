@@ -102,7 +102,7 @@ def _outline(turn: ChatTurn) -> object:
     ending = None if turn.done is None else [turn.done.stamp, sorted(passage_notes(turn.steps))]
     outline = [turn.task, state, turn.merged_into, [one.key for one in turn.pending], turn.decisions, notes, ending]
     if turn.delayed_by == "doubt":  # its text is stored after its doubt
-        outline.append(sum(map(len, passage_notes(turn.steps).values())))
+        outline.append(sorted(map(len, passage_notes(turn.steps).values())))
     return [*outline, turn.outage, turn.failed_attempts] if turn.outage else outline
 
 
