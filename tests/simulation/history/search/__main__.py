@@ -26,13 +26,14 @@ def parse_arguments():
     parser.add_argument("--every", action="store_true", help="try every point instead of a sample")
     parser.add_argument("--voters", type=int, choices=(1, 3, 5), help="by default, each seed chooses 3 or 5")
     parser.add_argument("--lose-answers", action="store_true", help="let a call fail after its service has acted")
+    parser.add_argument("--on-doubt", choices=("pause", "ask"), help="use unreliable services, and this policy")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="print this trial of the first program")
     return parser.parse_args()
 
 
 def subject_of(arguments, seed):
-    return Subject(seed, voters=arguments.voters, loses_answers=arguments.lose_answers)
+    return Subject(seed, voters=arguments.voters, loses_answers=arguments.lose_answers, on_doubt=arguments.on_doubt)
 
 
 def show(arguments):

@@ -5,6 +5,8 @@ import linecache
 import zlib
 from functools import lru_cache
 
+from tests.simulation.history.search.doubt_programs import OPTIONS
+from tests.simulation.history.search.doubt_services import UnreliableSink
 from tests.simulation.history.search.evidence import reason
 from tests.simulation.history.search.services import ServiceSink
 
@@ -36,8 +38,19 @@ def load(mesh, world):
         mesh.request_signal(ctx.task, name, delay_s)
         return name
 
+    def client_of(service):
+        async def send(request):
+            return await mesh.services.call(world, service, request, idempotency_key(), is_post=False)
+
+        return send
+
+    def report_failure(request, error):
+        mesh.services.report_failure(world, request, error)
+
     given = (ask, act, look_up, request_signal, reason, Effect, EffectInDoubt, WaitTimeout)
     namespace = {"__name__": "generated"} | {value.__name__: value for value in given}
+    namespace |= {service: client_of(service) for service in OPTIONS}
+    namespace |= {"report_failure": report_failure, "wait_for": asyncio.wait_for}
     exec(compiled(mesh.program.source), namespace)
     return namespace
 
@@ -45,11 +58,15 @@ def load(mesh, world):
 def make_agent(mesh, world):
     program = mesh.program
     handlers = load(mesh, world)
-    agent = Agent("shop", guard="majority", replay=program.replay)
+    agent_policy = {"on_doubt": "pause"} if program.on_doubt == "pause" else {}
+    task_policy = {"on_doubt": "ask"} if program.on_doubt == "ask" else {}
+    agent = Agent("shop", guard="majority", replay=program.replay, **agent_policy)
+    for service in OPTIONS if program.on_doubt else ():
+        agent.sink(service, UnreliableSink(mesh.services, world, service))
     agent.sink("out", ServiceSink(mesh.services, world))
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None
 
-    @agent.task("turn", retries=program.retries, conversation=conversation)
+    @agent.task("turn", retries=program.retries, conversation=conversation, **task_policy)
     async def turn(ctx, key):
         await world.alive()
         number = int(key.removeprefix("turn"))
@@ -59,7 +76,7 @@ def make_agent(mesh, world):
         mesh.has_returned[number].set()
         return result
 
-    @agent.task("child")
+    @agent.task("child", **task_policy)
     async def child(ctx, word):
         await world.alive()
         mesh.evidence.children.add(word)

@@ -38,6 +38,8 @@ class Evidence:
     results: dict[str, list] = field(default_factory=lambda: defaultdict(list))
     """By a task's key, each different `(ok, value)` that a replica told."""
     replicas: dict[str, FinalState] = field(default_factory=dict)
+    false_failures: list[str] = field(default_factory=list)
+    """The errors that handlers got for actions that happened."""
     has_faults: bool = False
 
 

@@ -8,6 +8,7 @@ from functools import partial
 
 from tests.runtime.harness import Lab, dice
 from tests.simulation.history.search.agents import CONVERSATION, make_agent
+from tests.simulation.history.search.doubt_services import UnreliableServices
 from tests.simulation.history.search.evidence import COMMON_NAMES, PRIVATE_NAMES, Answer, Evidence, FinalState, reason
 from tests.simulation.history.search.faults import Faults
 from tests.simulation.history.search.programs import TURNS
@@ -47,13 +48,18 @@ class Mesh(Lab):
     def __init__(self, seed, program, setup, plan_at):
         names = "abcde"[: setup.voters]
         settings = EARLY_ARCHIVE if setup.archives_early else SETTINGS
+        if program.gives_up:
+            settings = replace(settings, effect_attempts_max=3)
         super().__init__(lambda world, feed: make_agent(self, world), names, settings, seed, roster=tuple(names))
         self.one_host = False
         self.rng = dice(seed, "users")
         self.program = program
         self.evidence = Evidence()
         self.faults = Faults(self, plan_at)
-        self.services = Services(self, loses_answers=setup.loses_answers)
+        if program.on_doubt:
+            self.services = UnreliableServices(self, seed)
+        else:
+            self.services = Services(self, loses_answers=setup.loses_answers)
         self.requests = []
         self.log = []
         self.turn = 0
@@ -82,12 +88,15 @@ class Mesh(Lab):
         """Run the program, fill in the evidence, and return whether all tasks have finished."""
         await self.form()
         await self.sure(lambda: all(map(self.has_full_roster, self.live())))
+        operator = self.loop.create_task(self.services.operate()) if self.program.on_doubt else None
         has_finished = True
         try:
             async with asyncio.timeout(LIMIT_S):
                 await self.run_tasks()
         except TimeoutError:
             has_finished = False
+        if operator is not None and operator.done():
+            operator.result()
         for engine in self.live():
             for key in self.tasks:
                 self.ask_result(engine, key)

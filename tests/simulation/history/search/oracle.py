@@ -3,6 +3,8 @@
 Each handler runs once, on plain data, without replay. A call gets one of the answers that a real call with the same
 input gave. A wait with a timeout may also time out. After a fault, an effect without a lookup may also be in doubt,
 whether it has acted or not. All combinations are tried.
+
+An unreliable service gives an action only two possible ends: it happens once and returns, or it is declined.
 """
 
 import copy
@@ -10,6 +12,7 @@ from collections import Counter
 from dataclasses import dataclass
 from functools import lru_cache
 
+from tests.simulation.history.search.doubt_programs import OPTIONS
 from tests.simulation.history.search.evidence import COMMON_NAMES, PRIVATE_NAMES, reason
 from tests.simulation.history.search.plain_memory import PlainMemory
 from tests.simulation.history.search.programs import TURNS
@@ -35,12 +38,16 @@ class Effect:
     key: str | None = None
     lookup: object = None
     timeout: float | None = None
+    refusals: tuple = ()
+    dedupe_window: str | None = None
 
 
 @lru_cache(maxsize=1)
 def load(source):
     namespace = {"Effect": Effect, "EffectInDoubt": EffectInDoubt, "WaitTimeout": WaitTimeout, "reason": reason}
-    namespace |= dict.fromkeys(("ask", "act", "look_up"), "never called")
+    namespace |= dict.fromkeys(("ask", "act", "look_up", *OPTIONS), "never called")
+    namespace["wait_for"] = lambda action, limit_s: action
+    namespace["report_failure"] = lambda request, error: None
     namespace["request_signal"] = lambda ctx, name, delay_s: name
     exec(source, namespace)
     return namespace
@@ -119,10 +126,11 @@ class PlainRun:
     async def step(self, name, function, word=None, failing_calls=()):
         return await function() if word is None else self.answer(word)
 
-    async def effect(self, effect, function, word):
+    async def effect(self, effect, function, request):
+        word = request.partition("~")[0]
         if word in self.evidence.effects:  # otherwise no call has succeeded, and only errors are left to choose
             self.effects.append(word)
-        may_doubt = self.evidence.has_faults and effect.lookup is None
+        may_doubt = self.evidence.has_faults and effect.lookup is None and not self.program.on_doubt
         return self.answer(word, EffectInDoubt() if may_doubt else None)
 
     async def wait_for(self, name, **options):
@@ -132,7 +140,7 @@ class PlainRun:
         pass
 
     async def post(self, sink, body, key=None):
-        self.posts.append(body)
+        self.posts.append(body.partition("~")[0])
 
     async def spawn(self, kind, word, key=None):
         self.children.append(word)
@@ -220,4 +228,5 @@ def judge(program, evidence):
         differences = list(compare(run, evidence))
         if closest is None or len(differences) < len(closest):
             closest = differences
-    return [*closest, *compare_replicas(evidence)]
+    misreports = [Difference("false failure", text) for text in evidence.false_failures]
+    return [*misreports, *closest, *compare_replicas(evidence)]

@@ -113,6 +113,10 @@ class Program:
     targets: tuple[str, ...]
     """The keys of waiting tasks that a turn may cancel."""
     bystanders: tuple[Bystander, ...]
+    on_doubt: str | None = None
+    """The agent's policy, if its services are unreliable."""
+    gives_up: bool = False
+    """Whether the tries of an action may run out, and an operator may give it up."""
 
 
 def indented(lines):

@@ -4,16 +4,21 @@ import random
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import groupby
+from unittest.mock import patch
 
 from tests.runtime.harness import run
+from tests.simulation.history.search.doubt_programs import DoubtGenerator
 from tests.simulation.history.search.mesh import Mesh
 from tests.simulation.history.search.oracle import Difference, judge
 from tests.simulation.history.search.plans import Plan, Point, every_plan, sample_plans
 from tests.simulation.history.search.programs import Generator
 
+from actonce.features.effects import pauses
 from actonce.lab.sim.run import quiet_handlers
 
 TRIALS = 17
+POLL_S = 0.2
+"""The shortest pause for a doubt. It is scaled down like the times of `mesh.SETTINGS`."""
 
 
 @dataclass(frozen=True)
@@ -38,10 +43,10 @@ class Trial:
 class Subject:
     """The program and the mesh of one seed."""
 
-    def __init__(self, seed, *, voters=None, loses_answers=False):
+    def __init__(self, seed, *, voters=None, loses_answers=False, on_doubt=None):
         rng = random.Random(f"setup/{seed}")
         self.seed = seed
-        self.program = Generator(seed).program()
+        self.program = (DoubtGenerator(seed, on_doubt) if on_doubt else Generator(seed)).program()
         self.setup = Setup(
             archives_early=rng.random() < 0.3, voters=voters or rng.choice((3, 3, 3, 5)), loses_answers=loses_answers
         )
@@ -69,7 +74,9 @@ class Subject:
 
     async def play(self, plan_at):
         mesh = Mesh(self.seed, self.program, self.setup, plan_at)
-        if await mesh.play():
+        with patch.object(pauses, "POLL_S_MIN", POLL_S):
+            has_finished = await mesh.play()
+        if has_finished:
             differences = judge(self.program, mesh.evidence)
         else:
             open_tasks = {engine.me.name: engine.ledger.tasks.open() for engine in mesh.live()}
