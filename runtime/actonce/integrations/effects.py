@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import inspect
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, Union, get_type_hints, overload
 
 import anyio.from_thread
 import anyio.lowlevel
 
-from actonce import ConfigError, Context, Effect, SyncContext, current_context
+from actonce import ConfigError, Context, Duration, Effect, SyncContext, current_context
 from actonce.integrations.handler_loop import run_async, run_blocking
-from actonce.integrations.lost_answers import doubting
+from actonce.integrations.lost_answers import doubting, framework_refusals, is_pausing
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 OnDoubt = Literal["raise", "ask", "resend", "skip"]
+
+CONFIRMED = "The action was carried out, but its result is not available."
+"""What a tool returns under `on_doubt="pause"` if its effect has happened and has left no result."""
+_RETURNED_NONE = "<the function returned None>"
+"""The receipt that tells a tool's own None from the None that `Context.effect` returns for an unknown result."""
 
 _MARK = "__actonce_effect__"
 _RUN_CONTEXTS = {
@@ -75,9 +81,7 @@ def guarding_tool() -> AbstractContextManager[None]:
 class EffectCall:
     """One call of a marked function."""
 
-    name: str
-    options: Callable[..., Effect]
-    """Makes its `Effect` from the remaining options, such as `key`."""
+    options: Effect
     function: Callable[..., Any]
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
@@ -96,6 +100,24 @@ def performing(performer: Performer) -> Iterator[None]:
         yield
     finally:
         _performer.reset(token)
+
+
+def options_of_call(declared: Effect, *, key: str | None = None, returns: Any = None) -> Effect:
+    """Copy a tool's options for one call. Its key defaults to the next key of the tool call that runs here, if any."""
+    call = _tool_call.get()
+    options = copy.copy(declared)
+    options.key = key or (None if call is None else call.next_key(declared.name))
+    options.returns = returns
+    options.refusals = (*declared.refusals, *framework_refusals())
+    return options
+
+
+def return_annotation(function: Callable[..., Any]) -> Any:
+    """Return the type of a function's result: `Any` if it has none, and None if its annotations cannot be read."""
+    try:
+        return get_type_hints(function, include_extras=True).get("return", Any)
+    except Exception:  # annotations are the user's code
+        return None
 
 
 def make_effect(
@@ -130,6 +152,10 @@ def effect(
     on_doubt: OnDoubt | None = None,
     lookup: Callable[[str], Any] | None = None,
     timeout: str | float | None = None,
+    refusals: type[Exception] | Iterable[type[Exception]] = (),
+    dedupe_window: Duration | None = None,
+    lookup_lag: Duration = 0,
+    short_key: bool = False,
 ) -> Callable[[_Function], _Function]: ...
 def effect(
     function: Callable[..., Any] | None = None,
@@ -139,19 +165,25 @@ def effect(
     on_doubt: OnDoubt | None = None,
     lookup: Callable[[str], Any] | None = None,
     timeout: str | float | None = None,
+    refusals: type[Exception] | Iterable[type[Exception]] = (),
+    dedupe_window: Duration | None = None,
+    lookup_lag: Duration = 0,
+    short_key: bool = False,
 ) -> Any:
     """Make a tool an effect, so that it is not repeated if its replica dies while it runs.
 
     Put it on the plain function, sync or async, below the framework's own decorator. In a task, each call goes through
     `Context.effect`, and can read `actonce.idempotency_key()`. Outside a task, the function is simply called.
 
-    Once a call is in doubt, its task begins no effect with the same name or the same arguments, unless the code that
-    catches the error names `EffectInDoubt`. So no retry, fallback or model acts twice. In an exact agent, a call is
-    also in doubt if the function raises an error that comes from a timeout or a reset connection.
+    With `Agent(on_doubt="pause")`, a call in doubt pauses its task. The errors by which a framework's tool declines a
+    call, such as `ToolException` and `ModelRetry`, are refusals unless they come from a lost answer or a 5xx.
+
+    In other agents it raises `EffectInDoubt`, and the task begins no effect that could repeat it, unless the code that
+    catches the error names that class. In an exact agent, a timeout or a closed connection is such a doubt too.
 
     Args:
         name: the effect's name. It defaults to the function's.
-        on_doubt, lookup, timeout: as in `Effect`.
+        on_doubt, lookup, timeout, refusals, dedupe_window, lookup_lag, short_key: as in `Effect`.
 
     Raises:
         ConfigError: an option is invalid, or the marker is on something other than a plain function.
@@ -159,10 +191,17 @@ def effect(
 
     def mark(function: Callable[..., Any]) -> Callable[..., Any]:
         _check_plain(function)
-        options = functools.partial(
-            Effect, name or function.__name__, on_doubt=on_doubt, lookup=lookup, timeout=timeout
+        options = Effect(
+            name or function.__name__,
+            on_doubt=on_doubt,
+            lookup=lookup,
+            timeout=timeout,
+            refusals=refusals,
+            dedupe_window=dedupe_window,
+            lookup_lag=lookup_lag,
+            short_key=short_key,
         )
-        marked = _Marked(function=function, name=options().name, options=options)
+        marked = _Marked(function=function, options=options)
 
         @functools.wraps(function)
         def call_sync(*args: Any, **kwargs: Any) -> Any:
@@ -191,46 +230,51 @@ def _check_plain(function: object) -> None:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Marked:
     function: Callable[..., Any]
-    name: str
-    options: Callable[..., Effect]
+    options: Effect
 
     def call_sync(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         context = current_context()
         if context is None:
             return self.function(*args, **kwargs)
-        function = self._function_in(context)
+        function, returns = self._prepare(context)
         if performer := _performer.get():
             return run_blocking(functools.partial(performer, self._describe(function, args, kwargs)))
-        options = self._next_options()
+        options = options_of_call(self.options, returns=returns)
         with context._repeat_guard.effect(options):
             if isinstance(context, SyncContext):
-                return make_effect(context, options, function, args, kwargs)
-            return run_blocking(lambda ctx: make_effect(ctx, options, function, args, kwargs))
+                return _result(options, make_effect(context, options, function, args, kwargs))
+            return _result(options, run_blocking(lambda ctx: make_effect(ctx, options, function, args, kwargs)))
 
     async def call_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         context = current_context()
         if context is None:
             return await self.function(*args, **kwargs)
-        function = self._function_in(context)
+        function, returns = self._prepare(context)
         if not isinstance(context, Context):
             function = _bound_to_this_loop(function)
         if performer := _performer.get():
             return await run_async(functools.partial(performer, self._describe(function, args, kwargs)))
-        options = self._next_options()
+        options = options_of_call(self.options, returns=returns)
         with context._repeat_guard.effect(options):
-            return await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs))
+            return _result(options, await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs)))
 
-    def _function_in(self, context: Context | SyncContext) -> Callable[..., Any]:
-        """Released programs retry after a timeout, so only an exact agent takes that for a doubt."""
-        return doubting(self.function) if context._is_exact else self.function
+    def _prepare(self, context: Context | SyncContext) -> tuple[Callable[..., Any], Any]:
+        """Return the function to call, and for a tool that pauses, a type that admits whatever settles its doubt."""
+        is_tool = _tool_call.get() is not None and _performer.get() is None  # a performer stores results itself
+        if is_tool and is_pausing(context, self.options) and (returns := return_annotation(self.function)) is not None:
+            function = doubting(self.function, context, self.options, for_none=_RETURNED_NONE)
+            return function, Union[returns, Any]  # noqa: UP007
+        return doubting(self.function, context, self.options), None
 
     def _describe(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> EffectCall:
-        return EffectCall(name=self.name, options=self.options, function=function, args=args, kwargs=kwargs)
+        return EffectCall(options=self.options, function=function, args=args, kwargs=kwargs)
 
-    def _next_options(self) -> Effect:
-        """Without an adapter there is no key, and the effect is identified as any other."""
-        call = _tool_call.get()
-        return self.options(key=None if call is None else call.next_key(self.name))
+
+def _result(options: Effect, receipt: Any) -> Any:
+    """Turn a receipt into the marked function's result. A model could take an unknown result's None for a failure."""
+    if receipt is None and options.returns is not None:
+        return CONFIRMED
+    return None if isinstance(receipt, str) and receipt == _RETURNED_NONE else receipt
 
 
 def _bound_to_this_loop(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -1,50 +1,70 @@
-"""Makes a tool's call in doubt if its request has timed out or lost its connection: the service may have acted."""
+"""Prepares the outcome of a marked function for the core, which knows no framework."""
 
 from __future__ import annotations
 
 import functools
 import inspect
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from actonce import ActonceError, SinkUnknown
+from actonce import Context, Effect, SinkUnknown, SyncContext
 
-_LOST = (TimeoutError, ConnectionResetError)
-"""HTTP clients and database drivers raise their own errors from these."""
+_REFUSALS = {
+    "langchain_core.tools.base": ("ToolException",),
+    "langgraph.errors": ("GraphBubbleUp",),
+    "pydantic_ai.exceptions": ("ModelRetry", "ToolFailed", "ApprovalRequired", "CallDeferred"),
+    "fastmcp.exceptions": ("ToolError",),
+}
 
 
-def doubting(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a function, sync or async, so that it raises `SinkUnknown` in place of such an error."""
+def framework_refusals() -> tuple[type[Exception], ...]:
+    """Return the errors by which a tool declines or defers a call, for the frameworks that are loaded."""
+    found = (getattr(sys.modules.get(module), name, None) for module, names in _REFUSALS.items() for name in names)
+    return tuple(filter(None, found))
+
+
+def is_pausing(context: Context | SyncContext, options: Effect) -> bool:
+    """Whether a doubt about this effect pauses its task."""
+    return context._pauses and options.on_doubt != "skip"
+
+
+def doubting(
+    function: Callable[..., Any], context: Context | SyncContext, options: Effect, *, for_none: str | None = None
+) -> Callable[..., Any]:
+    """Wrap a function, sync or async, so that it raises `SinkUnknown` for a doubt that the core would miss.
+
+    Args:
+        for_none: what to return in place of None.
+    """
+    if not context._pauses and not context._is_exact:  # released lenient programs retry after a timeout
+        return function
+    pauses = is_pausing(context, options)
 
     @functools.wraps(function)
     def call_sync(*args: Any, **kwargs: Any) -> Any:
-        with _as_unknown():
-            return function(*args, **kwargs)
+        with _as_unknown(pauses):
+            result = function(*args, **kwargs)
+        return for_none if result is None else result
 
     @functools.wraps(function)
     async def call_async(*args: Any, **kwargs: Any) -> Any:
-        with _as_unknown():
-            return await function(*args, **kwargs)
+        with _as_unknown(pauses):
+            result = await function(*args, **kwargs)
+        return for_none if result is None else result
 
     return call_async if inspect.iscoroutinefunction(function) else call_sync
 
 
 @contextmanager
-def _as_unknown() -> Iterator[None]:
+def _as_unknown(pauses: bool) -> Iterator[None]:
     try:
         yield
-    except ActonceError:  # such as `SinkRefused`, by which the function says that nothing has happened
-        raise
     except Exception as error:
-        if any(isinstance(one, _LOST) for one in _with_causes(error)):
+        if not pauses and Context._is_answer_lost(error):
             raise SinkUnknown(f"its answer was lost ({type(error).__name__})") from error
+        # The frameworks' MCP clients report a timeout with the same class as a refusal.
+        if pauses and isinstance(error, framework_refusals()) and Context._may_have_acted(error):
+            raise SinkUnknown(f"{type(error).__name__}: {error}") from error
         raise
-
-
-def _with_causes(error: BaseException | None) -> Iterator[BaseException]:
-    seen = set()
-    while error is not None and id(error) not in seen:
-        seen.add(id(error))
-        yield error
-        error = error.__cause__ or error.__context__

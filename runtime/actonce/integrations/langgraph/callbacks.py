@@ -71,6 +71,9 @@ class TaskWatcher(BaseCallbackHandler):
         """An untracked value that cannot be serialized is a resource, which its owner opens again after a resume."""
         if run_id in self._tasks:
             graph, task = self._tasks.pop(run_id)
+            for label, waiting_task in self._run.awaited_by.copy().items():
+                if waiting_task == task:  # a timeout has abandoned the effect's thread, so the handler is replayed
+                    self._run.context._repeat_guard._bar_label(label)
             with self._run.session.lock:
                 self._run.mutations.end(task)
             for key, value in _updates_in(outputs):

@@ -52,6 +52,12 @@ def enclosing_calls() -> list[str]:
     return [call.key for call in _enclosing_calls.get()]
 
 
+def enclosing_tool() -> Any:
+    """Return the tool of a `ToolNode` if its call is the innermost that runs here, or else None."""
+    calls = _enclosing_calls.get()
+    return calls[-1].tool if calls else None
+
+
 def put_in_store(run: Run, put: StorePut) -> None:
     """Write to the store for the work that runs here."""
     for call in _enclosing_calls.get():
@@ -83,7 +89,8 @@ class _Sender:
 class NodeCall:
     """One tool call or effect, in the node that has this config."""
 
-    def __init__(self, run: Run, config: RunnableConfig, name: str) -> None:
+    def __init__(self, run: Run, config: RunnableConfig, name: str, tool: Any = None) -> None:
+        self.tool = tool
         self._run = run
         self._uses = Counter[str]()
         self._checkpoints: dict[str, str] = config["configurable"]["checkpoint_map"]

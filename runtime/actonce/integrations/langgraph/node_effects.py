@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any
+from typing import Any, get_args, get_origin
 
 import msgspec
 from langgraph.errors import GraphInterrupt
 
 from actonce import ConfigError, Context
-from actonce.integrations.effects import EffectCall, make_effect
-from actonce.integrations.langgraph.calls import NodeCall, current_node, put_in_store
+from actonce.integrations.effects import CONFIRMED, EffectCall, make_effect, options_of_call, return_annotation
+from actonce.integrations.langgraph.calls import NodeCall, current_node, enclosing_tool, put_in_store, tasks_in
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import Run
+from actonce.integrations.lost_answers import is_pausing
 
 _ENVELOPE = "langgraph"
 _CHANGES = "changes"
@@ -27,14 +28,15 @@ _IS_TUPLE = "tuple"
 
 async def perform_effect(effect: EffectCall, context: Context) -> Any:
     """Make the call of a marked function in a durable run."""
+    name = effect.options.name
     node = current_node()
     if node is None:
         raise ConfigError(
-            f"the effect {effect.name!r} is not called by a node of the durable graph's own thread, so a takeover "
+            f"the effect {name!r} is not called by a node of the durable graph's own thread, so a takeover "
             "could not recognize it: call the inner graph without a thread_id, as a subgraph"
         )
     run, config = node
-    call = NodeCall(run, config, effect.name)
+    call = NodeCall(run, config, name)
     if call.is_finished:
         return call.recorded_result()
     with run.effect_under_way():
@@ -43,15 +45,21 @@ async def perform_effect(effect: EffectCall, context: Context) -> Any:
 
 async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall) -> Any:
     await call.enter()
-    options = effect.options(key=f"{call.key}.{call.pauses}", returns=Any)
+    options = options_of_call(effect.options, key=f"{call.key}.{call.pauses}", returns=Any)
     envelope = _Envelope(call, run)
+    label = f"{options.name}:{options.key}"
+    is_unguarded = is_pausing(context, options) and enclosing_tool() is None
     with context._repeat_guard.effect(options), call.running(), call.keeping_doubt():
+        if is_unguarded:
+            run.awaited_by[label] = tasks_in(call.config["configurable"]["checkpoint_ns"])[-1]
         try:
             outcome = await make_effect(context, options, envelope.around(effect.function), effect.args, effect.kwargs)
         except Exception:
             for changes in run.notes.recovered(call.key)[-1:]:
                 envelope.restore(changes)
             raise
+        finally:
+            run.awaited_by.pop(label, None)
         if isinstance(outcome, dict) and outcome.keys() >= {_ENVELOPE, _CHANGES}:
             envelope.restore(outcome[_CHANGES])
     answers = 0
@@ -63,8 +71,25 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
             call.pause()
             raise GraphInterrupt(tuple(value))
         outcome = tuple(value) if outcome.get(_IS_TUPLE) else value
+    elif context._pauses and (outcome is not None or options.on_doubt != "skip"):
+        outcome = _as_result_of(effect.function, outcome)
     call.finish(outcome, answers=answers)
     return outcome
+
+
+def _as_result_of(function: Callable[..., Any], receipt: Any) -> Any:
+    """Give a lookup's or an operator's receipt the form that LangChain expects, or it would report a failure."""
+    tool = enclosing_tool()
+    returns = return_annotation(function)
+    is_pair = get_origin(returns) is tuple and len(get_args(returns)) == 2 and ... not in get_args(returns)
+    if tool is not None and tool.response_format == "content_and_artifact":
+        own = filter(None, (getattr(tool, "func", None), getattr(tool, "coroutine", None)))
+        is_pair = is_pair or inspect.unwrap(function) in map(inspect.unwrap, own)
+    if receipt is None and (tool is not None or is_pair or returns is str):  # a node cannot return text
+        receipt = CONFIRMED
+    if not is_pair:
+        return receipt
+    return tuple(receipt) if isinstance(receipt, list) and len(receipt) == 2 else (receipt, None)
 
 
 class _Envelope:

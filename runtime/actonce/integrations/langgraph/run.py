@@ -120,6 +120,8 @@ class Run:
         self._writing: asyncio.Task[None] | None = None
         self._checkpoint_added = asyncio.Event()
         self._effects: set[asyncio.Event] = set()
+        self.awaited_by: dict[str, str] = {}
+        """By label, the task that waits for each running effect which could pause, and which no `ToolNode` guards."""
         self._previous = session.journals.get(self.thread.id)
         if self._previous is not None and self._previous.is_advancing:
             raise ConfigError(f"the thread {self.thread.id!r} is running already: await one call, then make the next")

@@ -70,7 +70,7 @@ def _recording(run_one: Callable[..., Any]) -> Callable[..., Any]:
             return run_one(node, tool_call, input_type, runtime)
         if (answer := _verdict(run, tool_call, runtime)) is not True:
             return denial(tool_call, answer)
-        call = NodeCall(run, runtime.config, _name_of(tool_call))
+        call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
         if call.is_finished:
             return call.recorded_result()
         with call.running(), guarding_tool():
@@ -90,7 +90,7 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
             return await run_one(node, tool_call, input_type, runtime)
         if (answer := _verdict(run, tool_call, runtime)) is not True:
             return denial(tool_call, answer)
-        call = NodeCall(run, runtime.config, _name_of(tool_call))
+        call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
         if call.is_finished:
             return call.recorded_result()
         with call.running(), guarding_tool():

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from agents import Runner
 
-from actonce import ConfigError, Context, SyncContext, current_context
+from actonce import ConfigError, Context, Effect, SyncContext, current_context
 from actonce.integrations.approvals import Approver
 from actonce.integrations.events import check_tool_details, emit
 from actonce.integrations.handler_loop import run_async, run_blocking
@@ -46,7 +46,7 @@ async def run(
     stream: bool | Callable[[Any], object] = False,
     tool_details: bool = False,
     approve: Approver | bool | None = wait_for_approval,
-    effects: Collection[str] = (),
+    effects: Collection[str | Effect] = (),
     key: object = None,
     **options: Any,
 ) -> Any:
@@ -62,7 +62,8 @@ async def run(
         tool_details: add the tools' arguments, results and error texts to the events of `stream=True`.
         approve: gets an `ApprovalRequest` for each call that needs approval. Only True approves it, and a text is the
             reason for a rejection. With None, an interrupted result is returned as `Runner.run` returns it.
-        effects: names of tools to treat as if they had `@effect`, such as those of an MCP server.
+        effects: names of tools to treat as if they had `@effect`, such as those of an MCP server. An `Effect` in
+            place of a name gives that tool its options, apart from `key` and `returns`.
         key: tells this run from others of the task. Only parallel runs whose input can differ in a replay need one.
         options: the other arguments of `Runner.run`.
 
@@ -109,7 +110,7 @@ def run_streamed(
     stream: bool | Callable[[Any], object] = False,
     tool_details: bool = False,
     approve: Approver | bool | None = wait_for_approval,
-    effects: Collection[str] = (),
+    effects: Collection[str | Effect] = (),
     key: object = None,
     **options: Any,
 ) -> StreamedRun:
@@ -229,7 +230,7 @@ class _Request:
     stream: bool | Callable[[Any], object]
     tool_details: bool
     approve: Approver | None
-    effects: Collection[str]
+    effects: Collection[str | Effect]
     key: object
     options: dict[str, Any]
     result: Any = None
@@ -242,7 +243,7 @@ class _Request:
         self._default_events = DefaultEvents(has_details=self.tool_details)
         if self.input is None:
             raise TypeError("a run needs an input")
-        if isinstance(self.effects, str):
+        if isinstance(self.effects, str | Effect):
             raise ConfigError(f"effects must be a list of tool names, such as [{self.effects!r}]")
         check_tool_details(self.tool_details, stream=self.stream)
         if self.stream and self.stream is not True and not callable(self.stream):
@@ -324,8 +325,9 @@ class _Request:
             if outer is not None and outer.guardrail is not None and self.key is None:
                 keys = outer.guardrail.next_run(self.agent.name, self.input, former=keys)
             scope = Scope(context=context, keys=keys) if outer is None else replace(outer, keys=keys, guardrail=None)
-        effects = scope.effects.union(self.effects)
-        scope = replace(scope, expected_tools=(self.agent, frozenset(self.effects)))
+        own = {one.name if isinstance(one, Effect) else one: one for one in self.effects}
+        effects = scope.effects | own
+        scope = replace(scope, expected_tools=(self.agent, frozenset(own)))
         return replace(
             scope, quota=self.quota or scope.quota, effects=effects, is_reserved=True, keeps_events=keeps_events
         )

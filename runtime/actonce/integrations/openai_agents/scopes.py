@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any
 
-from actonce import Context, Step
+from actonce import Context, Effect, Step
 from actonce.integrations.openai_agents.run_context import ContextChanges
 
 _TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d[T ])?\d\d?:\d\d(:\d\d(\.\d+)?)?")
@@ -102,7 +102,8 @@ class Scope:
     context: Context
     keys: Keys
     quota: str | None = None
-    effects: frozenset[str] = frozenset()
+    effects: dict[str, str | Effect] = field(default_factory=dict)
+    """The tools in `effects=`, by name."""
     expected_tools: tuple[Any, frozenset[str]] = (None, frozenset())
     """The agent of a run, and the names in that run's own `effects=`."""
     changes: ContextChanges = field(default_factory=ContextChanges)

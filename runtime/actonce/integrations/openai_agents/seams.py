@@ -19,15 +19,21 @@ import agents.tool
 from agents.run import get_default_agent_runner, set_default_agent_runner
 from agents.run_internal import run_loop, tool_execution
 
-from actonce import hooked, mask_url_keys
-from actonce.integrations.effects import is_effect
+from actonce import EffectFailed, hooked, mask_url_keys
+from actonce.integrations.effects import CONFIRMED, is_effect
 from actonce.integrations.openai_agents.errors import control_error
 from actonce.integrations.openai_agents.metered import MeteredModel
 from actonce.integrations.openai_agents.models import recorded_response, recorded_stream
 from actonce.integrations.openai_agents.observed import ObservedModel
 from actonce.integrations.openai_agents.runner import ScopingRunner
 from actonce.integrations.openai_agents.scopes import GuardrailCall, Scope, current_scope, entered
-from actonce.integrations.openai_agents.tools import check_effects, check_tools, note_failure, recorded_invocation
+from actonce.integrations.openai_agents.tools import (
+    check_effects,
+    check_tools,
+    must_reach_effect,
+    note_failure,
+    recorded_invocation,
+)
 
 _MARK = "__actonce_durable__"
 
@@ -110,8 +116,18 @@ def _invoke_tool(
 
 async def _describe_failure(scope: Scope, original: Callable[..., Any], *, error: BaseException, **kwargs: Any) -> Any:
     """None makes the SDK raise the error instead of telling the model. Any other answer is stored with the call."""
+    tool = kwargs["function_tool"]
+    has_schema = tool.output_json_schema is not None and is_effect(getattr(tool, "__wrapped__", None))
+    if scope.context._pauses and has_schema and isinstance(error, agents.UserError):  # a receipt does not fit it
+        await original(error=error, **kwargs)  # which exempts the message from the schema
+        return CONFIRMED
     note_failure()
-    message = await original(error=error, **kwargs) if control_error(error) is None else None
+    if control_error(error) is not None or must_reach_effect(scope, tool, error):
+        return None
+    message = await original(error=error, **kwargs)
+    if scope.context._pauses and isinstance(error, EffectFailed):
+        is_default = message == agents.default_tool_error_function(kwargs["context"], error)  # which names no reason
+        message = "The action has failed, and was given up." if is_default else message
     return mask_url_keys(message) if isinstance(message, str) else message
 
 

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 
+import agents.tool
 import anyio
 from agents import ApplyPatchTool, ComputerTool, CustomTool, FunctionTool, LocalShellTool, ShellTool
+from agents.exceptions import ModelBehaviorError, UserError
 from agents.tool import _FunctionToolInvocationResult as Invocation
 
-from actonce import ConfigError, SinkUnknown, Step
-from actonce.integrations.effects import effect, guarding_tool, is_effect, tool_call
+from actonce import ConfigError, Effect, SinkUnknown, Step
+from actonce.integrations.effects import CONFIRMED, guarding_tool, is_effect, options_of_call, tool_call
+from actonce.integrations.lost_answers import doubting, is_pausing
 from actonce.integrations.openai_agents.run_context import NO_CHANGES, snapshot
 from actonce.integrations.openai_agents.scopes import Scope, entered
 from actonce.integrations.openai_agents.tool_outputs import dump_output, load_output
@@ -41,6 +45,13 @@ _outcome: ContextVar[_Outcome] = ContextVar("actonce_openai_tool_outcome")
 def note_failure() -> None:
     """The tool call that runs here has failed, and the model gets a message in place of its result."""
     _outcome.get(_Outcome()).has_failed = True
+
+
+def must_reach_effect(scope: Scope, tool: Any, error: BaseException) -> bool:
+    """Whether the effect around a tool in `effects=` must judge this error, before the SDK makes it a message."""
+    context = scope.context
+    is_judged = context._pauses or (context._is_exact and context._is_answer_lost(error))
+    return is_judged and tool.name == scope.recording_tool and tool.name in scope.effects
 
 
 def unrecorded(tool: _Tool) -> _Tool:
@@ -76,7 +87,15 @@ def check_tools(scope: Scope, agent: Any) -> None:
 
 
 def check_effects(scope: Scope, agent: Any, offered: list[Any]) -> None:
-    """Warn of a name in `effects=` that protects no tool. That is certain only if the run reaches no other agent."""
+    """Warn of a name in `effects=` that protects no tool. That is certain only if the run reaches no other agent.
+
+    Raises:
+        ConfigError: the task pauses on a doubt, but an MCP client would repeat a listed tool inside its effect.
+    """
+    for server in agent.mcp_servers if scope.context._pauses else ():
+        repeated = server.cached_tools if getattr(server, "max_retry_attempts", 0) else None
+        if listed := [tool.name for tool in repeated or () if tool.name in scope.effects]:
+            raise ConfigError(f"the MCP client would repeat {listed} after a lost answer: set max_retry_attempts=0")
     first_agent, names = scope.expected_tools
     if names and agent is first_agent and not agent.handoffs and not any(map(_is_container, agent.tools)):
         tools = {tool.name for tool in (*agent.tools, *offered)}
@@ -140,7 +159,8 @@ async def _invocation(
     notes: dict[str, Any] = {}
     has_run = False
 
-    async def call_tool() -> str:
+    async def call_tool(**_shown: Any) -> str:
+        _outcome.get().has_failed = False  # an effect may call it again
         before = snapshot(tool_context.context) if state.has_earlier_release() else None
         observation = scope.context.observe("tool", lambda: json.loads(tool_context.tool_arguments or "{}"))
         with entered(replace(scope, keys=keys, recording_tool=tool.name)), observation:
@@ -155,7 +175,7 @@ async def _invocation(
             if not is_listed:
                 return await call_tool()
             with state.watching_effects(are_given_it=getattr(tool, "__wrapped__", None) is not None):
-                return await effect(name=tool.name)(call_tool)()
+                return await _listed_call(scope, call_tool, tool, tool_context)
 
     try:
         with tool_call(keys.key):
@@ -168,6 +188,50 @@ async def _invocation(
     record = json.loads(text)
     scope.changes.apply(record["context"], tool_context.context, is_restored="has_state" in record)
     return _load(record, tool, tool_context)
+
+
+async def _listed_call(scope: Scope, call_tool: Callable[..., Any], tool: Any, tool_context: Any) -> str | None:
+    """Return the record of a tool in `effects=`: its own, or one made from an error or from what settled its doubt."""
+    declared = scope.effects[tool.name]
+    options = options_of_call(declared if isinstance(declared, Effect) else Effect(declared))
+    try:
+        output = await _make_effect(scope, options, call_tool, tool, tool_context.tool_arguments)
+    except Exception as error:
+        describe = agents.tool.maybe_invoke_function_tool_failure_error_function
+        if not scope.context._pauses:
+            raise
+        if (output := await describe(function_tool=tool, context=tool_context, error=error)) is None:
+            raise
+    else:
+        _outcome.get().has_failed = False
+    if isinstance(output, str) and _object_in(output).keys() >= {"output", "is_error", "custom_data"}:
+        return output
+    if output is None and not is_pausing(scope.context, options):
+        return None
+    # With this flag, the SDK does not hold the output to the tool's schema.
+    invocation = Invocation(CONFIRMED if output is None else output, is_sdk_generated_error=True)
+    return to_text(_dump(invocation, tool, tool_context) | {"context": NO_CHANGES, "has_state": True})
+
+
+async def _make_effect(scope: Scope, options: Effect, call_tool: Callable[..., Any], tool: Any, text: str) -> Any:
+    """Call a listed tool as an effect. That gets the model's arguments, by which operators and bars know the call."""
+    context = scope.context
+    arguments = _object_in(text)
+    if not _is_container(tool):  # the SDK raises these for invalid arguments, before it calls the tool
+        lacks_some = not tool.strict_json_schema and set(tool.params_json_schema.get("required", ())) - arguments.keys()
+        options.refusals += (ModelBehaviorError, UserError) if lacks_some else (ModelBehaviorError,)
+    with context._repeat_guard.effect(options):
+        with context.may_differ():  # release 0.6.0 recorded no arguments
+            making = context.effect(options, doubting(call_tool, context, options), **arguments)
+        return await making
+
+
+def _object_in(text: str) -> dict[str, Any]:
+    """Parse a JSON object. Any other text gives an empty one."""
+    with suppress(ValueError):
+        if isinstance(value := json.loads(text), dict):
+            return value
+    return {}
 
 
 async def _inner_invocation(
