@@ -54,7 +54,7 @@ def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: 
     if rows and on_terminal() and not as_json:
         _print_blocks(rows, (*columns, *DETAILS, "cell"))
         return
-    has_errors = any(row.get("error") for row in rows)
+    has_errors = any(row.get("paused_by_error") for row in rows)  # for any other agent, scripts keep their columns
     if has_errors and "cell" not in rows[0]:  # scripts find the cell by its position from either end
         columns = (*columns, *DETAILS)
     print_rows(rows, columns, as_json)

@@ -1215,7 +1215,7 @@ class Parts:
 
     def _mark_restore_if_new(self, view: View) -> None:
         if self.membership.settled is Settled.NEW:
-            self.restores.found()
+            self.restores.found(has_open_tasks=bool(self.claims.open))
 
     def _found_roster_if_bootstrapped(self, view: View) -> None:
         if self.membership.settled is Settled.NEW and self.bootstrap.founders:

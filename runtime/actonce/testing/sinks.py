@@ -48,6 +48,7 @@ class RecordingSink:
         self._called = sink if is_called else None
         self._sent = sent
         self._wall = wall
+        self.never_pauses = getattr(sink, "never_pauses", False)
         self._loses_answer = loses_answer
         if is_called and is_stamping(sink):
             self.stamped = sink.stamped

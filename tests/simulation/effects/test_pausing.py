@@ -198,6 +198,20 @@ def test_a_timer_may_end_an_action_that_has_not_happened():
     assert (result, charges, list(map(type, told)), doubts) == (7, 1, [TimeoutError], [])
 
 
+@pytest.mark.parametrize("refusal", [SinkRefused("busy", retry_after_s=5), SinkRefused("no", permanent=True)], ids=str)
+def test_a_step_that_is_replayed_does_not_make_the_action_that_it_has_replaced(refusal):
+    async def with_fallback(act):
+        try:
+            return await asyncio.wait_for(act(40), 0.5)
+        except EffectFailed if refusal.permanent else TimeoutError:  # noqa: B030
+            return await act(41)
+
+    def program(ctx, act, told):
+        return ctx.step("tool", with_fallback, act)
+
+    assert run(lambda: play(program, refusal, "lost", lookup=True, lag_s=3)) == (7, 1, [], [])
+
+
 def test_a_handler_that_cancels_its_action_in_every_replay_ends():
     async def race(ctx, act, told):
         action = asyncio.create_task(act())

@@ -11,9 +11,10 @@ from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import DeadRow, DoubtRow
 from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.effects.doubts import error_of
+from actonce.features.effects.outbox import note_on
 from actonce.model.conversations import split_conversation
 from actonce.storage.ledger import Ledger
-from actonce_crdt import Done, EffectState, State, Task, TaskState, stamp_wall_s
+from actonce_crdt import Done, EffectState, Note, State, Task, TaskState, stamp_wall_s
 
 HINTS = {
     "person": "check at the sink, then run `actonce doubts resolve`",
@@ -41,6 +42,7 @@ def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") ->
         "error": error_of(ledger, key),
         "user": user_of(split_conversation(conversation)[1]) if conversation else None,
         "short_key": shorten(key),
+        "paused_by_error": bool(intent and note_on(ledger, intent.task, Note.DOUBTED, key)),
     }
 
 

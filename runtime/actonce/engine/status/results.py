@@ -305,6 +305,7 @@ class DoubtRow(TurnPreview):
     error: str | None
     user: str | None
     short_key: str
+    paused_by_error: bool
 
 
 class ScheduleRow(TypedDict):

@@ -10,16 +10,17 @@ import math
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 from actonce.core.world import World
 from actonce.features.effects.doubts import error_of
-from actonce.features.effects.outbox import Outbox, is_open
+from actonce.features.effects.outbox import Outbox, is_open, note_on
 from actonce.features.steps.service import Steps
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce.tasks.executor import ERROR_CHARS_MAX, Executor
-from actonce_crdt import HISTORY_VERSION, Note, pack_value, stamp_wall_s
+from actonce_crdt import HISTORY_VERSION, Note, pack_value, stamp_wall_s, unpack_value
 
 POLL_S_MIN = 1.0
 POLL_S_MAX = 300.0
@@ -30,6 +31,20 @@ REPLAYS_MAX = 3
 def backoff_s(age_s: float) -> float:
     """The time until a service is asked again about a doubt of this age."""
     return min(max(age_s / 4, POLL_S_MIN), POLL_S_MAX)
+
+
+def _next_failure(run: Run, key: str) -> str:
+    return f"{run.attempt} {run.failed_actions.get(key, 0)} {key}"
+
+
+class Ending(NamedTuple):
+    """How the call of an action that has not happened has ended."""
+
+    error: str
+    """Empty if it was cancelled."""
+    outage_wait_s: float | None
+    run_s: float
+    """How long its run had lasted."""
 
 
 @dataclass(slots=True)
@@ -111,10 +126,9 @@ class Pauses:
     def cancelled(self, run: Run, key: str) -> None:
         """Unload the handler if the action that was cancelled may have happened. "" is an action without a key yet."""
         outbox = self._outbox
-        if not self._is_running(run):
+        if not self._is_running(run) or self.recorded_failure(run, key) is not None:
             return
-        has_happened = outbox.has_receipt(key) or outbox.resolution(key) == "posted"
-        if has_happened or outbox.may_have_left(run, key) or (not key and run.effects):
+        if self._has_happened(key) or outbox.may_have_left(run, key) or (not key and run.effects):
             self.abandoned(run, key)
         elif outbox.resolution(key) not in ("skipped", "refused"):
             outbox.deferred(run, key)
@@ -134,6 +148,24 @@ class Pauses:
     def _is_running(self, run: Run) -> bool:
         """False for a dry run too."""
         return not run.revoked and self._executor.running.get(run.task) is run
+
+    def failed(self, run: Run, key: str, ending: Ending) -> None:
+        """Record that a step goes on without an action. A replay must not make it beside what the step did instead."""
+        subject = _next_failure(run, key)
+        run.failed_actions[key] = run.failed_actions.get(key, 0) + 1
+        if self._is_running(run) and note_on(self._ledger, run.task, Note.FAILED, subject) is None:
+            self._steps.write_note(run, Note.FAILED, subject, pack_value(list(ending)))
+
+    def recorded_failure(self, run: Run, key: str) -> Ending | None:
+        """Return how this call of an action has ended in an earlier run, if the action was not sent since."""
+        if self._has_happened(key) or self._outbox.resolution(key) in ("open", "sending"):
+            return None
+        packed = note_on(self._ledger, run.task, Note.FAILED, _next_failure(run, key))
+        values: Any = packed and unpack_value(packed)
+        return Ending(*values) if values else None
+
+    def _has_happened(self, key: str) -> bool:
+        return self._outbox.has_receipt(key) or self._outbox.resolution(key) == "posted"
 
     def absent(self, run: Run, key: str) -> None:
         """Record that the service has not performed the effect, which allows one more request."""

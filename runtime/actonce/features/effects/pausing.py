@@ -22,14 +22,17 @@ from typing import NoReturn, TypeVar
 import anyio
 
 from actonce.core.errors import EffectFailed, GateClosed, SinkError, SinkRefused, SinkUnknown, storable, told
-from actonce.core.outage_errors import Verdict, call_verdict, outage_wait_s
+from actonce.core.outage_errors import VERDICT, Verdict, call_verdict, outage_wait_s
 from actonce.core.sending import is_cautious
 from actonce.features.effects.api import Effect, EffectServices, log
 from actonce.features.effects.function_sink import Failure
 from actonce.features.effects.outbox import Replay, Settle
+from actonce.features.effects.pauses import Ending
 from actonce.features.effects.restores import Restore
+from actonce.features.replay.branches import GRACE_S
 from actonce.features.steps.functions import inside
 from actonce.model.run import Run
+from actonce.tasks.executor import ERROR_CHARS_MAX
 from actonce_crdt import Json, stamp_wall_s
 
 OUTLASTS_S = 60.0
@@ -57,6 +60,10 @@ async def guard_action(
     except (Exception, asyncio.CancelledError) as error:
         if isinstance(error, asyncio.CancelledError):
             await _on_engine(services, partial(services.pauses.cancelled, run, key()))
+        if inside.get() and key() and isinstance(error, EffectFailed | asyncio.CancelledError):
+            text = storable(str(error))[:ERROR_CHARS_MAX] if isinstance(error, EffectFailed) else ""
+            ending = Ending(text, vars(error).get(VERDICT), services.world.now() - run.claimed_at)
+            services.tell(partial(services.pauses.failed, run, key(), ending))
         if not run.revoked:
             raise
     finally:
@@ -79,6 +86,8 @@ class PausingEffect(Effect):
 
     async def _perform(self) -> Json:
         services = self.services
+        if inside.get() and self.run.steps:
+            await self._fail_as_before()
         variables = copy_context()
         variables.run(is_cautious.set, True)
         task = asyncio.create_task(super()._perform(), context=variables)
@@ -98,6 +107,21 @@ class PausingEffect(Effect):
             await _outlast(task, limit_s)
             raise
         return task.result()
+
+    async def _fail_as_before(self) -> None:
+        """Raise the error that this call has had in an earlier run of its step, or wait to be cancelled again."""
+        pauses = self.services.pauses
+        ending: Ending | None = await self.services.ask(
+            lambda reply: reply(pauses.recorded_failure(self.run, self.key))
+        )
+        if ending is None:
+            return
+        if not ending.error:
+            with self.deadline.waiting():
+                await anyio.sleep(ending.run_s + GRACE_S)
+        failed = EffectFailed(ending.error or f"effect {self.key!r} was cancelled in an earlier run")
+        vars(failed)[VERDICT] = ending.outage_wait_s
+        raise failed
 
     def _ended(self, task: asyncio.Task[Json]) -> None:
         if not task.cancelled():

@@ -37,14 +37,12 @@ class Restores:
         self._known: list[Restore] = []
         self._read_at = -1
 
-    def found(self) -> None:
+    def found(self, *, has_open_tasks: bool) -> None:
         """Write the mark, if this replica has founded its mesh on a backup with open tasks."""
         ledger = self._ledger
         backup_s = self._backup_s
         self._backup_s = None
-        if backup_s is None:
-            return
-        if any(one.done is None for one in ledger.tasks.resident.values()) or any(ledger.dormant.entries()):
+        if backup_s is not None and (has_open_tasks or any(ledger.dormant.entries())):
             value = pack_value([*map(list, self._read()), [ledger.stamp(), backup_s]])
             seen = self._memory.store.cell(_KEY, partial=True).context()
             self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")

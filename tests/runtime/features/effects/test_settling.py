@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import math
 import threading
-import time
 from pathlib import Path
 
 import anyio
@@ -31,8 +30,8 @@ async def running(agent, folder):
 
 async def listed(replica, path="/doubts"):
     async with httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False) as http:
-        while not (rows := (await http.get(path)).json()):  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+        while not (rows := (await http.get(path)).json()):
+            pass
     return rows
 
 
@@ -41,6 +40,7 @@ async def listed(replica, path="/doubts"):
 async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode, has_lookup):
     agent = Agent("shop", on_doubt=mode)
     rows, calls, told, unlocked = [], [], [], threading.Event()
+    asked = threading.Semaphore(0)
 
     def insert():
         calls.append(idempotency_key())
@@ -48,17 +48,22 @@ async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode
         rows.append(7)
         return rows
 
+    def find(key):
+        found = list(rows)
+        asked.release()
+        return found
+
     @agent.task("book")
     def book(ctx, payload):
         try:
-            return ctx.effect(Effect("insert", lookup=(lambda key: rows) if has_lookup else None, timeout=0.2), insert)
+            return ctx.effect(Effect("insert", lookup=find if has_lookup else None, timeout=0.2), insert)
         except Exception as error:
             told.append(error)
 
     async with running(agent, tmp_path) as replica:
         task = await replica.submit("book", None)
         await listed(replica)
-        await asyncio.sleep(1.5)
+        await asyncio.to_thread(lambda: [asked.acquire(timeout=30) for _ in range(2 * has_lookup)])
         unlocked.set()
         assert (await task.result(), len(calls), told) == ([7], 1, [])
 
@@ -66,10 +71,10 @@ async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode
 @pytest.mark.slow
 async def test_a_step_that_abandons_its_action_in_a_thread_is_replayed(tmp_path):
     agent = Agent("shop", on_doubt="pause")
-    charges = []
+    charges, unlocked = [], threading.Event()
 
     def charge():
-        time.sleep(2)
+        unlocked.wait(30)
         charges.append(idempotency_key())
         return "paid"
 
@@ -80,7 +85,10 @@ async def test_a_step_that_abandons_its_action_in_a_thread_is_replayed(tmp_path)
                 return ctx.step(Step("tool", timeout=1), lambda: ctx.effect("charge", charge))
 
     async with running(agent, tmp_path) as replica:
-        assert (await (await replica.submit("pay", None)).result(), len(charges)) == ("paid", 1)
+        task = await replica.submit("pay", None)
+        await listed(replica)
+        unlocked.set()
+        assert (await task.result(), len(charges)) == ("paid", 1)
 
 
 class DeclinedError(Exception):
