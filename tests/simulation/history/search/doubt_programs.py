@@ -41,13 +41,21 @@ class DoubtGenerator(Generator):
         super().__init__(f"doubts/{seed}")
         self.on_doubt = on_doubt
         self.numbers_attempts = seed % 4 != 0
+        self.timeout_s = 1.2 if seed % 5 == 2 else 0.1  # the longer timeout outlasts a pause and a takeover
         self.gives_up = self.retries == 0 and self.rng.random() < 0.8
 
     def program(self):
         program = super().program()
         source = f"NUMBERS_ATTEMPTS = {self.numbers_attempts}\n\n{HELPERS}"
         source += program.source.replace('ctx.post("out", ', "announce(ctx, ")
-        return replace(program, source=source, on_doubt=self.on_doubt, gives_up=self.gives_up)
+        return replace(
+            program,
+            source=source,
+            on_doubt=self.on_doubt,
+            timeout_s=self.timeout_s,
+            numbers_attempts=self.numbers_attempts,
+            gives_up=self.gives_up,
+        )
 
     def turn(self, number):
         """Begin each turn with an action."""
@@ -62,7 +70,8 @@ class DoubtGenerator(Generator):
     def effect_call(self, key=None, *, may_decline=True):
         service = self.rng.choice(list(OPTIONS))
         name = service if key else f"{service}{next(self.numbers)}"
-        effect = f'Effect("{name}", key={{key!r}}, timeout=0.1, refusals=(PermissionError,){OPTIONS[service]})'
+        options = f"timeout={self.timeout_s}, refusals=(PermissionError,){OPTIONS[service]}"
+        effect = f'Effect("{name}", key={{key!r}}, {options})'
         word = f'"declined" + {self.word()}' if may_decline and self.rng.random() < 0.3 else self.word()
         return "last = " + self.action(f"ctx.effect({effect}, {service}, {{word}})", word, key)
 

@@ -12,8 +12,8 @@ from actonce import SinkRefused, SinkUnknown
 from actonce.core.errors import WrongState
 from actonce.core.values.payloads import pack_payload
 
-LATE_S = 0.09
-"""Just within the timeout that sinks and effects declare."""
+LATE = 0.9
+"""The share of its declared timeout after which a late action happens."""
 HANG_S = 0.35
 UNRELIABLE_CALLS = 5
 """After this many calls for one action, its service works."""
@@ -47,6 +47,10 @@ class UnreliableServices(Services):
         self.seed = seed
         self.accepted = set()
         """The requests that have been carried out, or will be."""
+        self.under_way = set()
+        """The keys of the latter. The operator waits for them."""
+        self.declined = set()
+        """The keys that the deduplicating service has declined. A declined resend proves nothing, so a person must."""
 
     def dice(self, *about):
         return random.Random(repr((self.seed, *about)))
@@ -70,7 +74,8 @@ class UnreliableServices(Services):
             self.mesh.note(f"{world.name} sends {request} as {key}: {service} {acts} and {ends}")
             if acts is not Acts.NEVER and not is_declined:
                 self.accepted.add(request)
-                world.loop.call_later(LATE_S if acts is Acts.LATE else 0, carry_out)
+                self.under_way.add(key)
+                world.loop.call_later(LATE * self.mesh.program.timeout_s if acts is Acts.LATE else 0, carry_out)
         if ends is Ends.UNREACHED:
             raise unsent(ends.value)
         await self.fail_if_offline(world, key, lambda text: lost("offline"))
@@ -80,10 +85,13 @@ class UnreliableServices(Services):
         if ends is not Ends.WELL:
             raise (KeyError if ends is Ends.GARBLED else lost)(ends.value)
         if is_declined:
+            if service == "deduplicating":
+                self.declined.add(key)
             raise PermissionError(f"<{self.answer(world, word, is_error=True)}>")
         return self.receipts[key]
 
     def carry_out(self, world, service, word, key, *, is_post):
+        self.under_way.discard(key)
         if service != "deduplicating" or key not in self.receipts:
             (self.evidence.posts if is_post else self.evidence.effects).append(word)
             self.receipts[key] = self.answer(world, word)
@@ -110,7 +118,7 @@ class UnreliableServices(Services):
             self.evidence.false_failures.append(f"{request}: {error!r}")
 
     async def operate(self):
-        """Settle the doubts about the plain service, once all replicas in reach have listed them for a while.
+        """Settle the doubts that need a person, once all replicas in reach have listed them for a while.
 
         No other doubt gets an answer, so a task that waits for one never ends.
         """
@@ -118,14 +126,18 @@ class UnreliableServices(Services):
         while True:
             await asyncio.sleep(OPERATOR_S)
             engines = [self.mesh.engine(name) for name in self.mesh.reachable()]
-            listed = set.intersection(*map(plain_doubts, engines)) if engines else set()
+            listed = set.intersection(*map(self.doubts_for_a_person, engines)) if engines else set()
             for key, _ in sorted(listed & earlier):
                 engine = self.mesh.rng.choice(engines)
                 engine.world.guard(partial(self.settle, engine, key))
             earlier = listed
 
     def settle(self, engine, key):
-        answer = self.dice("operator", key).choice(("resend", "skip")) if self.mesh.program.gives_up else "resend"
+        if key in self.under_way:
+            return
+        program = self.mesh.program
+        may_skip = program.gives_up and program.numbers_attempts  # an equal post keeps its key, and so stays given up
+        answer = self.dice("operator", key).choice(("resend", "skip")) if may_skip else "resend"
         result = None
         if key in self.receipts:
             answer = "posted"
@@ -134,17 +146,20 @@ class UnreliableServices(Services):
         with suppress(WrongState):
             engine.doubts.resolve(key, answer, lambda resolution: None, result=result)
 
-
-def plain_doubts(engine):
-    """Return the key and the state of each doubt that only a person can settle."""
-    doubts = (doubt for doubt in engine.doubts.open() if doubt.waits == "person")
-    return {(doubt.key, repr(doubt.effect.doubt)) for doubt in doubts if "plain" in doubt.effect.intent.sink}
+    def doubts_for_a_person(self, engine):
+        """Return the key and the state of each doubt that only a person can settle."""
+        return {
+            (doubt.key, repr(doubt.effect.doubt))
+            for doubt in engine.doubts.open()
+            if doubt.waits == "person" and ("plain" in doubt.effect.intent.sink or doubt.key in self.declined)
+        }
 
 
 class UnreliableSink(ServiceSink):
     def __init__(self, services, world, service):
         super().__init__(services, world)
         self.service = service
+        self.publish_timeout_s = services.mesh.program.timeout_s
         self.can_lookup = service == "searchable"
         self.dedupe_window_s = 3600.0 if service == "deduplicating" else 0.0
 

@@ -41,6 +41,8 @@ SETTINGS = Settings(
 """Short times, since idle heartbeats cost CPU time. A post is tried until it arrives."""
 EARLY_ARCHIVE = replace(SETTINGS, compact_after_entries=4, archive_after_s=0.05, compact_absent_after_s=1.0)
 LIMIT_S = 60.0
+UNRELIABLE_LIMIT_S = 240.0
+"""The breaker of a failing sink waits longer each time."""
 RESEND_S = 0.3
 
 
@@ -54,6 +56,7 @@ class Mesh(Lab):
         self.one_host = False
         self.rng = dice(seed, "users")
         self.program = program
+        self.limit_s = UNRELIABLE_LIMIT_S if program.on_doubt else LIMIT_S
         self.evidence = Evidence()
         self.faults = Faults(self, plan_at)
         if program.on_doubt:
@@ -91,7 +94,7 @@ class Mesh(Lab):
         operator = self.loop.create_task(self.services.operate()) if self.program.on_doubt else None
         has_finished = True
         try:
-            async with asyncio.timeout(LIMIT_S):
+            async with asyncio.timeout(self.limit_s):
                 await self.run_tasks()
         except TimeoutError:
             has_finished = False
@@ -113,15 +116,15 @@ class Mesh(Lab):
         await self.run_turns()
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)
-        await self.until(lambda: all(request.done() for request in self.requests), LIMIT_S)
+        await self.until(lambda: all(request.done() for request in self.requests), self.limit_s)
         for request in self.requests:
             request.result()
-        await self.until(self.converged, LIMIT_S)  # a late cancellation must find its target open
+        await self.until(self.converged, self.limit_s)  # a late cancellation must find its target open
         for key in self.program.targets:
             await self.send_signal(self.tasks[key], "end")
-        await self.quiet(LIMIT_S)
+        await self.quiet(self.limit_s)
         await asyncio.sleep(SETTINGS.tick_s)  # for corrections of memory, and archiving
-        await self.quiet(LIMIT_S)
+        await self.quiet(self.limit_s)
 
     async def run_turns(self):
         keys = [f"turn{number}" for number in range(TURNS)]
@@ -131,7 +134,7 @@ class Mesh(Lab):
         for number, key in enumerate(keys):
             if not self.program.is_queued:
                 await self.send_task("turn", key)
-            await self.until(partial(self.is_told, key), LIMIT_S)
+            await self.until(partial(self.is_told, key), self.limit_s)
             self.has_returned[number].set()
             self.faults.turn_ended(number)
 
@@ -159,7 +162,7 @@ class Mesh(Lab):
     async def send_signal(self, task, signal, delay_s=0.0):
         await asyncio.sleep(delay_s)
         while not self.is_told(task.partition("/")[2]):
-            await self.until(self.reachable, LIMIT_S)
+            await self.until(self.reachable, self.limit_s)
             replies = self.signal(self.rng.choice(self.reachable()), task, signal, signal, key=signal)
             if await self.is_accepted(replies):
                 return
@@ -169,7 +172,7 @@ class Mesh(Lab):
         if only_at is None:
             self.await_result(key, f"{kind}/{key}")
         while True:
-            await self.until(self.reachable, LIMIT_S)
+            await self.until(self.reachable, self.limit_s)
             engine = self.engine(only_at or self.rng.choice(self.reachable()))
             replies = []
             engine.world.guard(partial(submit, engine, kind, key, replies.append))

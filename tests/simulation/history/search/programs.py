@@ -115,6 +115,10 @@ class Program:
     bystanders: tuple[Bystander, ...]
     on_doubt: str | None = None
     """The agent's policy, if its services are unreliable."""
+    timeout_s: float = 0.1
+    """What the sinks and effects of those services declare."""
+    numbers_attempts: bool = False
+    """Whether the attempts of a retry loop have different bodies."""
     gives_up: bool = False
     """Whether the tries of an action may run out, and an operator may give it up."""
 

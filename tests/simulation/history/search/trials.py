@@ -1,5 +1,6 @@
 """Runs the trials of a program in this process, and has the oracle judge them."""
 
+import asyncio
 import random
 from dataclasses import dataclass
 from functools import cached_property
@@ -70,7 +71,17 @@ class Subject:
 
     def run(self, plan_at):
         with quiet_handlers():
-            return run(self.play, plan_at)
+            return run(self.play_and_stop, plan_at)
+
+    async def play_and_stop(self, plan_at):
+        """Cancel the remaining tasks until they end. A cancelled action waits for its engine, which may be dead."""
+        try:
+            return await self.play(plan_at)
+        finally:
+            while self.program.on_doubt and (tasks := asyncio.all_tasks() - {asyncio.current_task()}):
+                for task in tasks:
+                    task.cancel()
+                await asyncio.sleep(0)
 
     async def play(self, plan_at):
         mesh = Mesh(self.seed, self.program, self.setup, plan_at)
