@@ -6,7 +6,6 @@ from tests.release.old_release import old_release
 
 from actonce import SyncClient
 
-pytestmark = pytest.mark.slow
 AGENT = """
 from actonce import Agent
 
@@ -82,10 +81,12 @@ def across_a_restart(folder, kind, payloads, **first_start):
             return results, [client.recall(name)["value"] for name in ("notes", "file")]
 
 
+@pytest.mark.soak
 def test_a_digest_in_a_worker_process_keeps_a_newer_note(tmp_path):
     assert across_a_restart(tmp_path, "digest", [None]) == ([["one"]], [["two"], "ONE\ntwo\n"])
 
 
+@pytest.mark.slow
 def test_tasks_go_on_with_the_reads_that_release_0_6_0_recorded(tmp_path):
     results, _ = across_a_restart(tmp_path, "branch", FIRST_READS, program=old_release("0.6.0"))
     assert dict(zip(FIRST_READS, results, strict=True)) == FIRST_READS

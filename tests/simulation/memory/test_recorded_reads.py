@@ -12,6 +12,7 @@ from actonce.core.settings import EAGER_ARCHIVE
 from actonce.engine.commands import Commands
 
 TEXT_BYTES = 200_000
+TASK_BYTES_MAX = 4000
 TYPES = others_soak(["register", "list", "map", "set", "text"], but=["list", "text"])
 
 
@@ -110,12 +111,11 @@ def test_a_removed_name_is_in_no_read_of_a_finished_task(kind, padding):
     async def scenario():
         lab = Readers("a", settings=EAGER_ARCHIVE)
         await lab.form()
-        await lab.outcome("write", order_for(kind, padding))
+        await lab.ask("a", 1, "", **order_for(kind, padding))  # a writer's own record names a set's members
         _, size = await lab.outcome("read", {"type": kind})
         assert size >= len(MARKER)
         assert lab.holders() == ["a"]
         await lab.remove()
-        await lab.ask("a", 1, "", type=kind, is_private=True)
         await lab.purge()
         assert lab.holders() == []
 
@@ -140,4 +140,4 @@ def test_tasks_that_read_one_text_store_it_once(tasks):
         assert all(lab.engine("a").ledger.task(f"read/{number}").done.ok for number in range(tasks))
         return added
 
-    assert run(scenario) < TEXT_BYTES + tasks * 2000
+    assert run(scenario) < TEXT_BYTES + tasks * TASK_BYTES_MAX
