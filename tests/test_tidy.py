@@ -78,9 +78,11 @@ VIRTUAL_TIME = (
     "tests/integrations/test_state_",
     "tests/integrations/test_langgraph_changes.py",
     "tests/integrations/test_langgraph_crashes.py",
+    "tests/integrations/test_langgraph_store_reruns.py",
     "tests/integrations/test_partitions.py",
     "tests/simulation",
     "tests/runtime/features/changes/test_arguments.py",
+    "tests/runtime/features/memory/test_text_rewrites.py",
     "tests/runtime/testing",
     "tests/starter/test_limit.py",
 )

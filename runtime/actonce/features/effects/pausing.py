@@ -288,7 +288,7 @@ class _JudgedRefusal(SinkRefused):
 async def _on_engine(services: EffectServices, call: Callable[[], None]) -> None:
     """Wait until the engine has made a call, which may cancel this handler."""
     services.tell(call)
-    with suppress(asyncio.CancelledError), anyio.CancelScope(shield=True):
+    with suppress(asyncio.CancelledError), anyio.move_on_after(OUTLASTS_S, shield=True):  # it may have stopped
         await services.wait(lambda reply: reply())
 
 
