@@ -9,6 +9,7 @@ import pytest
 from tests.marks import others_soak, require
 
 from actonce import Agent, CallableSink, Step
+from actonce.testing import Harness
 
 
 async def echo(value=None):
@@ -364,3 +365,29 @@ def test_a_resumed_tidy_up_keeps_newer_notes(start, reads_in_a_step):
     bot.crash(at="after step model")
     bot.submit("job").result(within="1m")
     assert bot.memory("t") == "ANN\nbob\n"
+
+
+def test_a_strict_test_names_the_line_that_clears_what_a_retry_has_read_anew():
+    agent = Agent("probe", replay="exact")
+
+    @agent.task("add")
+    async def add(ctx, part):
+        ctx.memory.list("parts").append(part)
+
+    @agent.task("join", retry_for="10m")
+    async def join(ctx, _):
+        parts = list(ctx.memory.list("parts"))
+        await ctx.step("count", len, parts)
+        if len(parts) < 2:
+            raise ConnectionError
+        ctx.memory.list("parts").clear()
+
+    def play():
+        with Harness(agent, strict=True) as bot:
+            bot.submit("add", 1)
+            bot.submit("join")
+            bot.submit("add", 2)
+            bot.skip("3m")
+
+    with pytest.raises(AssertionError, match=r"test_reruns.py:\d+: it changes 'parts'"):
+        play()

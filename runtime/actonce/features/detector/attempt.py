@@ -150,7 +150,8 @@ class Detector:
 
     def name_line(self, text: str) -> None:
         """Report a fault at the app's line that runs here."""
-        if (lines := self.lines()) and not any(map(Place.is_allowed, lines)):
+        lines = [one for one in self.stack(sys._getframe(1)) if one.is_of_app]
+        if lines and not any(map(Place.is_allowed, lines)):
             self._report(f"{lines[0]}: {text}")
 
     # Changes by steps
