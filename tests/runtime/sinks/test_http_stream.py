@@ -80,6 +80,6 @@ async def test_a_program_that_logs_everything_logs_no_secret_of_a_url(caplog: py
 
 
 async def test_a_search_that_finds_nothing_says_that_nothing_was_done() -> None:
-    answers = (http(200, b"[]"), http(200, b'[{"id": 1}]'))
+    answers = (*[http(200, b"[]")] * 2, http(200, b'[{"id": 1}]'))  # the first lookup also asks with quotes
     async with serving(*answers) as server, using(server.url, lookup_url=server.url + "/posts?key={key}") as sink:
         assert [await sink.lookup("k"), await sink.lookup("k")] == [None, [{"id": 1}]]
