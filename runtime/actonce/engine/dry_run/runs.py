@@ -176,7 +176,13 @@ class DryRuns:
         if run.steps or run.effects:
             calls = progress.calls = Calls(services, run)
             calls.steps.replay.history.pins.update(progress.pins)
-            await call_handler(calls, payload)
+            try:
+                await call_handler(calls, payload)
+            except Exception:
+                if calls.steps.replay.divergence is None:
+                    with calls.steps.replay.checking():  # a replica would try current memory next
+                        calls.steps.replay.reads.release()
+                raise
             check_reads(run)
             progress.has_returned = True
             await conclude(services, calls.steps, calls.actions)

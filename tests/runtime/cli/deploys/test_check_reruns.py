@@ -1,0 +1,43 @@
+"""`actonce check` passes unchanged code whose tasks are paused, or have read memory that has changed since."""
+
+import asyncio
+
+import anyio
+import pytest
+
+from actonce import Agent, Replica
+from actonce.engine.dry_run.findings import Verdict
+from actonce.server.dry_run import check_mesh
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+
+async def test_such_tasks_fit(tmp_path):
+    agent = Agent("notes", replay="exact", on_doubt="pause")
+    reached = asyncio.Semaphore(0)
+
+    async def hang_up():
+        reached.release()
+        raise ConnectionResetError
+
+    @agent.task("note")
+    async def note(ctx, text):
+        ctx.memory.list("latest").append(text)
+        ctx.memory.list("latest").trim(1)
+        ctx.memory.text("all").append(text * 20_000)
+
+    @agent.task("read")
+    async def read(ctx, name):
+        await ctx.step("model", len, ctx.memory.list(name)[-1] if name == "latest" else str(ctx.memory.text(name)))
+        await ctx.effect("send", hang_up)
+
+    with anyio.fail_after(60):
+        async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
+            await replica.settled()
+            await (await replica.submit("note", "a")).result()
+            for name in ("latest", "all"):
+                await replica.submit("read", name)
+                await reached.acquire()
+            await (await replica.submit("note", "b")).result()
+            checked = await check_mesh(agent, at=replica.address, secret=None, tls=None, limit_s=20)
+    assert [one.finding.verdict for one in checked] == [Verdict.FITS] * 2, checked
