@@ -213,7 +213,9 @@ class Rig:
     def facts_of_each_folder(self, *, made_at):
         """Open each stored folder without peers, with the clock of the day on which it was written."""
         self.unpack_data()
-        for name in NAMES:
+        facts = {}
+        for name in NAMES:  # one at a time: after 30 s a replica goes on alone, and changes its data
             self.start(name, KIT_CLOCK=str(made_at + 5))
-        self.wait_for_route("/status")
-        return {name: self.facts(name) for name in NAMES}
+            self.wait_for_route("/status")
+            facts[name] = self.facts(name)
+        return facts

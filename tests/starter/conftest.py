@@ -32,6 +32,10 @@ def load(new_project, tmp_path, monkeypatch):
         return importlib.import_module(name)
 
     shutil.copytree(new_project, tmp_path, dirs_exist_ok=True)
+    # The SDK's exporter would retry in a thread, and a Harness does not move its clock while a thread works.
+    monkeypatch.setenv("OPENAI_AGENTS_DISABLE_TRACING", "1")
+    if "agents" in sys.modules:
+        sys.modules["agents"].set_tracing_disabled(True)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)

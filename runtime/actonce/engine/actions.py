@@ -129,13 +129,13 @@ class Actions:
 
     # Posts
 
-    async def post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Any:
+    def post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Coroutine[Any, Any, Any]:
         """See `Context.post`."""
         perform = partial(self._post, sink, body, key, operation)
         if not self._pauses(sink):
-            return await perform()
+            return perform()
         current_key = self._replay.history.current_key
-        return await guard_action(self._services.for_effects, self._run, lambda: current_key(operation.id), perform)
+        return guard_action(self._services.for_effects, self._run, lambda: current_key(operation.id), perform)
 
     def _pauses(self, sink: str) -> bool:
         spec = self._run.spec

@@ -1166,7 +1166,8 @@ class Parts:
         self.chats.changed(keys)
         self.chats.changed(self.occurrences.topics(keys))
         self.doubts.changed()
-        self.pauses.changed(keys)
+        if self.pauses.tasks:
+            self.pauses.changed(keys)
 
     def _distribute_progress(self, keys: list[str]) -> None:
         if granted := self.voting.tasks_among(keys):
@@ -1176,7 +1177,8 @@ class Parts:
         self.stream_readers.changed(keys)
         self.chats.progressed(keys)
         self.doubts.changed()
-        self.pauses.changed(keys)
+        if self.pauses.tasks:
+            self.pauses.changed(keys)
 
     def _distribute_grants(self, tasks: list[str]) -> None:
         """Expected grants change nobody's claim. But they rank the claimed turns of a conversation."""

@@ -36,7 +36,7 @@ def is_at_rest(engine: Engine) -> bool:
         return False
     is_durable = engine.ledger.durable_clock == engine.ledger.next_clock
     all_wait = is_durable and all(_waits(engine, task) for task in [*engine.executor.running, *engine.claims.open])
-    return all_wait and not engine.leftovers.running and not engine.deadlocks.will_refuse()
+    return all_wait and not _has_calls(engine) and not engine.deadlocks.will_refuse()
 
 
 def _dormant(engine: Engine) -> Iterator[OpenTask]:
@@ -71,8 +71,12 @@ def _has_lasting_doubt(engine: Engine, task: str) -> bool:
 
 def runs_user_code(engine: Engine) -> bool:
     """Whether a handler runs, or a call or a lookup that has outlasted its handler."""
+    return bool(engine.executor.running) or _has_calls(engine)
+
+
+def _has_calls(engine: Engine) -> bool:
     calls = (one.awaited for one in engine.services.for_effects.progress.values())
-    return bool(engine.executor.running or engine.leftovers.running) or any(calls)
+    return bool(engine.leftovers.running) or any(calls)
 
 
 def has_branches(engine: Engine) -> bool:

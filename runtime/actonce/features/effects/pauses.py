@@ -69,7 +69,7 @@ class Pauses:
         self._outbox = outbox
         self._executor = executor
         self._steps = steps
-        self._paused: dict[str, _Paused] = {}
+        self.tasks: dict[str, _Paused] = {}
         self._alarms = Alarms[str]()
 
     def pause(
@@ -97,7 +97,7 @@ class Pauses:
         if error or backs_off:
             wait_s = max(wait_s, backoff_s(age_s))
         self.unload(run, wait_s if is_open(self._ledger.state.effects[key]) else 0.0)
-        self._paused[run.task].keys.add(key)
+        self.tasks[run.task].keys.add(key)
 
     def note_error(self, run: Run, key: str, error: str) -> None:
         """Tell the operator why an effect is in doubt."""
@@ -107,21 +107,21 @@ class Pauses:
     def unload(self, run: Run, wait_s: float) -> None:
         """Stop a handler, and replay it after `wait_s`, or sooner if another of its actions asks for that."""
         if not run.revoked:
-            earlier = self._paused.get(run.task) or _Paused(run)
-            self._paused[run.task] = _Paused(run, cancellations=earlier.cancellations)
+            earlier = self.tasks.get(run.task) or _Paused(run)
+            self.tasks[run.task] = _Paused(run, cancellations=earlier.cancellations)
             self._alarms.discard(run.task)
             self._executor.pause(run)
         elif not self._executor.is_paused(run):
             return
-        paused = self._paused[run.task]
+        paused = self.tasks[run.task]
         paused.due = min(paused.due, self._world.now() + wait_s)
         if paused.due < math.inf:
             self._alarms.put(run.task, math.ceil(paused.due * 1000))
 
     def resume(self, task: str) -> None:
         """Replay the handler of a task at the next tick, if it is paused."""
-        if task in self._paused:
-            self.unload(self._paused[task].run, 0.0)
+        if task in self.tasks:
+            self.unload(self.tasks[task].run, 0.0)
 
     def cancelled(self, run: Run, key: str) -> None:
         """Unload the handler if the action that was cancelled may have happened. "" is an action without a key yet."""
@@ -137,13 +137,13 @@ class Pauses:
         """Replay a handler that has stopped waiting for an action, so that it gets the outcome after all."""
         if not self._is_running(run):
             return
-        count = self._paused[run.task].cancellations[key] if run.task in self._paused else 0
+        count = self.tasks[run.task].cancellations[key] if run.task in self.tasks else 0
         is_cut_off = not self._gate.is_open(run)
         if self._outbox.may_have_left(run, key):
             self.pause(run, key, 0.0, backs_off=True)
         elif count < REPLAYS_MAX or is_cut_off:
             self.unload(run, count**2 * POLL_S_MIN)
-            self._paused[run.task].cancellations[key] += not is_cut_off
+            self.tasks[run.task].cancellations[key] += not is_cut_off
 
     def _is_running(self, run: Run) -> bool:
         """False for a dry run too."""
@@ -174,30 +174,28 @@ class Pauses:
 
     def due_in_s(self, task: str) -> float | None:
         """The time until a paused task is replayed, which is infinite if it needs an operator. None for any other."""
-        paused = self._paused.get(task)
+        paused = self.tasks.get(task)
         if paused is None or not self._executor.is_paused(paused.run):
             return None
         return paused.due - self._world.now()
 
     def changed(self, keys: Iterable[str]) -> None:
         """Resume the tasks whose doubts these entries resolve, and forget those that have ended."""
-        if not self._paused:
-            return
         effects = self._ledger.state.effects
         for key in keys:
             intent = effects[key].intent if key in effects else None
             task = key if intent is None else intent.task
-            if task not in self._paused:
+            if task not in self.tasks:
                 continue
-            if self._executor.is_paused(self._paused[task].run):
-                if not all(is_open(effects.get(one)) for one in self._paused[task].keys):
+            if self._executor.is_paused(self.tasks[task].run):
+                if not all(is_open(effects.get(one)) for one in self.tasks[task].keys):
                     self.resume(task)
             elif not self._executor.has(task) or self._ledger.task(task).done is not None:
-                del self._paused[task]
+                del self.tasks[task]
 
     def tick(self) -> None:
         """Replay the handlers that are due."""
-        if self._paused:
+        if self.tasks:
             for task in self._alarms.pop_due(self._world.now() * 1000):
-                if task in self._paused:
-                    self._executor.resume(self._paused[task].run)
+                if task in self.tasks:
+                    self._executor.resume(self.tasks[task].run)
