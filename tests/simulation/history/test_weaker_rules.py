@@ -40,18 +40,18 @@ def new_stamps(patch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("remove_part", "program"),
+    ("remove_part", "program", "count"),
     [
-        (no_seals, 24),
-        (no_proposals, 3),
-        (no_wait_for_the_majority, 3),
-        (no_inherited_proposals, 5),
-        (new_stamps, 3),
+        (no_seals, 24, 200),
+        (no_proposals, 3, TRIALS),
+        (no_wait_for_the_majority, 3, TRIALS),
+        (no_inherited_proposals, 5, TRIALS),
+        (new_stamps, 3, TRIALS),
     ],
 )
-def test_the_search_finds_a_wrong_history(remove_part, program, bug_patch):
+def test_the_search_finds_a_wrong_history(remove_part, program, count, bug_patch):
     remove_part(bug_patch)
     subject = Subject(program, voters=3)
-    trials = map(subject.trial, subject.plans(TRIALS).values())
+    trials = map(subject.trial, subject.plans(count).values())
     kinds = ({difference.kind for difference in trial.differences} for trial in trials)
     assert any(found and found.isdisjoint({"engine failed", "unfinished"}) for found in kinds)
