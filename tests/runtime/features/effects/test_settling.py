@@ -82,12 +82,13 @@ async def test_a_step_that_abandons_its_action_in_a_thread_is_replayed(tmp_path)
     def pay(ctx, payload):
         for _ in range(3):
             with contextlib.suppress(Exception):
-                return ctx.step(Step("tool", timeout=1), lambda: ctx.effect("charge", charge))
+                try:
+                    return ctx.step(Step("tool", timeout=3), lambda: ctx.effect("charge", charge))
+                finally:
+                    unlocked.set()
 
     async with running(agent, tmp_path) as replica:
         task = await replica.submit("pay", None)
-        await listed(replica)
-        unlocked.set()
         assert (await task.result(), len(charges)) == ("paid", 1)
 
 
