@@ -33,6 +33,7 @@ from actonce.storage.archive_rows import TASK_PREFIX, is_task_key, subject
 from actonce.storage.open_tasks import task_digest
 from actonce.storage.sqlite import damage_marker
 from actonce.storage.sqlite.connection import open_read_only
+from actonce.storage.sqlite.open_reads import OpenReads
 from actonce.storage.sqlite.statements import insert_rows
 
 SCHEMA = (
@@ -165,6 +166,7 @@ class SqliteArchive:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self.reads = OpenReads()
         self._idle: list[sqlite3.Connection] = []
         self._lock = threading.Lock()
         self._closed = False
@@ -265,11 +267,13 @@ class SqliteArchive:
         db = None
         try:
             db = self._acquire()
+            self.reads.begun_at[db] = self.reads.commits
             return db.execute(sql, parameters).fetchall()
         except (sqlite3.Error, MemoryError) as error:  # MemoryError: a damaged length
             raise damage_marker.read_failure(self._path, error) from None
         finally:
             if db is not None:
+                del self.reads.begun_at[db]
                 self._release(db)
 
     def _acquire(self) -> sqlite3.Connection:

@@ -34,6 +34,7 @@ from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.archive import SqliteArchive
 from actonce.storage.sqlite.connection import require_version
 from actonce.storage.sqlite.high_water_mark import make_mark, read_mark
+from actonce.storage.sqlite.locks import LocksLost, close_lock, lock_descriptors
 from actonce.storage.sqlite.scrubber import Findings, Scrubber
 from actonce.storage.sqlite.store import FILE_NAME, Store
 
@@ -43,18 +44,6 @@ LINGER_S = 0.025
 
 Post = Callable[[Callable[[], None]], object]
 Durable = Callable[[], None]
-
-_locks = set[int]()
-
-
-def _close_inherited_locks() -> None:
-    """Close the locks in a forked child, such as a pool worker, or it would hold them after its parent dies."""
-    while _locks:  # once: a child of the child may have something else under that number
-        os.close(_locks.pop())
-
-
-if hasattr(os, "register_at_fork"):  # not on Windows
-    os.register_at_fork(after_in_child=_close_inherited_locks)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +68,7 @@ class SqliteJournal:
     def __init__(self, folder: Path, lock: int, post: Post, on_error: Callable[[JournalError], None]) -> None:
         self._folder = folder
         self._lock = lock
-        _locks.add(lock)
+        lock_descriptors.add(lock)
         self._post = post
         self._on_error = on_error
         self._queue = deque[_Queued]()
@@ -139,7 +128,7 @@ class SqliteJournal:
             wrong_totals=lambda stated, counted: self._notify(partial(on_wrong_totals, stated, counted)),
             failed=lambda error: self._notify(partial(self._on_error, error)),
         )
-        self._scrubber = Scrubber(self._folder / FILE_NAME, findings)
+        self._scrubber = Scrubber(self._folder / FILE_NAME, findings, self.archive.reads)
         self._scrubber.start()
 
     def close(self) -> None:
@@ -152,8 +141,7 @@ class SqliteJournal:
         self._closing = True
         self._wake(is_awaited=True)
         self._thread.join()
-        _locks.discard(self._lock)
-        os.close(self._lock)
+        close_lock(self._lock)
 
     def _run(self) -> None:
         # The connection lives in this thread's frame alone: when a process ends without `close`, no garbage collector
@@ -163,6 +151,7 @@ class SqliteJournal:
         except BaseException as error:
             self._opened.put(error)
             return
+        store.reads = self.archive.reads
         self._opened.put(recovered)
         del recovered  # this frame stays for as long as the journal is open
         try:
@@ -295,7 +284,7 @@ def open_journal(
 
 
 def take_lock(folder: Path) -> int:
-    """The descriptor that holds the lock. A child that is forked shares it: see `_close_inherited_locks`."""
+    """The descriptor that holds the lock. A child that is forked shares it: see `locks.py`."""
     require_posix("a journal")
     require_version()
     try:
@@ -380,6 +369,12 @@ def _write_failure(folder: Path, error: Exception) -> JournalError:
 
 
 def failed(folder: Path, error: Exception) -> JournalError:
+    if isinstance(error, LocksLost):
+        return JournalFailed(
+            f"another program has reset the write-ahead log in {folder}. On this system, a process that reads the "
+            "files of its own journal loses their locks: keep the folder (--data) out of your tools' reach, then start "
+            "again"
+        )
     if locked := journal_store.lock_failure(folder / FILE_NAME, error):
         return locked
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF

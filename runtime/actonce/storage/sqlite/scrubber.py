@@ -21,6 +21,7 @@ from actonce.storage.archive_rows import make_row
 from actonce.storage.sqlite import archive_check, damage_marker
 from actonce.storage.sqlite.archive import read_head
 from actonce.storage.sqlite.connection import open_read_only
+from actonce.storage.sqlite.open_reads import OpenReads
 
 FIRST_PASS_AFTER_S = 60.0
 PASS_EVERY_S = 6 * 3600.0
@@ -51,7 +52,8 @@ class Findings:
 class Scrubber:
     """The verifying thread of one open journal."""
 
-    def __init__(self, path: Path, findings: Findings) -> None:
+    def __init__(self, path: Path, findings: Findings, reads: OpenReads | None = None) -> None:
+        self._reads = reads or OpenReads()
         self._path = path
         self._findings = findings
         self._stopping = threading.Event()
@@ -98,7 +100,7 @@ class Scrubber:
         after: int | None = 0
         while after is not None and after < last:
             began_at = time.thread_time()
-            with _transaction(db):
+            with self._transaction(db):
                 after = self._verify_page(db, after)
             if self._stopping.wait(PAUSE_FACTOR * (time.thread_time() - began_at)):
                 return
@@ -116,7 +118,7 @@ class Scrubber:
 
     def _verify_totals_in_time(self, db: sqlite3.Connection) -> None:
         deadline = time.monotonic() + RECOUNT_S_MAX
-        with _transaction(db):
+        with self._transaction(db):
             db.set_progress_handler(lambda: self._stopping.is_set() or time.monotonic() > deadline, PROGRESS_STEPS)
             try:
                 self._verify_totals(db)
@@ -139,17 +141,19 @@ class Scrubber:
     def _verify_structure(self, db: sqlite3.Connection) -> None:
         (size,) = db.execute("SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()").fetchone()
         if size <= STRUCTURE_BYTES_MAX and not self._stopping.is_set():
-            self._fail_on(archive_check.structure_damage(db, indexes=False))
+            with self._transaction(db):
+                self._fail_on(archive_check.structure_damage(db, indexes=False))
 
     def _fail_on(self, damage: str) -> None:
         if damage:
             raise damage_marker.record(self._path, damage)
 
-
-@contextmanager
-def _transaction(db: sqlite3.Connection) -> Iterator[None]:
-    db.execute("BEGIN")
-    try:
-        yield
-    finally:
-        db.rollback()
+    @contextmanager
+    def _transaction(self, db: sqlite3.Connection) -> Iterator[None]:
+        db.execute("BEGIN")
+        self._reads.begun_at[db] = self._reads.commits
+        try:
+            yield
+        finally:
+            del self._reads.begun_at[db]
+            db.rollback()

@@ -13,8 +13,8 @@
 
 The high-water mark beside it (`high_water_mark.py`) tells a truncated tail from one that never reached the disk.
 SQLite's own integrity check misses most flipped bits, and the checksums miss damage that could hurt a later write (a
-free list that points at live pages), so both are used. Read a journal with other tools only in a copy, or with
-`sqlite3 -readonly`: a tool that may write deletes the write-ahead log, and that is taken for damage.
+free list that points at live pages), so both are used. After a crash, read a journal with other tools only in a copy,
+or with `sqlite3 -readonly`: a tool that may write deletes the write-ahead log, and that is taken for damage.
 """
 
 from __future__ import annotations
@@ -45,6 +45,8 @@ from actonce.storage.recovery import SNAPSHOT, only_own
 from actonce.storage.sqlite import archive, damage_marker, remnants
 from actonce.storage.sqlite.connection import has_temp_folder, open_database, open_read_only
 from actonce.storage.sqlite.high_water_mark import HighWaterMark, read_mark
+from actonce.storage.sqlite.locks import JournalLocks, LocksLost
+from actonce.storage.sqlite.open_reads import OpenReads
 from actonce.storage.sqlite.statements import insert_rows
 from actonce.storage.sqlite.wal import wal_is_damaged
 from actonce_crdt import ERASURE_VERSION, VERSION
@@ -118,14 +120,16 @@ class Store:
         """Whether no process has opened the file before."""
         self._consistent = True
         self._checkpoints_early = False
-        self._file: int | None = None
-        """Open until the database is closed: closing any descriptor of a file drops the process's locks on it."""
+        self._checkpoint_pages = CHECKPOINT_PAGES
+        self.reads = OpenReads()
         if self._format >= ARCHIVE_FORMAT:
             archive.create_later_tables(self._db)
+        self._locks = JournalLocks(path)
 
     def append(self, rows: Sequence[Row], state: str = OPEN, batches: Sequence[ArchiveBatch] = ()) -> None:
         """Write `rows` and `batches` in one transaction, on disk when this returns. After an error, only `close`."""
         self._consistent = False
+        self._prepare_commit()
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             for batch in batches:
@@ -135,13 +139,23 @@ class Store:
                 archive.write_batch(self._db, batch)
             # A row for each commit, so that the high-water mark shows when such a commit is lost.
             self._insert(rows or ([Row(ARCHIVED, b"")] if batches else []), state)
+        self.reads.commits += 1
         self._consistent = True
 
     def checkpoint_early(self, is_early: bool) -> None:
         """Say whether the next commits may spare later ones a checkpoint, because nothing waits for them."""
-        if is_early != self._checkpoints_early:
-            self._checkpoints_early = is_early
-            self._pragma(f"wal_autocheckpoint={EARLY_CHECKPOINT_PAGES if is_early else CHECKPOINT_PAGES}")
+        self._checkpoints_early = is_early
+
+    def _prepare_commit(self) -> None:
+        """Make sure of the locks, and decide whether the next commit may checkpoint."""
+        if self._locks.can_be_lost:
+            self._verify_locks()
+        pages = EARLY_CHECKPOINT_PAGES if self._checkpoints_early else CHECKPOINT_PAGES
+        if self.reads.begun_at and self.reads.is_any_behind():
+            pages = 0  # never
+        if pages != self._checkpoint_pages:
+            self._checkpoint_pages = pages
+            self._pragma(f"wal_autocheckpoint={pages}")
 
     def _insert(self, rows: Sequence[Row], state: str) -> None:
         numbered = enumerate(rows, self._seq + 1)
@@ -154,6 +168,7 @@ class Store:
         """Let `update`, and the rows `beside` it, take the place of all that hold changes: in one transaction, on disk
         when this returns."""
         self._consistent = False
+        self._prepare_commit()
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             newest = "SELECT data FROM rows WHERE kind IN (?, ?) ORDER BY seq DESC LIMIT 1"
@@ -164,13 +179,23 @@ class Store:
                     break
             self._db.execute("DELETE FROM rows WHERE seq > 1")
             self._insert([*rows, Row(UPDATE, update), *beside], OPEN)
+        self.reads.commits += 1
         self._consistent = True
 
     def record_durable(self) -> None:
         """Record in the high-water mark that all rows are on disk. Call this before acknowledging them."""
+        if self._locks.can_be_lost:
+            self._verify_locks()
         if sys.platform == "darwin":
             self._mark.sync()  # flushes the drive's whole cache, where Apple's SQLite has only ordered the writes
         self._mark.write(self._seq)
+
+    def _verify_locks(self) -> None:
+        try:
+            self._locks.verify()
+        except LocksLost:
+            self._consistent = False
+            raise
 
     def checkpoint(self) -> None:
         """Move all into the main file: what is in it by now outlives even the loss of the write-ahead log."""
@@ -221,19 +246,20 @@ class Store:
 
     def overwrite(self) -> Iterator[None]:
         """Remove all traces of the rows that were deleted so far. Others may be written whenever it yields."""
-        if self._file is None:
-            self._file = os.open(self._path, os.O_RDWR)
         # In a larger file, or one with pointer maps, another page could look like that of a tree.
         is_ambiguous = self._pragma("page_count") >= remnants.PAGES_MAX or self._pragma("auto_vacuum")
         if is_ambiguous or self._pragma("user_version") != ZEROED:
+            self._prepare_commit()
             self.vacuum()
+            self.reads.commits += 1
+            self._prepare_commit()
             self._pragma(f"user_version={ZEROED}")
             yield from self._empty_log()
             return
         first = 0
         while first < self._pragma("page_count"):
             yield from self._empty_log()
-            remnants.zero_gaps(self._file, range(first, first + OVERWRITE_PAGES), self._pragma("page_size"))
+            remnants.zero_gaps(self._locks.database, range(first, first + OVERWRITE_PAGES), self._pragma("page_size"))
             self._pragma("shrink_memory")  # or a cached page would be written back with its old gap
             first += OVERWRITE_PAGES
             yield
@@ -244,7 +270,7 @@ class Store:
         while True:
             self._pragma("busy_timeout=5")
             try:
-                is_busy = self._pragma("wal_checkpoint(TRUNCATE)")
+                is_busy = self.reads.is_any_behind() or self._pragma("wal_checkpoint(TRUNCATE)")
             finally:
                 self._pragma(f"busy_timeout={timeout_ms}")
             if not is_busy:
@@ -261,10 +287,10 @@ class Store:
                 self.append((), CLOSED)
                 self.record_durable()
         finally:
+            self._locks.hand_back()
             self._db.close()
             self._mark.close()
-            if self._file is not None:
-                os.close(self._file)
+            self._locks.close()
             if not self._consistent:
                 with suppress(OSError):  # SQLite removes a log that is in the file by now: it is empty then, not lost
                     log_of(self._path).touch()
