@@ -163,9 +163,15 @@ def _read_module(content: bytes, *, is_compiled: bool) -> _Module:
         code = marshal.loads(content[_PYC_HEADER_BYTES:])
         return _Module(_digest(compiled_text(code).encode()), frozenset(_imports_of(code)))
     text = code_text(content.decode(errors="replace").replace("\r\n", "\n"))
-    found = (name for one, several in _IMPORT.findall(text) for name in (one or several).split(","))
+    statements = _IMPORT.findall(_lines_with("import", text))
+    found = (name for one, several in statements for name in (one or several).split(","))
     imports = frozenset(name.replace(".", " ").split()[0] for name in found if name.strip(" .\t"))
     return _Module(_digest(text.encode()), imports)
+
+
+def _lines_with(part: str, text: str) -> str:
+    """Select the lines that a pattern may match, which is much faster than to search all with it."""
+    return "\n".join([line for line in text.split("\n") if part in line])
 
 
 def _imports_of(code: CodeType) -> Iterator[str]:
@@ -203,7 +209,8 @@ def _read_lists(root: _Folder, changed_ns: int) -> Mapping[str, _Installed]:
     found = {}
     for folder in sorted((one for one in root.iterdir() if one.name.endswith(".dist-info")), key=str):
         with suppress(OSError):
-            listed = list(_LISTED_MODULE.finditer((folder / "RECORD").read_bytes().decode(errors="replace")))
+            record = (folder / "RECORD").read_bytes().decode(errors="replace")
+            listed = list(_LISTED_MODULE.finditer(_lines_with(".py,", record)))
             installed = _Installed(folder.name, _digest("\n".join(sorted(one[0] for one in listed)).encode()))
             found.update(dict.fromkeys((one[1] for one in listed), installed))
     return found

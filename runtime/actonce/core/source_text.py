@@ -18,7 +18,9 @@ _STRING_OR_COMMENT = re.compile(rf"({'|'.join(_STRINGS)})|#[^\n]*", re.DOTALL)
 
 def without_comments(text: str) -> list[str]:
     """The lines of the text, each in its place. A line that held only a comment is empty."""
-    return [line.rstrip() for line in _STRING_OR_COMMENT.sub(r"\1", text).split("\n")]
+    if "#" in text:
+        text = "".join(filter(None, _STRING_OR_COMMENT.split(text)))  # `sub` would call Python code for each string
+    return [line.rstrip() for line in text.split("\n")]
 
 
 def code_text(text: str) -> str:

@@ -24,6 +24,8 @@ def mask_url_keys(text: str) -> str:
 
     Use it where a step returns or posts the message of an error. A second call changes nothing.
     """
+    if "=" not in text and "/" not in text and "?" not in text:  # the patterns are slow on a long text
+        return text
     text = _PARAMETER.sub(_mask_parameter, text)
     return _AFTER_A_PREFIX.sub(lambda found: found[found.lastindex or 0] + MASK, text)
 

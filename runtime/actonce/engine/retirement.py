@@ -128,6 +128,8 @@ class Retirement:
 
     def tick(self) -> None:
         """Advance the requests. Fresh contact with all members means that we have read their transfers."""
+        if not self._requests:
+            return
         now = self._now()
         for request in list(self._requests):
             try:

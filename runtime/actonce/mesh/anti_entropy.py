@@ -235,6 +235,8 @@ class AntiEntropy:
             return {}, side.basis, False
         document = ledger.document
         own = ledger.client_id
+        if side.began and side.version == document.version and side.told.get(own, 0) == ledger.durable_clock:
+            return {}, side.basis, False
         clocks = {client: document.clock_of(client) for client in document.changed_since(side.version)}
         clocks.pop(own, None)
         if ledger.durable_clock:

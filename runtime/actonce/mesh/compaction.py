@@ -214,7 +214,8 @@ class Compactor:
     @property
     def pass_min(self) -> int:
         """A log with fewer entries is compacted only for another reason."""
-        floor_bytes = sum(len(floor.kept) for floor in self._ledger.state.floors)
+        floors = self._ledger.state.floors
+        floor_bytes = sum(len(floor.kept) for floor in floors) if floors else 0
         return max(self._settings.compact_after_entries, floor_bytes // FLOOR_BYTES_PER_ENTRY)
 
     def tick(self, *, acting: bool, crowded: bool) -> None:
@@ -267,16 +268,18 @@ class Compactor:
 
     def _is_snapshot_due(self) -> bool:
         ledger = self._ledger
+        stored_bytes = ledger.snapshot_bytes + ledger.journal_bytes
+        if stored_bytes <= QUIET_BYTES_MIN and stored_bytes <= SNAPSHOT_BYTES_MIN:
+            return False
         if ledger.journal_bytes > max(SNAPSHOT_BYTES_MIN, 2 * ledger.snapshot_bytes):
             return True
         # Archiving shrinks the document and hardly grows the journal, so every start would replay the large one.
-        stored_bytes = ledger.snapshot_bytes + ledger.journal_bytes
         shrinkage = 1 if self._pressure.needs_compaction else QUIET_SHRINKAGE  # stale rows count against the disk
         is_stale = stored_bytes > max(QUIET_BYTES_MIN, shrinkage * ledger.document_bytes)
         if is_stale and self._has_passed and self._pass is None and self._is_quiet():
             return True
         has_drained = ledger.document.entry_count * SNAPSHOT_SHRINKAGE < ledger.snapshot_entries
-        return ledger.archives and has_drained and ledger.snapshot_bytes > SNAPSHOT_BYTES_MIN
+        return has_drained and ledger.archives and ledger.snapshot_bytes > SNAPSHOT_BYTES_MIN
 
     def _is_quiet(self) -> bool:
         return self._ledger.archives and self._world.now() - self._written_at >= QUIET_S
@@ -398,14 +401,16 @@ class Compactor:
         if self._is_quiet() and self._has_fallen_asleep():
             return True
         # Tasks that were copied forward can finish on other replicas, which does not make our log grow.
-        return self._ledger.archives and now - passed_at >= REVIEW_S and self._has_many_finished()
+        return now - passed_at >= REVIEW_S and self._ledger.archives and self._has_many_finished()
 
     def _has_fallen_asleep(self) -> bool:
         """Whether the document is mostly sleepers, which the last pass may have had to copy."""
+        if self._ledger.document_bytes <= QUIET_BYTES_MIN:
+            return False
         _, unfinished, sleeping = self._task_counts()
         is_most = sleeping - len(self._ledger.residency.rows) > unfinished - sleeping
         is_news = sleeping + len(self._ledger.dormant) != self._slept_with
-        return is_most and is_news and self._ledger.document_bytes > QUIET_BYTES_MIN
+        return is_most and is_news
 
     def _has_newly_finished(self) -> bool:
         resident, unfinished, sleeping = counts = self._task_counts()

@@ -416,7 +416,10 @@ class Membership:
         quiet = self.quiet_members(self.settings.suspicion_s)
         silent = {m for m in quiet if self._silence(m) >= self._suspicion_s(m)}
         unfit = self._unfit()
-        late = (self._late(now) | unfit) - silent - self._accused.keys()
+        late = self._late(now) | unfit
+        if not (silent or late or self.view.lingering):
+            return
+        late = late - silent - self._accused.keys()
         over = {m for m in self.view.lingering if self._is_over(m)}
         if not (silent or late or over):
             return

@@ -282,5 +282,8 @@ class Peer:
 def refusing(peers: Iterable[Peer]) -> tuple[str, ...]:
     """Names, for a heartbeat, of those whose addresses refuse connections. Who died long ago is in nobody's view: of
     very many the latest will do, and a peer takes no heartbeat that names more than `MEMBERS_MAX`."""
-    found = sorted((peer for peer in peers if peer.refuses), key=lambda peer: peer.heard)
+    found = [peer for peer in peers if peer.refuses]
+    if not found:
+        return ()
+    found.sort(key=lambda peer: peer.heard)
     return tuple(sorted(peer.member.name for peer in found[-REFUSING_MAX:]))

@@ -42,13 +42,12 @@ class Expiry:
     def step(self) -> None:
         """Continue the sweep. A new one starts when the horizon has moved, which is also when pins are reviewed."""
         self.review_pins()
-        if has_unknown_pins(self._archive):
+        is_swept = self._sweep is None and (self._archive.is_empty or self._retention.horizon == self._swept_at)
+        if is_swept or has_unknown_pins(self._archive):
             return
-        if self._sweep is None and self._retention.horizon != self._swept_at and not self._archive.is_empty:
+        if self._sweep is None:
             self._swept_at = self._retention.horizon
             self._sweep = self._visit_rows()
-        if self._sweep is None:
-            return
         for _ in range(ROWS_PER_STEP):
             if next(self._sweep, self) is self:
                 self._sweep = None

@@ -170,8 +170,10 @@ class Admission:
         self._measure()
         if self.is_mesh_short_of_disk:
             return Limit.DISK
-        reached = (limit for limit, gauge in self.gauges.items() if gauge.reached)
-        return next((limit for limit in reached if not (source and limit is Limit.DISK)), None)
+        for limit, gauge in self.gauges.items():
+            if gauge.reached and not (source and limit is Limit.DISK):
+                return limit
+        return None
 
     @property
     def holds_sources(self) -> bool:
@@ -182,7 +184,7 @@ class Admission:
     def needs_compaction(self) -> bool:
         """Whether the document is near its limit or adds to a pause, and compaction could archive finished tasks."""
         is_pressed = self.gauges[Limit.DOCUMENT].is_near or self._inherited_bytes > 0 or self._running_room.reached
-        return self._ledger.archives and is_pressed
+        return is_pressed and self._ledger.archives
 
     # Disks
 

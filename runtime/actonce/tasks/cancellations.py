@@ -58,6 +58,8 @@ class Cancellations:
     def pump(self) -> None:
         """The caller has checked that we may act."""
         due = [*self._turns.interrupted_heads(), *self._orphans]
+        if not due:
+            return
         for task in islice(filter(self._is_ours, due), CANCELS_PER_PUMP):
             epoch = self._ledger.task(task).epoch + 1
             self._ledger.write(Cancel(task, self._ledger.stamp(), self._ledger.name, epoch))

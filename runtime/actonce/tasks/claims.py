@@ -269,8 +269,8 @@ class Claims:
     @property
     def throttled(self) -> Iterable[str]:
         """The task kinds of which no more start here for now."""
-        full = [pool.kinds for pool in self._queues if self._room(pool) <= 0] if self.free else []
-        return self._executor.throttled.union(*full)
+        full = [pool.kinds for pool in self._queues if self._room(pool) <= 0]
+        return self._executor.throttled.union(*(full if full and self.free else ()))
 
     @property
     def free(self) -> int:
@@ -386,7 +386,8 @@ class Claims:
             for task in ended:
                 del self._still_here[task]
             self.changed(ended)
-        self._delegated |= dict.fromkeys(self._executor.release_deferred(), 0.0)
+        for task in self._executor.release_deferred():
+            self._delegated[task] = 0.0
         if self._delegated:
             self._take_delegated()
         self._trials.pump()
@@ -397,8 +398,9 @@ class Claims:
             self._stand_by()
         if self._executor.is_blocked:
             self._hand_over_unstarted()
-        for kind in list(filter(self._may_take, self._barred)):
-            self.changed(self._barred.pop(kind))
+        if self._barred:
+            for kind in list(filter(self._may_take, self._barred)):
+                self.changed(self._barred.pop(kind))
         for task in list(self._granted):
             if self._holds(task, self._ledger.tasks.resident[task]) and self._may_start(task):
                 self._executor.start(task, *self._granted.pop(task))

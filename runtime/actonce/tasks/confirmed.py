@@ -133,6 +133,8 @@ class CommandQueue:
 
     def pump(self, refusal: Callable[[], ActonceError | None] = lambda: None) -> None:
         """Advance the first commands by one step. While we may not act they wait, or fail if there is a refusal."""
+        if not self._queued:
+            return
         for _ in range(min(len(self._queued), self._per_pump)):
             if self._queued[0].until <= self._confirmations.now():
                 self._queued.popleft()

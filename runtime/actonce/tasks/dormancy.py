@@ -142,7 +142,10 @@ class Dormancy:
 
     def _unload_idle(self, horizon_ms: float) -> None:
         idle = self._ledger.residency.idle
-        idle.update(dict.fromkeys(self._retries.pop_due(self._world.now() * 1000)))
+        for task in self._retries.pop_due(self._world.now() * 1000):
+            idle[task] = None
+        if not idle:
+            return
         unloaded: list[str] = []
         for task in list(islice(idle, max(UNLOADS_PER_TICK, len(idle) // 4))):
             if self._ledger.residency.is_committed(task):

@@ -101,6 +101,8 @@ class EngineStalls:
 
     def beat(self) -> None:
         """Repeat recent reports, and forget the tasks that are over or no longer suspected."""
+        if not (self._repeats or self._records):
+            return
         for report in self._repeats:
             self._broadcast(report)
         self._repeats = {report: left - 1 for report, left in self._repeats.items() if left > 1}

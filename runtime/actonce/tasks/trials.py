@@ -128,9 +128,11 @@ class Trials:
 
     def pump(self) -> None:
         """End a lead's turn if it is over."""
+        if not self._lead:
+            return
         now = self._world.now()
         until = self._lead_claimed_at + LAGGING_S_MAX if self._probes else self._lead_until
-        if self._lead and (now + TIMER_SLACK_S >= until or self._ledger.task(self._lead).done is not None):
+        if now + TIMER_SLACK_S >= until or self._ledger.task(self._lead).done is not None:
             self._turns_s += now - self._lead_claimed_at
             self._lead = ""
             self._review()

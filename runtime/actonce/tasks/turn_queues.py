@@ -274,6 +274,8 @@ class TurnQueues:
 
     def interrupted_heads(self) -> list[str]:
         """The heads, and the turns that have begun beside them, that have an `interrupter_of`."""
+        if not self._interrupters:
+            return []
         heads = (task for one in self._interrupters for task in self.party(one) or [self.head(one)])
         return [head for head in heads if head and self.interrupter_of(self._ledger.task(head))]
 

@@ -88,8 +88,16 @@ class Watchdog:
         passed_s = min(now - self._ticked, on_time_s)
         self._ticked = now
         membership = self._membership
-        condition = self._judge_journal(passed_s) | self._judge_blobs(passed_s) | self._judge_loop(passed_s)
-        condition |= self._pace.judge(passed_s if is_punctual else 0.0)  # a starved process answers late too
+        readings = (
+            self._judge_journal(passed_s),
+            self._judge_blobs(passed_s),
+            self._judge_loop(passed_s),
+            self._pace.judge(passed_s if is_punctual else 0.0),  # a starved process answers late too
+        )
+        condition = Condition.HEALTHY
+        for reading in readings:
+            if reading:  # `|` on flags costs six calls
+                condition |= reading
         if condition != membership.condition:
             self._note(f"this replica {describe(condition)}")
             membership.report(condition, now)

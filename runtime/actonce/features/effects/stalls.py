@@ -66,6 +66,8 @@ class Stalls:
 
     def tick(self) -> None:
         """Report the unsent effects of tasks that were taken over."""
+        if not self._unsent:
+            return
         for key in [key for key, runs in self._unsent.items() if runs[-1].revoked]:
             self.report(key)
 

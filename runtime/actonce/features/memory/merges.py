@@ -169,10 +169,9 @@ class Merges:
 
     def scan(self) -> None:
         """Begin the merges that are ours to begin. The caller has checked that we may act at this moment."""
-        now = self._world.now()
-        state = self._ledger.state
-        if not self._agent.merges or now < self._scan_at:
+        if not self._agent.merges or (now := self._world.now()) < self._scan_at:
             return
+        state = self._ledger.state
         self._scan_at = now + SCAN_S
         if self._archived is None:  # what the journal held; one recent value may conflict with an archived one
             self._archived = self._store.archived_conflicts()

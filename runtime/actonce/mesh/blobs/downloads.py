@@ -131,6 +131,8 @@ class Downloads:
 
     def tick(self) -> None:
         """Leave silent peers, repeat searches, and start the rounds that waited for buffer space."""
+        if not (self._sources or self.active):
+            return
         now = self._world.now()
         for source in list(self._sources.values()):
             silent = source.unanswered and now - source.heard_at > SILENCE_WINDOWS * self._settings.contact_window_s

@@ -131,8 +131,10 @@ class BlobRepair:
             self._sweep = self._all_references()
             self._sweeping_since = self._unswept_since
             self._unswept_since = math.inf
-        self._check_page()
-        self.start_downloads()
+        if self._unchecked or self._sweep is not None:
+            self._check_page()
+        if self._absent:
+            self.start_downloads()
         if not self._scrubbing and self._world.now() >= self._scrub_at:
             self._scrub()
 

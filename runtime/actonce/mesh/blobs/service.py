@@ -275,8 +275,10 @@ class Blobs:
                 save()
         if not self.enabled:
             return
-        self.referenced(self._ledger.state.take_new_blobs())
-        self.uploads.tick()
+        if digests := self._ledger.state.take_new_blobs():
+            self.referenced(digests)
+        if self.uploads.active:
+            self.uploads.tick()
         self.downloads.tick()
         self.repair.tick()
         now = self._world.now()
