@@ -16,6 +16,8 @@ from typing import Any
 
 import anyio.to_thread
 
+from actonce.testing.threads import ThreadCalls
+
 TURNS_MAX = 1_000
 """Turns in one `run_ready`, since code that polls with `sleep(0)` never lets the loop become idle."""
 WRAPPERS = {"anext_awaitable", "async_generator_asend", "async_generator_athrow", "coroutine_wrapper"}
@@ -59,6 +61,8 @@ class ManualLoop(asyncio.SelectorEventLoop):
         self._own_sockets = len(self._stopper.get_map())
         self._in_executor: set[asyncio.Future[Any]] = set()
         self._unrelated_threads = _active_threads()
+        self.thread_calls = ThreadCalls()
+        self.set_default_executor(self.thread_calls.pool)
 
     def time(self) -> float:
         return self.virtual_s

@@ -193,13 +193,14 @@ class HarnessReplica:
                 task.cancel()
 
     def close(self, last_job: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Kill the process, run a job that has a time limit, and release the loop."""
+        """Kill the process, run a job that has a time limit, wait for the threads, and release the loop."""
         self.stop()
         job = self.loop.create_task(last_job())
         self._run_ready()
         while not job.done():
             self.loop.wait_in_real_time(REAL_WAIT_S)
             self._run_ready()
+        self.loop.thread_calls.close()
         self.loop.close()
         self._helper.shutdown()
 

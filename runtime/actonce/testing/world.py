@@ -18,12 +18,15 @@ from actonce.lab.sim.locks import LockStore
 from actonce.lab.sim.network import Network
 from actonce.lab.sim.world import SimWorld
 from actonce.server.thread_runner import ThreadRunner
+from actonce.testing.loop import ManualLoop
 
 NAME = "test"
 
 
 class HarnessRunner(ThreadRunner):
     """Runs handlers as a real replica does, but on the engine's own loop. It knows when their threads work."""
+
+    loop: ManualLoop
 
     def __init__(self, world: HarnessWorld) -> None:
         super().__init__()
@@ -88,7 +91,7 @@ class HarnessRunner(ThreadRunner):
 
         def as_worker(run_async: RunAsync) -> Any:
             self._local.worker = worker
-            return work(run_async)
+            return self.loop.thread_calls.run(work, run_async)
 
         self._workers.add(worker)
         try:
