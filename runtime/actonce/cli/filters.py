@@ -10,30 +10,14 @@ from typing import Any
 import click
 
 from actonce.cli.options import Decorator
-from actonce.core.durations import read_seconds
-from actonce.core.filters import DESCRIPTIONS, Filters
-from actonce.core.times import read_time_s
-
-BARE_AGE_DIGITS_MAX = 7
-"""A longer number is a date or a unix time."""
+from actonce.core.filters import DESCRIPTIONS, Filters, read_filter_time
 
 
-def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None, *, needs_unit: bool) -> float | None:
-    """A point in time as unix seconds. A duration counts back from now."""
-    if text is None:
-        return None
-    if text.strip() == "0":
-        return 0.0  # the unix epoch, as scripts give it for "no limit"
-    age_s = read_seconds(text.strip().removesuffix(" ago"))
-    digits = text.strip().partition(".")[0]
-    if age_s is not None and not (digits.isdigit() and len(digits) > BARE_AGE_DIGITS_MAX):
-        if needs_unit and digits.isdigit() and text.strip()[-1].isdigit():
-            raise click.BadParameter(f"{text!r} has no unit: write an age such as {digits}d, or an ISO 8601 time")
-        return max(0.0, time.time() - age_s)
+def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None, *, acts: bool) -> float | None:
     try:
-        return read_time_s(text)
+        return None if text is None else read_filter_time(text, time.time(), acts=acts)
     except ValueError as error:
-        raise click.BadParameter(f"{text!r}: {error}; or use an age such as 2h") from None
+        raise click.BadParameter(f"{text!r}: {error}") from None
 
 
 def filter_options(states: Sequence[str], state_help: str, *, of_tasks: bool = True, acts: bool = False) -> Decorator:
@@ -42,7 +26,7 @@ def filter_options(states: Sequence[str], state_help: str, *, of_tasks: bool = T
     Without `of_tasks`, it has only those that also apply to effects. If the command `acts`, an age needs a unit, since
     `--until 7` would select all but the last seven seconds.
     """
-    parse_moment = partial(_parse_moment, needs_unit=acts)
+    parse_moment = partial(_parse_moment, acts=acts)
     options: list[Decorator] = [
         click.option("--state", type=click.Choice(states), help=state_help),
         click.option("--kind", metavar="KIND", help="Only tasks of this kind."),

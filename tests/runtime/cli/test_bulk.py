@@ -34,7 +34,17 @@ def actonce(line, status=0):
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize(
     "arguments",
-    ["", "--dry-run", "--since ''", "--until 7", "--knid a", "a/1 --all", "a/1 --kind ''", "a/1 --dry-run"],
+    [
+        "",
+        "--dry-run",
+        "--since ''",
+        "--until 7",
+        "--since 23:59:59",
+        "--knid a",
+        "a/1 --all",
+        "a/1 --kind ''",
+        "a/1 --dry-run",
+    ],
 )
 def test_a_command_that_does_not_clearly_name_or_select_its_tasks_is_refused(command, arguments):
     actonce(f"{command} {arguments}", status=2)

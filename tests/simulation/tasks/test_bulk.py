@@ -169,7 +169,7 @@ def test_no_empty_or_mistyped_filter_selects_everything():
         wrong = [{name: value} for name in names for value in ("", " \t", None, False, [], b"job")]
         wrong += [{}, {"knid": "job"}, {"all": "no"}, {"all": 1}, {"since": 0}, {"until": float("inf")}]
         wrong += [{"since": 3600}, {"since": float("nan")}, {"since": -1}, {"since": "1h", "until": "2h"}]
-        wrong += [{"since": 0.5}, {"since": "+7200"}, {"since": "1e3"}]
+        wrong += [{"since": 0.5}, {"since": "+7200"}, {"since": "1e3"}, {"since": "23:59:59"}, {"until": "0:00:01.5"}]
         wrong += [{"conversation": "ada"}, {"state": "done"}, {"kind": "job", "user": None}, {"all": True, "kind": ""}]
         for action in (client.retry_tasks, client.drop_tasks, client.cancel_tasks):
             for filters in wrong:
@@ -180,10 +180,13 @@ def test_no_empty_or_mistyped_filter_selects_everything():
                 await http.call(RouteCall(path="/select/drop", query=query))
         with pytest.raises(NoSuchTarget):
             await http.call(RouteCall(path="/select/drop", query={"all": "true", "cell": "tow"}))
-        for query in ({"usr": "ada"}, {"Kind": "job"}, {"user": ""}, {"error": " "}):
-            for path in ("/dead", "/tasks"):
-                with pytest.raises(PayloadInvalid):
-                    await http.call(RouteCall(path=path, query={"state": "failed", **query}))
+        for query in ({"usr": "ada"}, {"Kind": "job"}, {"user": ""}, {"error": " "}, {"version": "1"}):
+            for path in ("/dead", "/tasks"):  # as in release 0.5.0
+                assert len(await http.call(RouteCall(path=path, query={"state": "failed", **query}))) == 1
+            assert await http.call(RouteCall(path="/tasks", query={"state": "unknown", **query})) == []
+            with pytest.raises(PayloadInvalid):
+                await http.call(RouteCall(path="/select/drop", query={"state": "failed", **query}))
+        assert await client.tasks(since="23:59:59") == before
         assert len(await http.call(RouteCall(path="/dead", query={"_": "17"}))) == 1
         refs = [row["ref"] for row in before]
         bodies = [({}, {}), ({"refs": ids(before)}, {}), ({"refs": refs, "dryrun": True}, {})]

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import base64
-import re
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, NamedTuple
 
 import msgspec
 
-from actonce.core.durations import read_seconds
 from actonce.core.errors import PayloadInvalid
-from actonce.core.filters import DESCRIPTIONS, error_group
-from actonce.core.times import read_time_s
+from actonce.core.filters import error_group, read_filter_time
 from actonce.core.user_keys import user_of
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.states import WAIT_TYPES
@@ -98,8 +96,12 @@ class Selection:
         return self.error_group is None or self.error_group == error_group(error)
 
     @classmethod
-    def parse(cls, query: Mapping[str, str], *, limit: int, states: Sequence[str], wall_s: float = 0.0) -> Selection:
+    def parse(
+        cls, query: Mapping[str, str], *, limit: int, states: Sequence[str], wall_s: float = 0.0, acts: bool = False
+    ) -> Selection:
         """Read the filters and the cursor. An age, such as `since=2h`, counts back from `wall_s`.
+
+        If the caller `acts` on the selection, an ambiguous time is refused.
 
         Raises:
             PayloadInvalid: one of them is invalid; the message says what to write.
@@ -110,11 +112,8 @@ class Selection:
         kind = query.get("kind")
         if kind == "":
             raise PayloadInvalid("kind='': name a task kind, or leave the filter out")
-        for name in DESCRIPTIONS:
-            if name in query and not query[name].strip():
-                raise PayloadInvalid(f"{name} is empty: give a value, or leave it out")
-        since = _parse_stamp("since", query["since"], wall_s) if "since" in query else 0
-        until = _parse_stamp("until", query["until"], wall_s) if "until" in query else STAMP_MAX
+        since = _parse_stamp("since", query["since"], wall_s, acts=acts) if "since" in query else 0
+        until = _parse_stamp("until", query["until"], wall_s, acts=acts) if "until" in query else STAMP_MAX
         if since > until:
             raise PayloadInvalid("since is later than until, so nothing can match: swap them")
         cursor = Cursor.decode(query["cursor"]) if "cursor" in query else None
@@ -153,17 +152,11 @@ def _parse_conversation(text: str) -> str:
     return conversation_id(*split_conversation(text))
 
 
-def _parse_stamp(name: str, text: str, wall_s: float) -> int:
+def _parse_stamp(name: str, text: str, wall_s: float, *, acts: bool) -> int:
     try:
-        time: str | float = float(text)
-    except ValueError:
-        if (age_s := read_seconds(text)) is not None:
-            return round(max(0.0, wall_s - age_s) * 1000) << COUNTER_BITS
-        time = re.sub(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)$", r"\1+\2", text)  # a query turns a bare plus into a space
-    if isinstance(time, float) and time >= STAMP_MAX:
-        return STAMP_MAX  # too large for a clock reading in any unit, so it stands for "no limit"
-    try:
-        seconds = read_time_s(time)
+        seconds = read_filter_time(text, wall_s, acts=acts, in_url=True)
     except ValueError as error:
         raise PayloadInvalid(f"{name}={text!r}: {error}") from None
+    if seconds == math.inf:
+        return STAMP_MAX
     return round(min(seconds * 1000, STAMP_MAX >> COUNTER_BITS)) << COUNTER_BITS

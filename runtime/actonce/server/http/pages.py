@@ -5,13 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from difflib import get_close_matches
 from typing import Annotated, Any
 from urllib.parse import urlencode
 
 from msgspec import Meta
 
-from actonce.core.errors import PayloadInvalid
 from actonce.core.filters import DESCRIPTIONS, Filters
 from actonce.core.http_protocol import DAMAGED_HEADER, ROWS_MAX
 from actonce.engine.status.paging import Page
@@ -24,6 +22,8 @@ from actonce_transports import HttpResponse
 
 ROWS_DEFAULT = 100
 FILTERS = (*Filters.__annotations__, "waiting_for", "search")
+LATER_FILTERS = frozenset({"user", "error", "error_group"})
+"""Release 0.5.0 ignored these parameters, so they never make a listing fail."""
 TASK_FILTERS = tuple(Parameter(name, description) for name, description in DESCRIPTIONS.items())
 LIMIT = Parameter("limit", "The most rows to return; 100 by default.", Annotated[int, Meta(ge=0, le=ROWS_MAX)])
 CURSOR = Parameter("cursor", "The next page, from the Link header. It works on every replica.")
@@ -58,16 +58,14 @@ def read_limit(call: Call) -> int:
     return min(int(text), ROWS_MAX) if re.fullmatch("[0-9]{1,9}", text) else ROWS_DEFAULT
 
 
-def read_selection(call: Call, states: Sequence[str]) -> Selection:
-    """The page that a request asks for.
+def read_selection(call: Call, states: Sequence[str], *, acts: bool = False) -> Selection:
+    """Read which page a request asks for. Unknown parameters and empty `LATER_FILTERS` are ignored, as in 0.5.0.
 
     Raises:
-        PayloadInvalid: a filter or the cursor is invalid, or a filter's name is misspelled.
+        PayloadInvalid: a filter or the cursor is invalid.
     """
-    for name in call.query:  # other unknown names stay allowed, since callers add them to get past caches
-        if name not in FILTERS and (meant := get_close_matches(name.lower(), FILTERS, n=1, cutoff=0.7)):
-            raise PayloadInvalid(f"{name!r} is no filter: did you mean {meant[0]}?")
-    return Selection.parse(call.query, limit=read_limit(call), states=states, wall_s=call.queries.wall())
+    query = {name: value for name, value in call.query.items() if name not in LATER_FILTERS or value.strip()}
+    return Selection.parse(query, limit=read_limit(call), states=states, wall_s=call.queries.wall(), acts=acts)
 
 
 async def answer_page(call: Call, steps: Steps[Page[Any]]) -> HttpResponse:

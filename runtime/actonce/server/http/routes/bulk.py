@@ -16,7 +16,7 @@ from msgspec import Meta, Struct, structs
 from actonce.client.session import RouteCall
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid
-from actonce.core.filters import BATCH_MAX, DONE, Filters, error_group
+from actonce.core.filters import BATCH_MAX, DONE, Filters, error_group, lacks_unit
 from actonce.engine.bulk import BulkAction, BulkRow, Ref
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
@@ -34,8 +34,6 @@ STATES = {"tasks": TASK_STATES, "dead": DEAD, "retry": DEAD, "drop": DEAD, "canc
 OTHER_PARAMETERS = ("waiting_for", "all", "limit", "cursor", "cell", "slot")
 GROUPED_MAX = 2_000
 """The dead letters in one page of groups."""
-AGE_S_MAX = 10**8
-"""A smaller number is no plausible unix time, but an age without its unit."""
 
 
 class Selected(TypedDict):
@@ -71,13 +69,13 @@ async def select_tasks(call: Call, purpose: Annotated[str, one_of(*STATES)]) -> 
     """List the tasks or dead letters of all cells, or those to retry, drop or cancel."""
     if purpose not in STATES:
         raise PayloadInvalid(f"{purpose[:40]!r}: use one of {', '.join(STATES)}")
-    selection = _read_strictly(call, STATES[purpose])
+    selection = _read_strictly(call, STATES[purpose], acts=purpose in DONE)
     if purpose in DONE and not selection.is_filtered and "all" not in call.query:
         raise PayloadInvalid(f"this would {purpose} every task: give a filter, or ask for all")
     return await call.report(await _page(call, purpose, selection))
 
 
-def _read_strictly(call: Call, states: Sequence[str]) -> Selection:
+def _read_strictly(call: Call, states: Sequence[str], *, acts: bool = False) -> Selection:
     """Refuse all that a listing would ignore, since that would select more than the caller meant."""
     known = (*Filters.__annotations__, *OTHER_PARAMETERS)
     for name, value in call.query.items():
@@ -85,19 +83,12 @@ def _read_strictly(call: Call, states: Sequence[str]) -> Selection:
             raise PayloadInvalid(f"{name[:40]!r} is no filter: use {', '.join(Filters.__annotations__)}")
         if not value.strip():
             raise PayloadInvalid(f"{name} is empty: give a value, or leave it out")
-        if name in ("since", "until") and _lacks_unit(value):
+        if name in ("since", "until") and lacks_unit(value):
             raise PayloadInvalid(f"{name}={value} is a time before 1974: write an age such as 2h, or an ISO 8601 time")
     if call.query.get("all", "true") != "true":
         raise PayloadInvalid("all must be true, or left out")
     _check_cell(call)
-    return read_selection(call, states)
-
-
-def _lacks_unit(time: str) -> bool:
-    try:
-        return 0 < float(time) < AGE_S_MAX
-    except ValueError:
-        return False
+    return read_selection(call, states, acts=acts)
 
 
 def _check_cell(call: Call) -> None:

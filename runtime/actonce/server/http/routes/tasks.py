@@ -28,6 +28,7 @@ from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import accepts_msgpack, result_body, with_notes
 from actonce.server.http.pages import (
     FILTERS,
+    LATER_FILTERS,
     SEARCH,
     TASK_FILTERS,
     answer_page,
@@ -333,7 +334,7 @@ async def stream(call: Call, task: TaskPath) -> HttpResponse:
 )
 async def list_tasks(call: Call) -> HttpResponse:
     """List live and archived tasks."""
-    is_by_state = call.query.keys() & {*FILTERS, "cursor"} == {"state"}
+    is_by_state = (call.query.keys() - LATER_FILTERS) & {*FILTERS, "cursor"} == {"state"}
     if is_by_state and call.query["state"] not in TASK_STATES:  # as in release 0.1.0, it matches nothing
         selection = Selection(limit=read_limit(call), state=call.query["state"])
     else:
