@@ -40,6 +40,15 @@ groups:
           summary: "{{ $value }} posts were skipped in doubt and may be missing."
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncepostsskipped"
 
+      - alert: ActonceScheduleBlocked
+        expr: max by (job) (actonce_mesh_blocked_schedules) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} schedules stand still behind an unfinished occurrence."
+          runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncescheduleblocked"
+
       - alert: ActonceSinkFailing
         expr: sum by (job, sink) (increase(actonce_post_errors_total[5m])) > 0
         for: 10m

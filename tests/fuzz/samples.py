@@ -27,5 +27,6 @@ MESSAGES = (
     blob_messages.BlobSuspect(DIGEST),
     *recorded.COPY_MESSAGES,
     *recorded.KEEP_MESSAGES,
+    *recorded.INTRODUCTIONS,
 )
 ENTRIES = (*(record for record, _ in EXAMPLES), *recorded.ENTRIES)

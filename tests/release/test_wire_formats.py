@@ -20,6 +20,7 @@ from actonce.mesh.wire import anti_entropy_messages, messages, overlay_messages,
 from actonce.mesh.wire.bootstrap_messages import Candidacy, Proposal
 from actonce.mesh.wire.compatibility import VERSION_1_FIELDS, encode_for_version_1
 from actonce.mesh.wire.copy_messages import CopyAsk, CopyKept, CopyState
+from actonce.mesh.wire.introduction_messages import Declarations, Origins, Welcome
 from actonce.storage.proposals import Body
 
 RELEASED = (1, 2, 3, 4, 5)
@@ -63,6 +64,11 @@ STREAM_MESSAGES = (
 )
 COPY_MESSAGES = (CopyState(1, 2, 3, True, False), CopyAsk(DIGEST), CopyKept())
 KEEP_MESSAGES = (messages.GuardedAppend(b"append", True), messages.AskKept())
+INTRODUCTIONS = (
+    Origins(("a/1",)),
+    Welcome(),
+    Declarations(("k",), {"k": 1}, {"s": "k"}, {"q": (2.0, (("q/requests", "requests", 3, 4.0),))}),
+)
 ENTRIES = (
     actonce_crdt.MeshVersion("version", 1, "a", 2),
     actonce_crdt.Upgrade("b", 1, "a", 2, 3, "agreed"),
@@ -112,7 +118,7 @@ def test_a_stall_report_keeps_its_bytes_and_is_withheld_from_version_1():
     assert encode_for_version_1(report) is None
 
 
-@pytest.mark.parametrize("message", [*STREAM_MESSAGES, *COPY_MESSAGES], ids=name_of)
+@pytest.mark.parametrize("message", [*STREAM_MESSAGES, *COPY_MESSAGES, *INTRODUCTIONS], ids=name_of)
 def test_a_later_message_keeps_its_bytes_and_is_withheld_from_version_1(message):
     assert messages.encode(message) == recorded(2, name_of(message))
     assert messages.decode(recorded(2, name_of(message))) == message

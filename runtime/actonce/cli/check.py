@@ -30,6 +30,8 @@ from actonce.core.cells import SLOTS
 from actonce.engine.context import current_context
 from actonce.engine.dry_run.findings import PROBLEMS, Verdict
 from actonce.engine.dry_run.runs import Interrupted
+from actonce.engine.engine import Engine
+from actonce.engine.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
 from actonce.server.dry_run import Checked, check_mesh
@@ -81,7 +83,8 @@ def check(
     """Replay the open tasks against new code, before a deploy.
 
     It lists the tasks that would diverge or ask again. The exit status is 1 if one may act twice, would diverge, raise
-    or hang, has a value that no longer fits its type, or has no handler.
+    or hang, has a value that no longer fits its type, or has no handler. It is also 1 if the code lacks a kind that
+    schedules need.
 
     No step or effect runs, nothing is sent to a sink, and nothing is written to the mesh. But YOUR CODE OUTSIDE STEPS
     DOES RUN, once for each task that has a history, and without quotas. A replay stops at the first operation without
@@ -108,6 +111,13 @@ def check(
         as_cells.run(addresses, at, secret_file)
     output = sys.stdout
     gc.set_threshold(GC_THRESHOLD)
+    missing_kinds: set[str] = set()
+
+    def read_data(engine: Engine) -> None:
+        if not kinds:
+            missing_kinds.update(Queries(engine).scheduled_kinds() - agent.tasks.keys())
+        if as_cells is not None:
+            as_cells.read_data(engine)
 
     async def run() -> int:
         status = 1
@@ -121,11 +131,11 @@ def check(
                     tls=given_tls(),
                     limit_s=limit_s,
                     kinds=kinds,
-                    inspect=as_cells.read_data if as_cells is not None else None,
+                    inspect=read_data,
                 )
             with redirect_stdout(output):
-                (_print_json if as_json else _print_text)(checked, as_cells)
-            status = int(not _is_ok(checked, as_cells))
+                (_print_json if as_json else _print_text)(checked, missing_kinds, as_cells)
+            status = int(not _is_ok(checked, missing_kinds, as_cells))
             return status
         except anyio.get_cancelled_exc_class():
             status = INTERRUPTED
@@ -177,11 +187,12 @@ def _counts(checked: list[Checked]) -> dict[str, int]:
     return {verdict.value: counts[verdict] for verdict in Verdict}
 
 
-def _is_ok(checked: list[Checked], as_cells: CellCheck | None) -> bool:
-    return not (any(one.finding.verdict in PROBLEMS for one in checked) or (as_cells and as_cells.refusals))
+def _is_ok(checked: list[Checked], missing_kinds: set[str], as_cells: CellCheck | None) -> bool:
+    has_problem = any(one.finding.verdict in PROBLEMS for one in checked)
+    return not (has_problem or missing_kinds or (as_cells and as_cells.refusals))
 
 
-def _print_json(checked: list[Checked], as_cells: CellCheck | None) -> None:
+def _print_json(checked: list[Checked], missing_kinds: set[str], as_cells: CellCheck | None) -> None:
     rows = [
         {
             "task": one.task,
@@ -193,13 +204,20 @@ def _print_json(checked: list[Checked], as_cells: CellCheck | None) -> None:
         for one in checked
         if one.finding.verdict is not Verdict.FITS
     ]
-    facts = {"ok": _is_ok(checked, as_cells), "checked": len(checked), "counts": _counts(checked), "findings": rows}
+    facts = {
+        "ok": _is_ok(checked, missing_kinds, as_cells),
+        "checked": len(checked),
+        "counts": _counts(checked),
+        "findings": rows,
+    }
+    if missing_kinds:
+        facts["unhandled_schedules"] = sorted(missing_kinds)
     if as_cells is not None:
         facts |= {"refused": [asdict(one) for one in as_cells.refusals], "unchecked": as_cells.unchecked}
     print_json(facts)
 
 
-def _print_text(checked: list[Checked], as_cells: CellCheck | None) -> None:
+def _print_text(checked: list[Checked], missing_kinds: set[str], as_cells: CellCheck | None) -> None:
     """Tasks whose findings differ only in the task's id share a paragraph."""
     groups: dict[tuple[Verdict, str, str, str], list[Checked]] = defaultdict(list)
     for one in checked:
@@ -210,6 +228,9 @@ def _print_text(checked: list[Checked], as_cells: CellCheck | None) -> None:
         more = f" and {len(alike) - TASKS_NAMED:,} more" if len(alike) > TASKS_NAMED else ""
         click.echo(f"{verdict}: {', '.join(cell(one.task) for one in alike[:TASKS_NAMED])}{more}")
         click.echo(f"  {where}{': ' if where else ''}{cell(alike[0].finding.why)}")
+    for kind in sorted(missing_kinds):
+        click.echo(f"{Verdict.UNHANDLED}: the schedules of kind {kind!r}")
+        click.echo("  they would not fire. Keep a handler for that kind, or delete them: see `actonce schedules list`")
     counts = ", ".join(f"{verdict} {count:,}" for verdict, count in _counts(checked).items() if count)
     click.echo(f"open tasks: {len(checked):,}" + (f" ({counts})" if counts else ""))
     if as_cells is not None:

@@ -29,6 +29,7 @@ commands.add_section(
     ("init.init", "Write a small chat agent and its test."),
     ("install.install", "Install the libraries of Actonce's extras."),
     ("run.run", "Run one replica of an agent until Ctrl-C."),
+    ("witness.witness", "Vote for an agent, without its code or keys."),
     ("dev.command.dev", "Run three local replicas that reload on save."),
     ("chat.chat", "Talk to an agent in this terminal."),
     ("submit.submit", "Submit a task of KIND with a JSON payload."),

@@ -51,7 +51,7 @@ RELOAD_GRACE_S = 0.25
 
 @dataclass(frozen=True, slots=True)
 class Supervised:
-    """The context's object under `actonce dev`, which has loaded the agent already."""
+    """The context's object under `actonce dev` and `actonce witness`, which have the agent already."""
 
     agent: Agent
     is_replaced: Callable[[], bool]
@@ -67,6 +67,11 @@ def _allow_more_files() -> None:
         wanted = 2 * ACCEPTED_MAX if hard == resource.RLIM_INFINITY else min(2 * ACCEPTED_MAX, hard)
         if 0 <= soft < wanted:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
+def join_addresses(given: tuple[str, ...]) -> tuple[str, ...]:
+    """Split the values of --join, each of which may be a list."""
+    return tuple(normalize_address(address) for addresses in given for address in split_addresses(addresses) if address)
 
 
 def parse_slots(_context: click.Context, _option: click.Parameter, text: str | None) -> int | Literal["auto"]:
@@ -381,9 +386,7 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     help="Change the voters only with `actonce roster`. By default, and without --roster, members become voters and "
     "absent voters are removed automatically.",
 )
-@click.option(
-    "--witness", is_flag=True, help="Vote but run no handlers, for example as a third voter on a small machine."
-)
+@click.option("--witness", is_flag=True, help="Vote but run no handlers. `actonce witness` does that without the code.")
 @click.option(
     "--follow",
     is_flag=True,
@@ -502,7 +505,7 @@ def run(
     agent = load_agent(target) if supervised is None else supervised.agent
     secret = read_secret(secret_file)
     warn(exposed_file_warning(secret_file, what="secret"))
-    join = tuple(normalize_address(address) for addresses in join for address in split_addresses(addresses) if address)
+    join = join_addresses(join)
     if data is None:
         data = DATA_PARENT / name if name is not None else default_folder(DATA_PARENT, agent.name)
     if bootstrap_expect and click.get_current_context().get_parameter_source("listen") is ParameterSource.DEFAULT:

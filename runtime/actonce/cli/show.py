@@ -214,6 +214,7 @@ def status_page(facts: dict[str, Any]) -> RenderableType:
         Text.assemble(("tasks    ", "bold"), counts),
         Text.assemble(("effects  ", "bold"), effects),
         *(Text.assemble(("archive  ", "bold"), cell(line)) for line in _archive_lines(facts)),
+        *(Text.assemble(("failover ", "bold"), cell(line)) for line in _failover_lines(facts)),
         *(Text.assemble(("links    ", "bold"), cell(line)) for line in _link_lines(facts)),
         *(Text.assemble(("slots    ", "bold"), cell(line)) for line in facts.get("slot_shortages", ())),
         *(Text.assemble(("quota    ", "bold"), cell(line)) for line in _share_lines(facts)),
@@ -236,6 +237,7 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         "effects " + ", ".join(f"{count} {name}" for name, count in facts["effects"].items()),
         f"doubts {facts['doubts']}",
         *(f"archive {line}" for line in _archive_lines(facts)),
+        *(f"failover {line}" for line in _failover_lines(facts)),
         *(f"links {line}" for line in _link_lines(facts)),
         *(f"slots {line}" for line in facts.get("slot_shortages", ())),  # release 0.2.0 reports none
         *(f"quota {line}" for line in _share_lines(facts)),
@@ -257,6 +259,15 @@ def _cell_line(one: dict[str, Any]) -> str:
     name, state, slots, unfinished, dead, members = _cell_row(one)
     counts = f", {unfinished} unfinished, {dead} dead" if one["up"] else ""
     return f"cell {name}: {state}, {slots} hash slots{counts}, members {members}"
+
+
+def _failover_lines(facts: dict[str, Any]) -> list[str]:
+    needed = (facts.get("roster") or {}).get("indispensable")  # followers and release 0.6.0 report none
+    if needed is None:
+        return []
+    if needed:
+        return [f"the mesh cannot lose {' or '.join(needed)} now"]
+    return ["the mesh can lose any one replica now"]
 
 
 def _share_lines(facts: dict[str, Any]) -> list[str]:

@@ -33,6 +33,7 @@
     ├── NeedsUpgrade           the feature needs a mesh version that older replicas hold back
     ├── QuotaError
     │   ├── QuotaBusy          nothing is free, and the caller would not wait
+    │   ├── QuotaSpent         a user, or all users together, have reached the day's limit
     │   └── QuotaTimeout       nothing came free within the caller's time limit
     ├── GateClosed             an effect may not be sent now: superseded, or out of contact
     ├── SinkError
@@ -229,6 +230,10 @@ class QuotaError(ActonceError):
 
 class QuotaBusy(QuotaError):
     """No permit is free right now, and the caller passed `nowait`."""
+
+
+class QuotaSpent(QuotaError, NonRetryable):
+    """A quota with `limit_per_user` is spent for today, by this user or by all. The message is meant for the user."""
 
 
 class QuotaTimeout(QuotaError):

@@ -19,6 +19,7 @@ from actonce.features.replay.operations import Operation
 from actonce.features.replay.recorded import BEGINNING, CALL, Moment
 from actonce.features.replay.records import WAIT, Group, Record, input_digest
 from actonce.features.steps.api import StepRunner, inside
+from actonce.features.steps.blocks import Trace
 from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import check_has_position
 from actonce.tasks.children import check_run, child_key
@@ -46,7 +47,7 @@ class Actions:
         """Describes the calls that the handler has made, and that have not returned."""
         self._keys: dict[str, str | None] = {}
         """Keys of this attempt's posts -> the step that made each."""
-        self._raised: dict[tuple[str | None, str, bytes], str] = {}
+        self.raised: dict[tuple[str | None, str, bytes], str] = {}
         """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._payloads: dict[str, bytes] = {}
         """Children with a key -> their payloads."""
@@ -76,7 +77,13 @@ class Actions:
         self._replay.matcher.retry_scope(step)
         for key in [key for key, where in self._keys.items() if where == step and key not in self._run.doing]:
             del self._keys[key]
-        self._raised = {post: key for post, key in self._raised.items() if key in self._keys}
+        self.raised = {post: key for post, key in self.raised.items() if key in self._keys}
+
+    def skip(self, trace: Trace) -> None:
+        """Take over the keys of a finished block's posts."""
+        self._keys.update(dict.fromkeys(trace.operations, ""))
+        self.raised = {post: key for post, key in self.raised.items() if key not in trace.operations}
+        self.raised.update(trace.failed_posts)
 
     def _number(self, operation: Operation) -> str:
         """The place of a new operation without a key, such as "#1" or "STEP#1"."""
@@ -156,9 +163,9 @@ class Actions:
         operation.describe_body(operation.body)
         operation.id = "" if key is None else task_id(self._run.task, key)
         post = (operation.id or inside.get(), sink, operation.input)
-        is_repeat = post in self._raised
+        is_repeat = post in self.raised
         if is_repeat:
-            operation.id = self._raised.pop(post)
+            operation.id = self.raised.pop(post)
         else:
             await self._match_post(operation)
         if operation.id in self._keys and not is_repeat:
@@ -183,7 +190,7 @@ class Actions:
         try:
             receipt = await self.carry_out(operation, effect.perform, ended=ended, is_repeat=is_repeat)
         except BaseException:
-            self._raised[post] = operation.id
+            self.raised[post] = operation.id
             raise
         if effect.key in history.skipped:
             return None

@@ -33,6 +33,7 @@ from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
 from actonce.features.schedules.definitions import Arguments, pack_scheduled
 from actonce.features.steps.api import awaited, inside
+from actonce.features.steps.blocks import unpack_trace
 from actonce.features.steps.diagnostics import Began, Observation
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import differing, may_be_skipped, run_from_thread
@@ -272,6 +273,43 @@ class Context:
         return RepeatGuard(
             bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label), pauses=self._pauses
         )
+
+    async def _block(self, step: Step, fn: Callable[[], Awaitable[Any]]) -> tuple[Any, bool]:
+        """Run `fn` as a block, unless it has finished before. Return its result, and whether its trace has writes."""
+        result = trace = None
+        if not await self._backend.ask(Calls.skip_block, keyed_name(step)):
+            result = await fn()
+            trace = self._backend.call(Calls.end_block)
+            if trace is None:
+                return result, False
+
+        async def finish() -> Any:
+            return [result, trace]
+
+        recorded, packed = await self.step(step, finish)
+        return recorded, bool(unpack_trace(packed).writes)
+
+    def _due_at(self) -> datetime:
+        """Return when the task was submitted, or else the time for which it was scheduled."""
+        return self._backend.call(Calls.due_at)
+
+    @property
+    def _acted_before_retry(self) -> bool:
+        """Whether the task had begun an action before an operator last retried it."""
+        return any(one.intent and one.intent.epoch <= self._run.reopened_epoch for one in self._run.effects)
+
+    def _is_turn(self, *, of_chat: bool) -> bool:
+        return self._run.turn is not None and (not of_chat or self._backend.call(Calls.is_chat))
+
+    def _note_call(self, key: str, fields: dict[str, Any]) -> None:
+        """As `Recall.note`."""
+        self._backend.notify(Calls.note_call, key, fields)
+
+    async def _past_calls(self, history: str, known: list[str], patch: str) -> tuple[list[Any] | None, list[str]]:
+        """As `Recall.read`."""
+        return await self._backend.ask(Calls.past_calls, history, known, patch)
+
+    _label_of = staticmethod(keyed_name)
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
         """The stored bodies of this task's posts, by the earlier release that has begun them. Channels read them."""
@@ -739,6 +777,14 @@ class SyncContext:
     @property
     def _repeat_guard(self) -> RepeatGuard:
         return self._context._repeat_guard
+
+    def _is_turn(self, *, of_chat: bool) -> bool:
+        return self._context._is_turn(of_chat=of_chat)
+
+    def _note_call(self, key: str, fields: dict[str, Any]) -> None:
+        self._context._note_call(key, fields)
+
+    _label_of = staticmethod(keyed_name)
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
         return self._context._legacy_posts(sink)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
-from functools import partial
+from datetime import UTC, datetime
+from functools import cached_property, partial
 from typing import Any
+
+import msgspec
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadInvalid
@@ -18,6 +20,7 @@ from actonce.engine.services import HandlerServices
 from actonce.features.chats.api import Asking
 from actonce.features.chats.events import read_approval
 from actonce.features.chats.questions import reason_of
+from actonce.features.chats.recall import Recall
 from actonce.features.chats.usage import UsageLog
 from actonce.features.conversations.api import message_spec
 from actonce.features.conversations.taking_api import take_messages
@@ -33,6 +36,7 @@ from actonce.features.schedules.api import ScheduleCalls
 from actonce.features.schedules.definitions import Arguments
 from actonce.features.steps import entropy
 from actonce.features.steps.api import StepRunner, inside
+from actonce.features.steps.blocks import Block, unpack_trace, unpack_write
 from actonce.features.steps.diagnostics import Began, Ended
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import skippable
@@ -47,7 +51,7 @@ from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.inbox import check_kind
 from actonce.tasks.readiness import make_terms
 from actonce.tasks.turn_terms import with_conversation
-from actonce_crdt import Note
+from actonce_crdt import Note, stamp_wall_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,11 +167,53 @@ class Calls:
     def now(self, key: object) -> Coroutine[Any, Any, datetime]:
         return entropy.now(self.steps, key)
 
+    def due_at(self) -> datetime:
+        task = self.run.submission
+        assert task is not None
+        return datetime.fromtimestamp(task.not_before_ms / 1000 or stamp_wall_s(task.stamp), UTC)
+
     def uuid(self, key: object) -> Coroutine[Any, Any, UUID]:
         return entropy.uuid(self.steps, key)
 
     def random(self, key: object) -> Coroutine[Any, Any, Random]:
         return entropy.random(self.steps, key)
+
+    # Blocks
+
+    async def skip_block(self, label: str) -> bool:
+        """Go past the block before the step with this label, if it has finished. Otherwise begin to trace it."""
+        replay = self.steps.replay
+        outcome = replay.history.recorded.outcomes.get(label)
+        if outcome is None or outcome.raised:
+            replay.block = Block()
+            return False
+        with replay.order.busy():
+            _, packed = await self.services.values.unpack(outcome.packed, self.run, self.deadline)
+        trace = unpack_trace(packed)
+        replay.skip(trace.operations)
+        self.actions.skip(trace)
+        self.effects.used.update(dict.fromkeys(trace.effects, ""))
+        self.waits.asked_ms = max(self.waits.asked_ms, trace.asked_ms)
+        if self._asking is not None:
+            for signal in trace.questions:
+                self._asking.skip(signal)
+        for replaced, write in trace.writes:
+            self.memory._transaction.redo([*map(unpack_write, replaced)], unpack_write(write) if write else None)
+        return True
+
+    def end_block(self) -> bytes | None:
+        """Return the block's trace. None if an earlier run has got further, so the block may have left its path."""
+        replay = self.steps.replay
+        block = replay.block
+        replay.block = None
+        if block is None or replay.is_behind():
+            return None
+        trace = block.trace
+        trace.operations = [one.id for one in list(block.operations) if one.id]
+        trace.effects = [one for one in trace.operations if one in self.effects.used]
+        trace.failed_posts = [(post, key) for post, key in self.actions.raised.items() if key in trace.operations]
+        trace.asked_ms = self.waits.asked_ms
+        return msgspec.msgpack.encode(trace)
 
     # Waits
 
@@ -182,7 +228,11 @@ class Calls:
         return self._with_question(spec)
 
     def _with_question(self, spec: WaitSpec) -> WaitSpec:
-        return spec if self._asking is None else self._asking.with_question(spec)
+        asked = spec if self._asking is None else self._asking.with_question(spec)
+        block = self.steps.replay.block
+        if asked is not spec and block is not None and block.runs_here():
+            block.trace.questions.append(spec.name)
+        return asked
 
     # Messages and endings
 
@@ -262,6 +312,21 @@ class Calls:
         ledger = self.services.for_sources.ledger
         return await self.services.ask(lambda reply: reply(reason_of(ledger.view_of(task), task, number)))
 
+    # Tool calls
+
+    @cached_property
+    def _recall(self) -> Recall:
+        return Recall(self.steps, self.services.for_sources.ledger, self.services.memory)
+
+    def is_chat(self) -> bool:
+        return self._asking is not None
+
+    def note_call(self, key: str, fields: dict[str, Any]) -> None:
+        self._recall.note(key, fields)
+
+    async def past_calls(self, history: str, known: list[str], patch: str) -> tuple[list[Any] | None, list[str]]:
+        return await self._recall.read(history, known, patch)
+
     # Schedules
 
     def schedule(self, given: Arguments, key: Key | None) -> Coroutine[Any, Any, dict[str, Any]]:
@@ -278,6 +343,8 @@ class Calls:
     async def erase_conversation(self) -> None:
         step = inside.get()
         within = "a thread, perhaps of a step" if step is None else step or skippable.get()
+        if not within and self.steps.replay.block is not None:
+            within = "a call of a tool"
         await self.services.wait(partial(self.services.erasures.request, self.run, within))
 
     # Quotas

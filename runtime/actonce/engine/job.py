@@ -17,6 +17,7 @@ from actonce.core.errors import (
     GateClosed,
     PayloadInvalid,
     PayloadTooLarge,
+    QuotaSpent,
     StepsChanged,
     WaitTimeout,
     storable,
@@ -341,9 +342,15 @@ def _describe(run: Run, error: BaseException) -> str:
     expected = isinstance(error, ActonceError)
     text = storable(str(error) if expected else trace(error))
     level = logging.DEBUG if run.unloaded else logging.WARNING  # its cleanup code was refused, which is no failure
-    advice = _advice(error)
+    advice = _wrapped_limit(error) or _advice(error)
     log.log(level, "task %s, attempt %d failed: %s", run.task, run.attempt, text.rstrip() + advice if advice else text)
     return told(error) + advice
+
+
+def _wrapped_limit(error: BaseException) -> str:
+    """Return the message of a `QuotaSpent` that a client or a task group has wrapped, so that a chat can show it."""
+    causes = related(error, implicit=False)
+    return next((f" ({one})" for one in causes if one is not error and isinstance(one, QuotaSpent)), "")
 
 
 def _advice(error: BaseException) -> str:

@@ -254,6 +254,7 @@ class Queries:
             mesh_version=ledger.mesh_version,
             mesh_doubts=sum(doubt.waits == "person" for doubt in engine.doubts.open()),
             mesh_skipped_posts=counts.skipped(ledger),
+            mesh_blocked_schedules=engine.scheduler.standstills.count(),
             stalls=engine.engine_stalls.status(),
         )
 
@@ -363,6 +364,10 @@ class Queries:
     def schedules(self) -> list[ScheduleRow]:
         """Schedules, by name."""
         return reporting.schedules(self._engine)
+
+    def scheduled_kinds(self) -> list[str]:
+        """List the kinds that schedules made at run time need."""
+        return self._engine.due_schedules.stored_kinds()
 
     def created_schedules(self, conversation: str | None, after: str, limit: int) -> Steps[list[ListedSchedule]]:
         """A page of the schedules made at run time, or of those of one conversation."""

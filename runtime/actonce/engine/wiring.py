@@ -23,6 +23,7 @@ from actonce.core.world import Cancel, World
 from actonce.engine.census import Census
 from actonce.engine.retirement import Retirement
 from actonce.engine.services import HandlerServices
+from actonce.engine.witness import Witness, declare
 from actonce.features.cells.contact import Contact
 from actonce.features.cells.copies import erasing
 from actonce.features.cells.revoked_tokens import RevokedTokens
@@ -57,6 +58,7 @@ from actonce.features.memory.merges import Merges
 from actonce.features.memory.service import Memory
 from actonce.features.quotas.api import QuotaServices
 from actonce.features.quotas.service import Quotas
+from actonce.features.quotas.users import UserServices
 from actonce.features.schedules.api import ScheduleServices
 from actonce.features.schedules.changes import ScheduleChanges
 from actonce.features.schedules.definitions import define
@@ -105,6 +107,7 @@ from actonce.mesh.late_edits import LateEdits
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.routes import Routes
+from actonce.mesh.strangers import Strangers
 from actonce.mesh.texts import Texts
 from actonce.mesh.versions import Versions
 from actonce.mesh.views import Views
@@ -174,6 +177,8 @@ class Parts:
     ) -> None:
         """Build every part. `Engine` describes the arguments. Call `connect` before using any part."""
         self.world = world
+        has_code = bool(agent.tasks)
+        self.witness: Witness | None = None
         self.agent = agent = with_errands(agent) if cell else agent
         self.settings = settings
         self.me = me
@@ -181,7 +186,8 @@ class Parts:
         self._per_cell_limits = per_cell_limits
         self.notes: deque[tuple[float, str]] = deque(maxlen=NOTES_MAX)
         self.gate = Gate(world.now)
-        self._guarded = any(self._needs_grants(kind) for kind in agent.tasks)
+        self._needs_roster = any(self._needs_grants(kind) for kind in agent.tasks) or (witness and not has_code)
+        self._guarded = self._needs_roster or witness
         self._manual_roster = bool(roster) or not settings.autopilot
 
         self.ledger = Ledger(
@@ -197,6 +203,14 @@ class Parts:
         self._build_guards(journal=recovered.journal_id, roster=roster)
         self._build_tasks(restarted=not recovered.new)
         self._build_features(journal=recovered.journal_id, witness=witness, backup_s=recovered.backup_s)
+        if witness:
+            self.witness = Witness(
+                agent=agent,
+                sessions=self.gossip.sessions,
+                retention=self.ledger.retention,
+                leases=self.quotas.leases,
+                has_code=has_code,
+            )
         # Last, because it must keep the entries of unfinished tasks.
         self.compactor = Compactor(
             world=world,
@@ -215,6 +229,8 @@ class Parts:
         self.notes.append((self.world.wall(), text))
 
     def _needs_grants(self, kind: str) -> bool:
+        if self.witness is not None:
+            return kind not in self.witness.unguarded
         spec = self.agent.tasks.get(kind)
         return spec is None or spec.guard == "majority"  # another version of the program may know better than ours
 
@@ -316,6 +332,14 @@ class Parts:
             mesh=self.routes,
             dissemination=self.dissemination,
             discovery=self.gossip.discovery,
+            strangers=Strangers(
+                world=self.world,
+                ledger=self.ledger,
+                membership=self.membership,
+                versions=self.versions,
+                discovery=self.gossip.discovery,
+                note=self.note,
+            ),
             recovered=recovered,
         )
         self.bootstrap = Bootstrap(
@@ -354,7 +378,7 @@ class Parts:
             membership=self.membership,
             journal=journal,
             declared=roster,
-            needed=self._guarded,
+            needed=self._needs_roster,
             note=self.note,
         )
         self.autopilot = Autopilot(
@@ -594,7 +618,7 @@ class Parts:
             journal=journal,
             witness=witness,
             is_divided=not self._per_cell_limits,
-            submit=partial(_submit_reclaim, self.inbox),
+            submit=partial(_submit_reclaim, self.inbox) if RECLAIM in self.agent.tasks else lambda task: None,
             broadcast=self.gossip.tell,
             note=self.note,
         )
@@ -922,6 +946,13 @@ class Parts:
                 quotas=self.quotas,
                 cooling=self.quotas.cooling,
                 pools=self.quotas.pools,
+                users=UserServices(
+                    ledger=self.ledger,
+                    memory=self.memory,
+                    membership=self.membership,
+                    confirmations=self.confirmations,
+                    holder=self.quotas.holder,
+                ),
             ),
             for_schedules=ScheduleServices(
                 world=self.world,
@@ -1032,6 +1063,7 @@ class Parts:
         self.membership.view_changed.subscribe(self._found_quotas_if_new)
         self.membership.view_changed.subscribe(self._mark_restore_if_new)
         self.membership.view_changed.subscribe(lambda view: self.quotas.share_with_newcomers())
+        self.membership.view_changed.subscribe(lambda view: self.quotas.review_founder())
         self.membership.view_changed.subscribe(self._found_roster_if_bootstrapped)
         self.membership.view_changed.subscribe(self._flush_before_view)
         self.membership.view_changed.subscribe(self.views.changed)
@@ -1048,6 +1080,13 @@ class Parts:
         self.gossip.stall_reported.subscribe(self.engine_stalls.heard)
         self.gossip.blob_message.subscribe(self.blobs.take)
         self.gossip.copy_message.subscribe(self.copies.take)
+        if self.witness is not None:
+            self.gossip.declarations_received.subscribe(self.witness.heard)
+            self.gossip.declarations_received.subscribe(lambda *_: self.voting.changed(list(self.claims.open)))
+        elif self.metadata.kinds:
+            self.gossip.linking.subscribe(
+                partial(declare, agent=self.agent, retention=self.ledger.retention, leases=self.quotas.leases)
+            )
         self.gossip.linked.subscribe(self.blobs.repair.peer_appeared)
         self.gossip.linked.subscribe(self.quotas.linked)
         self.gossip.stream_message.subscribe(self.stream_router.take)
@@ -1237,8 +1276,16 @@ class Parts:
 
     def _wake_if_waiting(self, wake: Callable[[], None]) -> None:
         """A peer answered. Usually nothing waits for that, and the next tick is early enough."""
-        parts = (self.barrier, self.inbox, self.claims, self.intake, self.control, self.majority, self.fenced)
-        if self.world.now() >= self.gate.until or any(part.waits for part in parts):
+        if (
+            self.world.now() >= self.gate.until
+            or self.barrier.waits
+            or self.inbox.waits
+            or self.claims.waits
+            or self.intake.waits
+            or self.control.waits
+            or self.majority.waits
+            or self.fenced.waits
+        ):
             wake()
 
     def _drop_notes(self, task: str) -> None:

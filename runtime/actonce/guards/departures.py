@@ -42,7 +42,9 @@ def cause_of(state: State, voter: Voter) -> Cause | None:
     entry = state.departures.get(key_of(voter))
     if entry is not None and entry.roster > last:
         return Cause(entry.cause)
-    version = roster.newest(state.rosters) if last else None
+    if not last or roster.is_contested(state.rosters, last):  # a roster that lost in a merge has removed nobody
+        return None
+    version = roster.newest(state.rosters)
     return Cause.REMOVED if version is not None and voter not in version.voters else None
 
 

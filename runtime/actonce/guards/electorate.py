@@ -265,9 +265,7 @@ class Electorate:
         return len([step for step in accepted if self._has_read(step)]) >= earlier.majority
 
     def _before(self, version: Version) -> Version | None:
-        steps = roster.steps(self._ledger.state.rosters, version.number - 1, "active")
-        voters = next((step.voters for step in steps if step.voters), None)
-        return Version(version.number - 1, voters) if voters is not None else None
+        return roster.activated(self._ledger.state.rosters, version.number - 1)
 
     def _has_read(self, step: Roster) -> bool:
         """Whether we have read all that the author of this step had read when it wrote it."""

@@ -67,11 +67,21 @@ def newest(rosters: Rosters) -> Version | None:
 def _announced(rosters: Rosters) -> Version | None:
     """The newest version of which somebody says that it was decided."""
     for number in sorted(_numbers(rosters), reverse=True):
-        activations = [step for step in steps(rosters, number, "active") if step.voters]
-        if activations:  # more than one only for version 1, when two replicas were started with --new
-            first = min(activations, key=lambda step: (step.stamp, step.author, step.voters))
-            return Version(number, first.voters)
+        if (version := activated(rosters, number)) is not None:
+            return version
     return None
+
+
+def activated(rosters: Rosters, number: int) -> Version | None:
+    """Return the version of this number. If meshes have merged that each had one, the earliest counts."""
+    activations = (step for step in steps(rosters, number, "active") if step.voters)
+    first = min(activations, key=lambda step: (step.stamp, step.author, step.voters), default=None)
+    return Version(number, first.voters) if first is not None else None
+
+
+def is_contested(rosters: Rosters, number: int) -> bool:
+    """Return whether meshes that have merged each had a version of this number."""
+    return len({step.voters for step in steps(rosters, number, "active") if step.voters}) > 1
 
 
 def _numbers(rosters: Rosters) -> list[int]:

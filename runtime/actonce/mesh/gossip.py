@@ -37,6 +37,7 @@ from actonce.mesh.wire.archive_messages import ArchiveNews, ArchiveRows, Changes
 from actonce.mesh.wire.blob_messages import BlobMessage
 from actonce.mesh.wire.bootstrap_messages import Candidacy
 from actonce.mesh.wire.copy_messages import CopyMessage
+from actonce.mesh.wire.introduction_messages import Declarations
 from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
     Ack,
@@ -139,6 +140,10 @@ class Gossip:
         """A peer sent a message about blobs."""
         self.copy_message: Event[[PeerSession, CopyMessage]] = Event()
         """A peer sent a message about its copy of the data, or ours."""
+        self.linking: Event[[PeerSession]] = Event()
+        """A link came up, and nothing has been sent on it yet."""
+        self.declarations_received: Event[[str, Declarations]] = Event()
+        """The named peer described its agent."""
         self.linked: Event[[str]] = Event()
         """A link to the named peer came up."""
         self.stream_message: Event[[PeerSession, StreamMessage]] = Event()
@@ -213,6 +218,7 @@ class Gossip:
             self.discovery.moved(before.address, session.metadata.address)
         self.discovery.named([session.metadata.address])
         self.sessions[link.peer.name] = session
+        self.linking.emit(session)
         self.archive_sync.link_up(session)
         self._announce(session, self._world.now())
         self._send_heartbeat(session)
@@ -221,7 +227,7 @@ class Gossip:
         self.linked.emit(link.peer.name)
 
     def _is_live(self, session: PeerSession) -> bool:
-        return self.sessions.get(session.name) is session
+        return self.sessions.get(session.link.peer.name) is session
 
     def _send(self, session: PeerSession, message: Message) -> bool:
         return self._is_live(session) and session.send(message)
@@ -351,6 +357,9 @@ class Gossip:
             case _ if isinstance(message, StreamMessage):
                 membership.hear(name)
                 self.stream_message.emit(session, message)
+            case Declarations():
+                membership.hear(name)
+                self.declarations_received.emit(name, message)
             case Chunk():
                 self._refuse(session, "a chunk inside a chunk")
             case _:

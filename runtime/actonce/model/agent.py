@@ -27,7 +27,7 @@ from actonce.model.concurrency import Concurrency
 from actonce.model.conversations import NOT_LOCAL, KeyFunction, check_key_function
 from actonce.model.failures import HOOK, is_hook
 from actonce.model.merges import Merge, MergeDeclarations
-from actonce.model.quotas import CALENDAR, REQUESTS, QuotaSpec, make_quota
+from actonce.model.quotas import CALENDAR, REQUESTS, QuotaSpec, make_quota, with_user_limit
 from actonce.model.reclaim import RECLAIM, reclaim_permits
 from actonce.model.schedule import Missed, Overlap, Recurrence, Schedule, check_rules, read_cron, read_every
 from actonce.model.sources import Poll, Source, SourceDeclarations
@@ -59,6 +59,7 @@ class TaskOptions(TypedDict):
     stand_in_after: Duration | None
     guard: GuardName | None
     executor: ExecutorName
+    exclusive: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,8 @@ class TaskSpec:
     concurrency: Concurrency | None = None
     retry_for_s: float | None = field(default=None, kw_only=True)
     """How long an outage is waited out; None if its errors count against `retries`."""
+    is_exclusive: bool = field(default=False, kw_only=True)
+    """Whether its processes end before a successor starts: see `Agent.task`."""
     is_exact: bool = field(default=False, kw_only=True)
     """Whether its agent has `replay="exact"`."""
     pauses: bool = field(default=False, kw_only=True)
@@ -125,6 +128,11 @@ class TaskSpec:
     def declared_guard(self) -> GuardName:
         """The guard that the program gave it, also in a test."""
         return self.stripped_guard or self.guard
+
+    @property
+    def is_endless(self) -> bool:
+        """Whether it is a poll or a daemon, which a drain hands over instead of waiting for it."""
+        return self.poll is not None or (self.is_exclusive and self.timeout_s is None)
 
     @property
     def payload_type(self) -> Any:
@@ -166,6 +174,15 @@ def _parse_retention_s(retention: Duration | None) -> float | None:
 def _check_guard(guard: object) -> None:
     if guard not in GUARDS:
         raise ConfigError(f"guard={guard!r}: use {' or '.join(map(repr, GUARDS))}")
+
+
+def _check_exclusive(exclusive: object, executor: ExecutorName, guard: GuardName) -> None:
+    if not isinstance(exclusive, bool):
+        raise ConfigError(f"exclusive={exclusive!r}: use True or False")
+    if exclusive and executor != "process":
+        raise ConfigError("exclusive=True needs executor='process': only a process can be stopped from outside")
+    if exclusive and guard == "available":
+        raise ConfigError("exclusive=True needs guard='majority' or 'fenced', or each side of a partition runs it")
 
 
 def _check_handler(kind: str, handler: Callable[..., Any]) -> None:
@@ -248,6 +265,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         conversation: KeyFunction | None = None,
         conversation_idle: Duration | None = None,
         executor: ExecutorName = "inline",
+        exclusive: bool = False,
         interrupt: Callable[[Any], object] | None = None,
         concurrency: int | Concurrency | None = None,
     ) -> Callable[[Handler], Handler]:
@@ -299,6 +317,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
             executor: "inline" runs the handler in the replica's process. "process" runs it in a worker process, for
                 code that holds the GIL, may crash or must be stopped: a timeout, a cancellation or a takeover kills
                 it. The worker imports the handler's module, and shares no variables with the replica.
+            exclusive: end the worker and all its processes before the task starts anywhere else. It needs a guard and
+                `executor="process"`. They get SIGTERM, and SIGKILL 5 s later, also if their replica is cut off or
+                frozen. Each attempt starts 7 s late. With `timeout=None`, a drain stops the task at once.
             interrupt: a predicate of the payload. A turn that matches cancels the running turn of its conversation,
                 even a waiting one, and runs next. The predicate runs where the key function does.
             concurrency: how many tasks of this kind run at once across all replicas. With
@@ -322,6 +343,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             stand_in_after=stand_in_after,
             guard=guard,
             executor=executor,
+            exclusive=exclusive,
             example=example,
             retention_s=_parse_retention_s(retention),
             conversation=conversation,
@@ -393,6 +415,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         guard: GuardName | None,
         executor: ExecutorName = "inline",
         retry_for: Duration | None = None,
+        exclusive: bool = False,
         **more: Any,
     ) -> Callable[[Handler], Handler]:
         """Check the options and return the registering decorator. `more` holds further fields of `TaskSpec`."""
@@ -408,6 +431,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         _check_guard(guard)
         if executor not in ("inline", "process"):
             raise ConfigError(f"executor={executor!r}: use 'inline' or 'process'")
+        _check_exclusive(exclusive, executor, guard)
         timeout_s = None if timeout is None else parse_duration_s(timeout)
         retry_for_s = None if retry_for is None else parse_duration_s(retry_for)
         placed = Placement.parse(placement)
@@ -431,6 +455,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 stand_in_after_s=wait_s,
                 on_changed=on_changed,
                 executor=executor,
+                is_exclusive=exclusive,
                 is_exact=self.replay == "exact",
                 pauses=self.on_doubt == "pause",
                 **more,
@@ -456,6 +481,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         stand_in_after: Duration | None = None,
         guard: GuardName | None = None,
         executor: ExecutorName = "inline",
+        exclusive: bool = False,
     ) -> Callable[[Handler], Handler]:
         """Run the decorated function once for each occurrence of a cron line, however many replicas there are.
 
@@ -470,8 +496,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 them, run the newest "once", or run "all" of them, up to 100.
             overlap: what to do with an occurrence while an earlier one is unfinished: "skip" it, "queue" it behind that
                 one, or "allow" both at once.
-            retries, retry_for, timeout, on_doubt, on_changed, placement, stand_in_after, guard, executor: as for
-                `task`, except for "local" placement, since no replica receives an occurrence.
+            retries, retry_for, timeout, on_doubt, on_changed, placement, stand_in_after, guard, executor, exclusive:
+                as for `task`, except for "local" placement, since no replica receives an occurrence.
         """
         missed = missed or "once"
         overlap = overlap or "skip"
@@ -486,6 +512,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             stand_in_after=stand_in_after,
             guard=guard,
             executor=executor,
+            exclusive=exclusive,
         )
         return self._schedule(read_cron(line, tz), name, missed, overlap, options)
 
@@ -505,6 +532,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         stand_in_after: Duration | None = None,
         guard: GuardName | None = None,
         executor: ExecutorName = "inline",
+        exclusive: bool = False,
     ) -> Callable[[Handler], Handler]:
         """Like `cron`, at every multiple of `period` since 1970. The period is whole seconds, such as 30 or "5m"."""
         missed = missed or "skip"
@@ -520,6 +548,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             stand_in_after=stand_in_after,
             guard=guard,
             executor=executor,
+            exclusive=exclusive,
         )
         return self._schedule(read_every(period), name, missed, overlap, options)
 
@@ -637,6 +666,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         adaptive: bool = False,
         flight: Duration = "10s",
         reclaim: Duration | None = None,
+        limit_per_user: int | None = None,
         **units: int | tuple[int, Duration],
     ) -> QuotaSpec:
         """Declare a limit that all replicas share. Handlers use it as `async with ctx.quota(name, ...)`.
@@ -656,6 +686,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 for this long. In return, a replica that is out of contact with a majority for this long uses no
                 permits, so the minority side stops; and a call must be sent within `flight` of getting its permit.
                 None: a dead replica's permits wait for its return, and every side keeps what it holds.
+            limit_per_user: with `per="day"`, the most requests for all chats of one `ctx.conversation.user`. At this
+                limit or the shared one, a call then raises `QuotaSpent` instead of waiting for midnight.
             units: further limits, all acquired together: tokens=90_000, or cents=(5_000, "day").
 
         Raises:
@@ -677,6 +709,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
             flight_s=parse_duration_s(flight),
             seconds=seconds,
         )
+        if limit_per_user is not None:
+            spec = with_user_limit(spec, limit_per_user)
         if reclaim is not None:
             spec = replace(spec, reclaim_s=parse_duration_s(reclaim))
             self.tasks.setdefault(RECLAIM, _RECLAIM_SPEC)

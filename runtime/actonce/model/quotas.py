@@ -8,8 +8,9 @@ at the next midnight (Monday, first of the month) of a time zone.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta, tzinfo
 
 from actonce.core.durations import Duration
@@ -35,6 +36,10 @@ MARGIN_S = 0.001
 
 ALARMS = (80, 100)
 """Percent of a calendar budget at which an alarm is raised."""
+
+_USER_SPENT = "You have reached your daily limit. Please come back after midnight"
+_ALL_SPENT = "The assistant has reached its daily limit. Please come back after midnight"
+_SPENT_NOTICE = re.compile(rf"({_USER_SPENT}|{_ALL_SPENT}) [\w/+:-]+\.".encode())
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +113,13 @@ class QuotaSpec:
     """How long a request whose answer never came may still arrive at the provider."""
     reclaim_s: float | None = None
     """The lease on permits: a majority reclaims those of a replica that is silent for this long. None: never."""
+    limit_per_user: int = 0
+    """The most requests of one user in a day, or 0 for no such limit."""
+
+    @property
+    def requests(self) -> Resource:
+        """The limit of requests, which a quota with `limit_per_user` always has."""
+        return next(one for one in self.resources if one.unit == REQUESTS)
 
     @property
     def units(self) -> dict[str, int]:
@@ -196,6 +208,29 @@ def make_quota(
     if burst is not None:
         resources.append(_burst(name, resources, burst))
     return QuotaSpec(name, tuple(sorted(resources, key=lambda one: one.key)), adaptive, flight_s)
+
+
+def with_user_limit(spec: QuotaSpec, limit: int) -> QuotaSpec:
+    """Add `limit_per_user` to a quota, or raise `ConfigError`."""
+    _check_limit(spec.name, "limit_per_user", limit)
+    has_longer_budget = any(one.calendar in ("week", "month") for one in spec.resources)
+    if REQUESTS not in spec.units or spec.requests.calendar != "day" or has_longer_budget:
+        raise ConfigError(
+            "limit_per_user needs a daily limit of requests, and no budget for a week or a month: "
+            f'write agent.quota({spec.name!r}, 1000, "day", limit_per_user={limit})'
+        )
+    return replace(spec, limit_per_user=limit)
+
+
+def spent_notice(spec: QuotaSpec, *, by_user: bool) -> str:
+    """Return the message of `QuotaSpent`."""
+    return f"{_USER_SPENT if by_user else _ALL_SPENT} {spec.requests.zone}."
+
+
+def spent_notice_in(error: bytes) -> str | None:
+    """Find that message in a task's stored error. The rest of an error may be private."""
+    found = _SPENT_NOTICE.search(error)
+    return found[0].decode() if found else None
 
 
 def _check_limit(name: str, unit: str, limit: object) -> None:

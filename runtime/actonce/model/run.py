@@ -30,6 +30,7 @@ from actonce_crdt import (
     Policy,
     State,
     Step,
+    Task,
     TaskState,
     Turn,
     is_diagnostic,
@@ -84,6 +85,7 @@ class Run:
     """An operator asked for a retry after the claims up to this epoch."""
     retried_stamp: int = field(default=0, kw_only=True)
     """The stamp of the task's latest failure or reopening."""
+    submission: Task | None = field(default=None, kw_only=True)
     steps: Sequence[Step] = field(default=(), kw_only=True)
     effects: Sequence[EffectState] = field(default=(), kw_only=True)
     """With `steps`: what earlier runs had recorded when this one began."""
@@ -176,6 +178,7 @@ class Run:
         retries = (task.tries, task.reopen) if task is not None else ()
         self.retried_stamp = max((one.stamp for one in retries if one is not None), default=0)
         self.conversation = task.conversation if task is not None else ""
+        self.submission = task.task if task is not None else None
         self.parent = task.task.parent if task is not None and task.task is not None else ""
         self.steps = [step for step in state.steps_of(self.task) if not is_diagnostic(step)]
         self.effects = [state.effects[key] for key in state.effects_of(self.task)]

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from actonce.core.settings import Settings
 from actonce.model.agent import Agent
 from actonce.model.failures import is_hook
 from actonce.model.reclaim import RECLAIM
+from actonce.model.schedule import slot_text
 from actonce.storage.archive_rows import Contents
 from actonce_crdt import State, Task, TaskState, is_kept
 
 FOREVER = 1 << 63
+OTHER_KINDS = ""
+"""Stands for the kinds that the agent does not declare."""
 
 
 def to_stamp(seconds: float) -> int:
@@ -39,14 +42,28 @@ class Retention:
         keeps_any = any(spec.retention_s == math.inf for spec in rules.agent.tasks.values())
         self._undeclared_s = math.inf if keeps_any else None
         """A kind that was renamed or removed may have been kept forever, and nothing stored says so."""
+        self._adopted: Mapping[str, int] = {}
+        self._adopted_schedules: Mapping[str, str] = {}
+
+    def adopt(self, kinds: Mapping[str, int], *, schedules: Mapping[str, str]) -> None:
+        """Follow what other replicas get from `of_kind` and `schedules`. `kinds` must have `OTHER_KINDS`."""
+        self._adopted = kinds
+        self._adopted_schedules = schedules
+
+    def schedules(self) -> Mapping[str, str]:
+        """Return the kind of each declared schedule."""
+        return self._adopted_schedules or {name: one.kind for name, one in self._agent.schedules.items()}
 
     @property
     def horizon(self) -> int:
         """The stamp of the lowest floor that counts; 0 for none."""
-        return min((floor.until for floor in self._state.floors), default=0)
+        floors = self._state.floors
+        return min(floor.until for floor in floors) if floors else 0
 
     def of_kind(self, kind: str) -> int:
         """How long after its last entry a task of this kind is kept, as a difference of stamps."""
+        if self._adopted:
+            return self._adopted.get(kind, self._adopted[OTHER_KINDS])
         spec = self._agent.tasks.get(kind)
         kept_s = spec.retention_s if spec is not None else self._undeclared_s
         kept_s = self._settings.retention_s if kept_s is None else kept_s
@@ -92,10 +109,10 @@ class Retention:
 
     def _is_unsettled_occurrence(self, task: str) -> bool:
         """An occurrence above its schedule's mark would start again after a restart."""
-        for name, schedule in self._agent.schedules.items():
-            if task.startswith(f"{schedule.kind}:"):
+        for name, kind in self.schedules().items():
+            if task.startswith(f"{kind}:"):
                 mark = self._state.marks.get(name)
-                return mark is None or task > schedule.task(mark.slot)
+                return mark is None or task > f"{kind}:{slot_text(mark.slot)}"
         return False
 
 

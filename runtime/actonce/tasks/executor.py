@@ -357,6 +357,8 @@ class Executor:
             self.finished(run, NEVER_BEGAN)
         else:
             run.inherit(self._ledger.state)
+            if run.spec.is_exclusive:  # a daemon records no progress, and sees every crash of its machines
+                self._poison.waiting(run.task)
             self.starting.emit(run)
             run.job = self.launcher.get()(run)
             self.trials.handler_began(run)
@@ -520,8 +522,8 @@ class Executor:
                 self._again(run)
 
     def revoke_deferred(self) -> list[Run]:
-        """Revoke and return the runs that await a retry, and the endless polling runs."""
-        endless = [run for run in self.running.values() if run.spec.poll is not None and not run.revoked]
+        """Revoke and return the runs that await a retry, and the endless runs."""
+        endless = [run for run in self.running.values() if run.spec.is_endless and not run.revoked]
         runs = [*(run for run, _ in self._retries.values()), *self._due.values(), *endless]
         for run in runs:
             self.revoke(run.task)

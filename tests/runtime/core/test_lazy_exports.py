@@ -49,7 +49,9 @@ def test_help_loads_no_command():
 
 @pytest.mark.slow
 def test_everyday_commands_load_no_engine():
-    names = sorted(set(commands.commands) - {"run", "dev", "demo", "simulate", "check", "bench", "journal", "report"})
+    names = sorted(
+        set(commands.commands) - {"run", "witness", "dev", "demo", "simulate", "check", "bench", "journal", "report"}
+    )
     loaded = loaded_by(f"from actonce.cli.main import commands\n[commands.commands[name] for name in {names}]")
     assert not loaded & {"pycrdt", "actonce.engine.engine"}
 

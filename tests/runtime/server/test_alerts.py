@@ -34,6 +34,10 @@ CASES = {
     ),
     "ActonceEffectsInDoubt": ({"actonce_mesh_doubts": "1x90"}, {"actonce_mesh_doubts": "1x70 0x20"}),
     "ActoncePostsSkipped": ({"actonce_mesh_skipped_posts": "0x79 1x10"}, {"actonce_mesh_skipped_posts": "0x90"}),
+    "ActonceScheduleBlocked": (
+        {"actonce_mesh_blocked_schedules": "0x70 1x20"},
+        {"actonce_mesh_blocked_schedules": "0x78 1x10"},
+    ),
     "ActonceSinkFailing": (
         {'actonce_post_errors_total{sink="s"}': "0+1x90"},
         {'actonce_post_errors_total{sink="s"}': "0x78 5x10"},

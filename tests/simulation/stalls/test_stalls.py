@@ -51,6 +51,22 @@ def test_a_pause_of_all_disks_evicts_nobody(seconds):
     run(stalling.all_disks_pause, seconds)
 
 
+def test_a_slow_disk_warns_until_it_recovers_and_stays_a_member():
+    async def scenario():
+        mesh = Chats()
+        await mesh.form()
+        views, disk = mesh.view_numbers(), mesh.nodes["a"].disk
+        usual_s, disk.sync_s = disk.sync_s, (0.15, 0.25)
+        await mesh.keep_asking(3.0)
+        assert "replica a has a slow disk" in str(mesh.warnings())
+        disk.sync_s = usual_s
+        await mesh.keep_asking(2.0)
+        assert not mesh.warnings()
+        assert mesh.view_numbers() == views
+
+    run(scenario)
+
+
 @slow
 def test_a_very_slow_disk_is_excluded_and_stays_out():
     run(stalling.one_disk_is_very_slow)

@@ -11,6 +11,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status.paging import Match, Page, Source, read_page, resident_among
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
+from actonce.features.chats.calls import Fate, held_signals, read_calls
 from actonce.features.chats.questions import Question, Reply, notes_in, question_key, wait_subject
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
@@ -26,6 +27,7 @@ from actonce.tasks.turn_queues import was_said
 from actonce_crdt import (
     Condition,
     Done,
+    EffectState,
     Note,
     Signal,
     State,
@@ -73,6 +75,23 @@ class ChatTurn:
     steps: Sequence[Step] = field(default=(), repr=False)
     """With the notes that only a reader of the whole chat needs."""
     signals: Sequence[Signal] = field(default=(), repr=False)
+    effects: Sequence[EffectState] = field(default=(), repr=False)
+    """Only of a turn that has failed or was stopped."""
+
+    @cached_property
+    def fates(self) -> dict[str, Fate]:
+        """Tell by id what has become of each tool call, if the turn has failed or was stopped."""
+        found: dict[str, Fate] = {}
+        for call in read_calls(self.steps, self.effects) if self.state in ("failed", "stopped") else ():
+            is_ambiguous = found.get(call.noted.id, call.fate) is not call.fate  # some models repeat their ids
+            found[call.noted.id] = Fate.UNKNOWN if is_ambiguous else call.fate
+        return found
+
+    @property
+    def holds_approved_call(self) -> bool:
+        """Whether its framework keeps an approved call back until the other questions of that batch are answered."""
+        approved = {question.signal for question in self.asked if self.decisions.get(question.key)}
+        return self.done is None and bool(approved) and not approved.isdisjoint(held_signals(self.steps))
 
     @cached_property
     def asked(self) -> list[Question]:
@@ -251,6 +270,7 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         failed_attempts=state.attempt,
         steps=steps,
         signals=view.signals_of(task),
+        effects=[view.effects[key] for key in view.effects_of(task)] if progress in ("failed", "stopped") else (),
     )
 
 

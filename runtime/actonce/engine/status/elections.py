@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from actonce.core.ownership import Member
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import RosterStatus, VoterRow
@@ -67,10 +69,10 @@ def degraded(engine: Engine) -> list[str]:
     if electorate.can_decide:  # else every change would be refused
         facts += _wanted_changes(engine, version)
     founders = roster.founders(engine.ledger.state.rosters)
-    if len(founders) > 1:
+    if len(founders) > 1 and not engine.autopilot.is_on and not set(founders) <= set(version.names):
         facts.append(
             f"{' and '.join(founders)} were each started with --new and founded separate meshes. Only the "
-            f"roster of {version.names[0]} counts. Restart the others on empty data folders, without --new."
+            f"roster of {version.names[0]} counts. Give the others a vote with `actonce roster add`."
         )
     return facts
 
@@ -100,7 +102,7 @@ def _wanted_changes(engine: Engine, version: roster.Version) -> list[str]:
         lost = peer is not None and peer.linked and peer.metadata is not None and peer.metadata.journal != journal
         if lost or (name == engine.me.name and journal != electorate.me[1]):
             action = f"Run `actonce roster remove {name}`"
-            if is_automatic:
+            if is_automatic and not _is_barred(engine, name):
                 action = "Wait a few seconds: its new journal becomes the voter"
             elif name not in electorate.declared:
                 action += f", then `actonce roster add {name}`"
@@ -172,7 +174,26 @@ def roster_facts(engine: Engine) -> RosterStatus:
         facts["autopilot"] = engine.autopilot.is_on
         facts["can_decide"] = electorate.can_decide
         facts["lost"] = lost_voters(electorate)
+        facts["indispensable"] = indispensable(engine)
     return facts
+
+
+def indispensable(engine: Engine) -> list[str]:
+    """Return the voters of a bare majority, and each replica that is the only one to run some kind of task."""
+    membership = engine.membership
+    electorate = engine.electorate
+    kinds = {engine.me.name: membership.kinds}
+    for peer in membership.member_peers():
+        if peer.metadata is not None and peer.linked and not peer.leaving:
+            kinds[peer.member.name] = peer.metadata.kinds
+    runners = Counter(kind for handled in kinds.values() for kind in handled)
+    found = {name for name, handled in kinds.items() if any(runners[kind] == 1 for kind in handled)}
+    needs_votes = _guarded(engine) or (engine.witness is not None and runners.keys() - engine.witness.unguarded)
+    if needs_votes and electorate.version is not None:
+        voters = [voter[0] for voter in electorate.version.voters if electorate.hears(voter) and voter[0] in kinds]
+        if len(voters) <= electorate.version.majority or not electorate.is_stable:
+            found.update(voters or kinds)
+    return sorted(found if runners else kinds)
 
 
 def _voters(engine: Engine) -> RosterStatus:

@@ -53,6 +53,8 @@ def begin(engine: Engine) -> str:
     """
     if engine.cell.founding.is_founder:
         return "It first needs the directory."
+    if engine.witness is not None and not engine.agent.tasks:
+        return "Start a replica that runs the agent, and name its address in --join."
     if engine.begins:
         return "If this is the first replica of a mesh, start it with --new."
     return (

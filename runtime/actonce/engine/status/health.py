@@ -16,6 +16,7 @@ from actonce.features.cells import errands
 from actonce.features.effects.doubts import Doubts
 from actonce.features.memory.service import PLACES_MAX, Memory
 from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
+from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.mesh.views import Views
 from actonce.model.agent import Agent
@@ -38,6 +39,9 @@ RENEW = (
 BYTES_SHARE = 0.5
 """Warn at this share of the largest document that can be transferred."""
 
+SLOW_DISK_SHARE = 1 / 40
+"""Warn if most commits take this share of `disk_stall_s`: 100 ms by default."""
+
 DENIAL_S = 10.0
 """How long a refusal counts: well over the longest pause between two dial attempts."""
 
@@ -47,6 +51,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     if engine.membership.settled is not None:
         yield from minority(engine.membership, engine.views)
     yield from journals(engine)
+    yield from disk(engine)
     yield from engine.cell.warnings()
     yield from errands.warnings(engine.services.for_sources)
     yield from archive.warnings(engine.ledger.archive, engine.archive_sync.progress)
@@ -59,6 +64,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from engine.services.endpoints.rejecting()
     yield from clocks(engine)
     yield from schedules(engine)
+    yield from engine.scheduler.standstills.warnings()
     yield from placements(engine.agent, engine.membership)
     yield from handlers(engine)
     yield from held(engine)
@@ -107,6 +113,16 @@ def journals(engine: Engine) -> Iterator[str]:
             f"peers hold {engine.ledger.forgotten} entries of this replica that its journal had lost. Its "
             "disk was rolled back, so it may have forgotten votes and permits. Stop it, move its --data "
             "folder aside, and start it with --join."
+        )
+
+
+def disk(engine: Engine) -> Iterator[str]:
+    """Warn of a disk that is slow, but not so slow that `conditions.py` reports it as stalled."""
+    slow_s = SLOW_DISK_SHARE * engine.settings.disk_stall_s
+    if engine.world.journal.commits.typical_s >= slow_s and Condition.DISK_STALLED not in engine.membership.condition:
+        yield (
+            f"replica {engine.me.name} has a slow disk: most commits take over {slow_s * 1000:.0f} ms. Steps, posts "
+            "and votes wait for them. Check the host's load, or move its --data folder to a faster disk."
         )
 
 

@@ -178,6 +178,11 @@ def _founder_action(engine: Engine) -> str:
     """The action for a wrong number of permits: only the founder creates and destroys them."""
     founders = engine.quotas.founders
     who = ", ".join(holder.partition("/")[0] for holder in founders[:1])
+    if not engine.follow and engine.quotas.succession.awaits_lender():
+        return (
+            f"The founder has just left, so {who} raises a limit only after a while. If the founder will not return, "
+            "run `actonce quota --found` on one replica."
+        )
     if engine.follow or not engine.quotas.has_lost_founder:
         return f"Keep {who} running and connected: it adjusts the permits."
     return (

@@ -79,8 +79,10 @@ class RosterStatus(TypedDict):
     founding: NotRequired[str]
     autopilot: NotRequired[bool]
     can_decide: NotRequired[bool]
+    indispensable: NotRequired[list[str]]
+    """The replicas whose loss would stop tasks now. Empty if the mesh can lose any one replica."""
     lost: NotRequired[list[str]]
-    """The voters that a recovery would give up. A follower has none of these last three."""
+    """The voters that a recovery would give up. A follower has none of these last four."""
 
 
 class ControlRow(TypedDict):
@@ -406,4 +408,5 @@ class Counters(TypedDict):
     mesh_version: int
     mesh_doubts: int
     mesh_skipped_posts: int
+    mesh_blocked_schedules: int
     stalls: StallsStatus

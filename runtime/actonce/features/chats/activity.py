@@ -26,7 +26,7 @@ def read_activity(view: State, task: str, after: int) -> Activity:
     """The usage is that since the question with the number `after`."""
     steps = view.steps_of(task)
     asked = [(step.stamp, question.number) for step in steps for _, question in notes_in([step], Question)]
-    actions = [step.stamp for step in steps if _is_action(step)]
+    actions = [step.stamp for step in steps if is_action(step)]
     actions += [intent.stamp for key in view.effects_of(task) if (intent := view.effects[key].intent) is not None]
     first_asked = min(asked)[0] if asked else math.inf
     return Activity(
@@ -41,7 +41,8 @@ def children_of(view: State, task: str) -> list[str]:
     return [read_note(step)[1] for step in view.steps_of(task) if _is_child(step)]
 
 
-def _is_action(step: Step) -> bool:
+def is_action(step: Step) -> bool:
+    """Whether this entry stands for a child task or a change to a schedule."""
     return _is_child(step) or read_note(step)[0] is Note.SCHEDULED
 
 

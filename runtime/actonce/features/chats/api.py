@@ -128,6 +128,14 @@ class Asking:
             check_answer=partial(self._check_answer, question) if is_announced else None,
         )
 
+    def skip(self, signal: str) -> None:
+        """Count a question of a finished block, which this run does not ask."""
+        with self._lock:
+            self._count += 1
+            self.numbers[signal] = self._count
+            self._passage = Recording()
+            self._emit(wait_marker(self._count))
+
     def _enter(self, question: Question, is_announced: bool, label: str, wait: OpenWait) -> None:
         if self._questions.compare_event_by(label, partial(self._describe_change, label, question, is_announced, wait)):
             self._deployed.add(wait)

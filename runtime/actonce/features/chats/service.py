@@ -148,8 +148,9 @@ class Chats:
             state = self._ledger.state
             for key in keys:
                 task = state.steps[key].task if key in state.steps else key
-                if key in state.effects and (effect := state.effects[key]).doubt and effect.intent:
-                    task = effect.intent.task
+                if key in state.effects and (intent := state.effects[key].intent):
+                    has_ended = self._ledger.task(intent.task).done is not None
+                    task = intent.task if has_ended or state.effects[key].doubt else task
                 for changed in self._watchers.get(task, ()):
                     changed()
                 if self._topics:

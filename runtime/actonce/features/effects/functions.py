@@ -71,7 +71,7 @@ class FunctionEffects:
         self._steps = steps
         self._running: set[str] = set()
         self._called: set[str] = set()
-        self._used: dict[str, str] = {}
+        self.used: dict[str, str] = {}
         """Effects with a key that have an outcome -> the step that they were made in."""
 
     def declare(
@@ -122,7 +122,7 @@ class FunctionEffects:
 
     def restart(self, step: str) -> None:
         """The step's function is called again, and will ask for the same effects."""
-        self._used = {name: where for name, where in self._used.items() if where != step}
+        self.used = {name: where for name, where in self.used.items() if where != step}
 
     def bar(self, key: str, is_barred: bool) -> None:
         """Set or lift the bar on new effects that could repeat this one. Any thread."""
@@ -203,7 +203,7 @@ class FunctionEffects:
     async def _perform(self, made: _Made, label: str, step: Call | None = None) -> Json:
         steps = self._steps
         key = self._key(label)
-        if label in self._used or key in self._running:
+        if label in self.used or key in self._running:
             raise KeyReused(f"effect {key!r} was already made by this handler: give each effect its own key")
 
         async def invoke() -> Any:
@@ -262,7 +262,7 @@ class FunctionEffects:
         if was_barred:  # the caller gets its outcome after all
             self.bar(key, False)
         if made.options.key is not None:
-            self._used[label] = made.enclosing
+            self.used[label] = made.enclosing
         return result
 
     async def _check_supplied(self, made: _Made, key: str, result: Json) -> None:

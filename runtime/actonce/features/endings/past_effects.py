@@ -53,18 +53,19 @@ def list_effects(effects: Iterable[EffectState]) -> EffectList:
         packed = without_notes(stored) if parse_ref(stored) is None else b""
         return packed if fits(len(packed)) else b""
 
-    sent = [(one.intent, one) for one in effects if one.intent is not None and _outcome(one) != "refused"]
+    sent = [(one.intent, one) for one in effects if one.intent is not None and outcome_of(one) != "refused"]
     sent.sort(key=lambda pair: pair[0].stamp, reverse=True)
     listed = [(intent, one) for intent, one in sent[:EFFECTS_MAX] if fits(len((intent.key + intent.sink).encode()))]
     receipts = [b"" if one.receipt is None else copy(one.receipt.receipt) for _, one in listed]
     rows = [
-        [intent.key, intent.sink, _outcome(one) != "posted", copy(intent.body), receipt]
+        [intent.key, intent.sink, outcome_of(one) != "posted", copy(intent.body), receipt]
         for (intent, one), receipt in zip(listed, receipts, strict=True)
     ]
     return EffectList(rows[::-1], is_complete=len(rows) == len(sent))
 
 
-def _outcome(effect: EffectState) -> str:
+def outcome_of(effect: EffectState) -> str:
+    """Return "posted", the resolution of the effect's doubt, or "" if it has neither a receipt nor a doubt."""
     if effect.receipt is not None:
         return "posted"
     return "" if effect.doubt is None else effect.doubt.settled

@@ -5,27 +5,33 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
 from typing import Protocol
 
 import anyio
 
 from actonce.core.durations import Duration
-from actonce.core.errors import ConfigError, GateClosed, QuotaBusy, QuotaTimeout
+from actonce.core.errors import ConfigError, GateClosed, QuotaBusy, QuotaSpent, QuotaTimeout
 from actonce.core.limit_headers import UNBILLED, LimitNotice, read_complaint
 from actonce.core.naming import as_seconds
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.user_keys import user_of
 from actonce.core.world import RunAsync
 from actonce.features.quotas.pool import Pool, Waiter
 from actonce.features.quotas.service import Quotas
-from actonce.model.quotas import BURST, REQUESTS
+from actonce.features.quotas.users import UserCharge, UserServices
+from actonce.model.conversations import split_conversation
+from actonce.model.quotas import BURST, REQUESTS, spent_notice
 from actonce.model.run import Run
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
 from actonce.tasks.executor import Executor
 from actonce_crdt import COUNT_MAX
 
 PRIORITY_MAX = 10
+SPENT_AFTER_S = 3.0
+"""With `limit_per_user`: a budget counts as spent if no peer has sent permits in this time."""
 
 
 class Spend:
@@ -115,11 +121,14 @@ class Spend:
         rows = zip(self._pool.spec.resources, self._amounts, strict=True)
         return tuple(0 if one.calendar and one.unit != REQUESTS else count for one, count in rows)
 
-    def _end(self, error: BaseException | None, unsent: tuple[type[BaseException], ...]) -> None:
+    def _end(self, error: BaseException | None, unsent: tuple[type[BaseException], ...]) -> tuple[int, ...]:
+        """Release the permits, and return how many of them are spent."""
         if not self._sent or (error is not None and isinstance(error, unsent)):
             self._pool.give_back(self._amounts)
-        else:
-            self._pool.finish(self._amounts, self._spent(), answered=error is None)
+            return (0,) * len(self._amounts)
+        spent = self._spent()
+        self._pool.finish(self._amounts, spent, answered=error is None)
+        return spent
 
 
 class LimitNotices(Protocol):
@@ -135,6 +144,7 @@ class QuotaServices(ThreadBridge):
     executor: Executor
     quotas: Quotas
     cooling: LimitNotices
+    users: UserServices
     pools: Mapping[str, Pool]
     """Used on the handler loop only."""
 
@@ -172,9 +182,28 @@ class Spending:
         self._asked = asked
         self._units = pool.spec.amounts(asked, pool.price.lasting)
         self._spend: Spend | None = None
+        self._charge: UserCharge | None = None
 
     async def __aenter__(self) -> Spend:
         assert self._spend is None, "a quota is entered once: call ctx.quota again"
+        try:
+            if self._pool.spec.limit_per_user:
+                await self._charge_user()
+            return await self._acquire()
+        except BaseException:
+            if self._charge is not None:
+                self._services.tell(partial(self._charge.correct, 0))
+            raise
+
+    async def _charge_user(self) -> None:
+        services, spec, turn = self._services, self._pool.spec, self._run.turn
+        user = None if turn is None else user_of(split_conversation(turn.conversation)[1])
+        if user is not None:
+            self._charge = UserCharge(services.users, spec, user, services.world.wall())
+            if not await services.ask(partial(self._charge.take, self._asked.get(REQUESTS, 1))):
+                raise QuotaSpent(spent_notice(spec, by_user=True))
+
+    async def _acquire(self) -> Spend:
         amounts, price = self._pool.cost(self._units), self._pool.price.now
         if not self._pool.take(amounts, self._scope):
             with self._deadline.waiting():
@@ -200,7 +229,11 @@ class Spending:
     def end(self, error: BaseException | None) -> None:
         """Leave the block, on the handler loop."""
         assert self._spend is not None
-        self._spend._end(error, self._unsent)
+        spent = self._spend._end(error, self._unsent)
+        if self._charge is not None and spent != self._spend._amounts:
+            spec = self._pool.spec
+            requests = spent[spec.resources.index(spec.requests)] // self._spend._price
+            self._services.tell(partial(self._charge.correct, requests))
 
     async def _wait(self, amounts: tuple[int, ...]) -> Waiter:
         pool = self._pool
@@ -209,6 +242,7 @@ class Spending:
         why = pool.reason(amounts, self._scope)
         ends = math.inf if self._timeout_s is None else began + self._timeout_s
         parks = began + SLOT_KEPT_S
+        lacks_since = math.inf
         self._services.tell(lambda: self._services.quotas.began_to_wait(self, self._run.task, name, self._why))
         waiter = pool.enqueue(amounts, self._scope, self._priority)
         checked = 1
@@ -230,6 +264,11 @@ class Spending:
                     parks = math.inf
                     self._services.tell(lambda: self._services.executor.begin_long_wait(self._run))
                 until = min(ends, parks, pool.next_change() if pool.heads(waiter) else math.inf)
+                if pool.spec.limit_per_user:
+                    lacks_since = min(lacks_since, now) if pool.lacks_budget(waiter.amounts, self._scope) else math.inf
+                    if now >= lacks_since + SPENT_AFTER_S:
+                        raise QuotaSpent(spent_notice(pool.spec, by_user=False))
+                    until = min(until, min(lacks_since, now) + SPENT_AFTER_S)
                 with anyio.move_on_after(max(0.0, until - now)):
                     await waiter.poke.wait()
                 pool.serve()

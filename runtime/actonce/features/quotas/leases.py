@@ -85,7 +85,8 @@ class Leases:
         self._electorate = electorate
         self._holder = holder
         self._submit = submit
-        self._quotas = {name: spec for name, spec in sorted(quotas.items()) if spec.reclaim_s is not None}
+        self.quotas = {name: spec for name, spec in sorted(quotas.items()) if spec.reclaim_s is not None}
+        """The quotas with `reclaim`. A witness learns them from its peers."""
         self._started = world.now()
         self._heard: dict[str, float] = {}
         self._sessions: dict[tuple[str, str], int] = {}
@@ -165,14 +166,14 @@ class Leases:
 
     def tick(self) -> None:
         """Record heartbeats, and write a lapse for each holder that has been silent for a lease."""
-        if not self._quotas:
+        if not self.quotas:
             return
         for name, peer in sorted(self._membership.peers.items()):
             if peer.metadata is not None:
                 holder = f"{name}/{peer.metadata.journal}"
                 self._heard[holder] = max(peer.beat_at, self._heard.get(holder, -math.inf))
         if self._electorate.votes and self._electorate.has_majority:
-            for quota, spec in self._quotas.items():
+            for quota, spec in self.quotas.items():
                 for holder in self._holders(spec):
                     if PARKED in holder:
                         self._notice_parked(quota, holder)
@@ -190,6 +191,8 @@ class Leases:
 
     def mutes(self, member: Member) -> bool:
         """Whether heartbeats of this member must not be answered now: a lapse of it is on its way to the disk."""
+        if not self._muted:
+            return False
         for holder, clock in list(self._muted.items()):
             if self._ledger.durable_clock >= clock:
                 del self._muted[holder]
@@ -214,7 +217,7 @@ class Leases:
 
     def reclaims(self, spec: QuotaSpec, holder: str) -> bool:
         """Whether a majority will reclaim the permits of this holder if it stays away."""
-        if spec.name not in self._quotas or self._electorate.version is None:
+        if spec.name not in self.quotas or self._electorate.version is None:
             return False
         return PARKED in holder or math.isfinite(self.ends(spec, holder))
 
@@ -241,7 +244,7 @@ class Leases:
     def decide(self, task: str) -> list[Row] | None:
         """The transfers that end this session; None while undecided. Reclaiming nothing is always safe."""
         found = _session_of(task)
-        if found is None or found[0] not in self._quotas or self.session(*found[:2]) > found[2]:
+        if found is None or found[0] not in self.quotas or self.session(*found[:2]) > found[2]:
             return []
         quota, holder, session = found
         if holder == self._holder:
@@ -257,7 +260,7 @@ class Leases:
                 mine = voter == self._electorate.me
                 on_disk = self._ledger.durable_clock >= self._muted.get(holder, 0)
                 agreed += on_disk if mine else self._has_read(quota, lapse, voter, now)
-        reclaimable = list(self._reclaimable(self._quotas[quota], holder))
+        reclaimable = list(self._reclaimable(self.quotas[quota], holder))
         if agreed >= version.majority or not reclaimable:
             return reclaimable
         return [] if self._is_back(holder, now) else None

@@ -259,6 +259,14 @@ class Pool:
             times.append(now + self.spec.window_s / 20)
         return min(times, default=math.inf)
 
+    def lacks_budget(self, amounts: tuple[int, ...], scope: str) -> bool:
+        """Whether this request waits for a budget's permits, and not for a pause, a lease or a shutdown."""
+        now = self._now()
+        if self.closed or now >= self.until or self._cool_until(scope) > now:
+            return False
+        rows = zip(self.permit_pools, amounts, strict=True)
+        return any(permits.resource.calendar and permits.free < amount for permits, amount in rows)
+
     def reason(self, amounts: tuple[int, ...], scope: str) -> str:
         """The wait reason for this request. Safe on any thread."""
         now = self._now()

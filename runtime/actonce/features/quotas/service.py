@@ -24,17 +24,16 @@ from actonce.features.quotas.leases import Leases
 from actonce.features.quotas.overdrafts import Overdrafts
 from actonce.features.quotas.pool import Pool
 from actonce.features.quotas.resource_state import ResourceState, SteadyWallClock
+from actonce.features.quotas.succession import SUCCESSION_VERSION, Succession, founders_of
 from actonce.features.quotas.transfers import Transfers
 from actonce.guards.electorate import Electorate
 from actonce.mesh.membership import Membership
 from actonce.mesh.wire.messages import Want
 from actonce.model.agent import Agent
 from actonce.model.quotas import QuotaSpec
+from actonce.storage.founders import FOUNDER, RESTORER
 from actonce.storage.ledger import Ledger
 from actonce_crdt import TAKEN, Gift, QuotaState, stamp_wall_s
-
-FOUNDER = "."
-"""Key of the marker that identifies the founder: the replica that started the mesh as new, and no other."""
 
 INTERVAL_S_MAX = 0.5
 """Between two transfers of a resource from one replica; less for windows below ten seconds, never below a heartbeat."""
@@ -105,6 +104,7 @@ class Quotas:
         self.needs = Demand(settings, membership, self.holder, world.now, broadcast)
         self.leases = Leases(world, ledger, membership, electorate, self.holder, agent.quotas, submit=submit)
         self._transfers = Transfers(self.holder, self.needs, self._take_back)
+        self.succession = Succession(ledger=ledger, membership=membership, demand=self.needs, holder=self.holder)
         self.overdrafts = Overdrafts(
             now=world.now, ledger=ledger, demand=self.needs, turn_s=settings.contact_window_s, take_back=self._take_back
         )
@@ -171,19 +171,32 @@ class Quotas:
             self.cooling.changed(key)
 
     def found(self) -> None:
-        """Create the permits of a new mesh, once. No other replica ever creates any, even for quotas declared later.
+        """Create the permits of a new mesh, once. Later ones come only from the holder of the founder's right.
 
         If the journal began with the permits of a lost mesh (after an import or a repair), this replica takes them
         over.
         """
+        me = self._membership.me.name
         if self._is_heir:
             self._inherit()
+            if self._ledger.highest_version >= SUCCESSION_VERSION:
+                self._ledger.write(Gift(RESTORER, self._ledger.stamp(), me, self.holder, self.holder, 0, 0))
             self._is_heir = False
         mark = self._ledger.state.quotas.get(FOUNDER)
         if mark is None:
-            me = self._membership.me.name
             self._ledger.write(Gift(FOUNDER, self._ledger.stamp(), me, self.holder, self.holder, 1, 0))
-        self._found_more()
+        if self.holder in self.founders:
+            self._found_more()
+
+    def review_founder(self) -> None:
+        """Pass the founder's right on where that is due. A founder that has lost its disk succeeds itself."""
+        founders = self.founders
+        if self.holder not in founders or self._ledger.highest_version < SUCCESSION_VERSION:
+            return
+        for holder in founders:
+            if holder != self.holder and holder.partition("/")[0] == self._ledger.name:
+                self.succeed_founder(holder)  # or nobody might withdraw the permits that both have created
+        self.succession.review(can_keep=not (self.left or self._witness))
 
     def _inherit(self) -> None:
         """Reclaim all permits and the founder marker as a majority would, so that a returning holder sees it."""
@@ -210,12 +223,12 @@ class Quotas:
         """
         if self._membership.settled is None:
             return "this replica has not settled: it does not know yet whether rights exist"
-        if self.founders and not self.has_lost_founder:
+        if self.founders and not self.has_lost_founder and self.succession.loan() is None:
             return f"rights were founded by {', '.join(holder.partition('/')[0] for holder in self.founders)} already"
         if not self.slots:
             return "the agent of this replica declares no quota"
         for holder in self.founders:
-            self.take(FOUNDER, holder, 1)
+            self.succeed_founder(holder)
         self._is_heir = False  # of the mark only: what others hold is theirs
         self.found()
         return None
@@ -223,22 +236,25 @@ class Quotas:
     def succeed_founder(self, holder: str) -> None:
         """Become the founder in place of this lost holder, if it is one."""
         if holder in self.founders:
-            self.take(FOUNDER, holder, 1)
+            self.take(FOUNDER, holder, self._ledger.state.quotas[FOUNDER].held(holder))
 
     def _found_more(self) -> None:
         """Quotas that were declared since, and raised or lowered limits."""
         for resource_state in self.slots.values() if not self.awaits_slots else ():
             account = resource_state.account
-            spent = spent_by_source(account.state()) if self.divided else 0
+            state = account.state()
+            if 0 < state.founded - state.destroyed < account.resource.limit and self.succession.awaits_lender():
+                continue
+            spent = spent_by_source(state) if self.divided else 0
             account.found(spent)
             if spent:
                 account.scan(self._world.now())  # before any of them is opened
 
     @property
     def founders(self) -> list[str]:
-        """Who made this mesh. More than one: several were made, and joined; the first of these founds and destroys."""
+        """Who has the right to create permits. Where meshes have merged, only the first of several uses it."""
         state = self._ledger.state.quotas.get(FOUNDER)
-        return [holder for holder in state.holders if state.held(holder) > 0] if state is not None else []
+        return founders_of(state) if state is not None else []
 
     @property
     def has_lost_founder(self) -> bool:
@@ -284,6 +300,8 @@ class Quotas:
                 self._forfeit(self.slots[key])
                 if came and not self.left:
                     self._reserve(self.slots[key])
+            elif key == FOUNDER:
+                self._world.call_soon(self.review_founder)
             elif key.partition("@")[0] in self.pools:
                 self.cooling.changed(key)
 
@@ -322,6 +340,8 @@ class Quotas:
     def tick(self) -> None:
         """Advance every resource. Called frequently."""
         if not self.slots:
+            if self.leases.quotas:  # a witness
+                self.leases.tick()
             return
         now = self._world.now()
         wall = self.calm_wall.read()
@@ -486,6 +506,7 @@ class Quotas:
             self.close()
             for resource_state in self.slots.values():
                 resource_state.seal_free()
+        self.review_founder()
         if len(self.needs.present()) == 1:
             return True  # the permits come back with our journal
         waits = [resource_state for resource_state in self.slots.values() if not self._transfers.leave(resource_state)]
@@ -501,6 +522,7 @@ class Quotas:
         for resource_state in self.slots.values() if not self.left else ():
             self._transfers.part(resource_state)
         self.left = True
+        self.review_founder()
 
     def close(self) -> None:
         """No handler gets anything any more."""

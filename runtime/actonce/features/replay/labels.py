@@ -25,6 +25,8 @@ class Labels:
         self._names = {label: one.group.target for label, one in history.records.items() if not one.has_key}
         self._counts = Counter[str]()
         self._calls = Counter[str]()
+        self.skipped: set[str] = set()
+        """The ids of the operations in finished blocks."""
         self._numbers = Counter[tuple[str, str]]()
         self._positional = history.positional()
         self._reached = BEGINNING
@@ -45,7 +47,16 @@ class Labels:
     def next_call(self, name: str) -> str:
         """The label of a call that its name alone identifies, as one with a key."""
         self._calls[name] += 1
+        while self.skipped and numbered(name, self._calls[name]) in self.skipped:
+            self._calls[name] += 1
         return numbered(name, self._calls[name])
+
+    def skip(self, ids: list[str]) -> None:
+        """Use up the labels of a finished block. An id comes twice if a failed post was repeated."""
+        for one in ids:
+            if one in self.skipped:
+                self.next_call(f"{one} again")
+            self.skipped.add(one)
 
     def peek(self, name: str, *, fits_key: bool = False, before: str | None = None) -> str:
         """The first label of this name that is free.

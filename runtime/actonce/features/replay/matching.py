@@ -98,6 +98,12 @@ class Matcher:
         for key in _keys_of(record):
             self._index[key][record] = None
 
+    def withdraw(self, record: Record) -> None:
+        """Remove a record from those that an operation may take."""
+        self.unused.pop(record, None)
+        for key in _keys_of(record):
+            self._index[key].pop(record, None)
+
     def retry_scope(self, scope: str) -> None:
         """The function of this step is called again, and will ask for its posts, effects and children again."""
         for record in self._scoped.pop(scope, ()):
@@ -252,9 +258,7 @@ class Matcher:
         operation.record = record
         operation.id = record.id
         operation.number = record.number
-        self.unused.pop(record, None)
-        for key in _keys_of(record):
-            self._index[key].pop(record, None)
+        self.withdraw(record)
         self.add(record)
         self._used.update({(record.group, record.input), (record.group, operation.statement)})
         self._loops.add((record.position.branch, operation.statement))

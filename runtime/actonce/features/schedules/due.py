@@ -15,12 +15,13 @@ from actonce.core.errors import ArchiveDamaged, ConfigError
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.features.schedules.occurrences import NOT_BEFORE_MS, Occurrences, StoredSchedule
-from actonce.features.schedules.store import DUE, IndexRow, ScheduleStore, Stored, before_due, due_of
+from actonce.features.schedules.store import DUE, HEADS, IndexRow, ScheduleStore, Stored, before_due, due_of
 from actonce.features.sources.scheduler import MISSED_AFTER_S, SCAN_MAX, Delays, Progress, Scheduler
 from actonce.guards.guard import Guards
 from actonce.model.schedule import NEVER
 from actonce.storage.ledger import Ledger
 from actonce.tasks.readiness import Terms
+from actonce_crdt import place
 
 ROWS_PER_TICK = 32
 STALE_AFTER_S = 30.0
@@ -28,6 +29,7 @@ STALE_AFTER_S = 30.0
 TRIM_EVERY_S = 3600.0
 
 _ROW = f"l:{DUE}"
+_HEAD = place("m", HEADS)
 
 
 @dataclass(slots=True)
@@ -82,6 +84,8 @@ class DueSchedules:
         """The journal has been read."""
         self._occurrences.changed(self._ledger.tasks.resident)
         self.rescan()
+        for schedule in self._occurrences.busy_schedules():
+            self._look_for_standstill(schedule)
 
     def rescan(self) -> None:
         """Look at all rows again."""
@@ -91,15 +95,36 @@ class DueSchedules:
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new entries and archive rows."""
         for key in keys:
-            if key.startswith(_ROW):
+            if not key.startswith((_ROW, _HEAD)):
+                continue
+            if key.startswith(_HEAD):
+                self._look_for_standstill(key.removeprefix(_HEAD))
+            else:
                 kind, _, member = key.removeprefix(_ROW).partition("\0")
                 position = self._positions[kind]
                 if member <= position.after and self._store.has_row(kind, member):
                     position.rewind(due_of(member))
 
+    def _look_for_standstill(self, schedule: str) -> None:
+        """Judge a schedule that has advanced or changed. Every replica does, whichever writes its tasks."""
+        standstills = self._scheduler.standstills
+        if unfinished := self._occurrences.unfinished(schedule):
+            with suppress(ArchiveDamaged, ConfigError):  # the latter: this host lacks the time zone
+                stored = self._store.get(self._ledger.task(min(unfinished)).conversation, schedule)
+                if stored is not None and not stored.head.is_paused:
+                    slots = [one.slot for one in unfinished.values() if one.generation == stored.head.generation]
+                    if slots and min(slots) < stored.head.cursor:
+                        standstills.observe(StoredSchedule.of(stored), oldest=min(slots), cursor=stored.head.cursor)
+                        return
+        standstills.forget(schedule)
+
     def times(self) -> Iterator[int]:
         """For each kind that this replica serves, a time before which nothing is due."""
         return (due_of(position.after) for kind, position in self._positions.items() if self._serves(kind))
+
+    def stored_kinds(self) -> list[str]:
+        """Read from the index which kinds have schedules."""
+        return [kind for kind in self._store.kinds() if any(map(self._store.at_row, self._store.index(kind, "")))]
 
     def kinds_without(self, has_handler: Callable[[str], bool]) -> list[str]:
         """The kinds that have schedules and no handler."""
@@ -112,7 +137,9 @@ class DueSchedules:
 
     def tick(self) -> None:
         """Begin what is due. The caller has checked that we may act at this moment."""
-        wall = self._wall() if self._positions else 0.0
+        if not self._positions:
+            return
+        wall = self._wall()
         for kind, position in list(self._positions.items()):
             if due_of(position.after) <= wall and self._serves(kind):
                 with suppress(ArchiveDamaged):  # a row of the index itself, which a peer repairs

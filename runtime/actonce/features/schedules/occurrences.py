@@ -77,6 +77,10 @@ class Occurrences:
         """Those of all its generations, by task."""
         return dict(self._open.get(schedule, {}))
 
+    def busy_schedules(self) -> list[str]:
+        """List the schedules that have an unfinished occurrence."""
+        return list(self._open)
+
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new entries. A handler stops in the turn that reads its deletion, so before that is acknowledged."""
         for key in keys:

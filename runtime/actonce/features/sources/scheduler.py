@@ -23,6 +23,7 @@ from dataclasses import dataclass, field, replace
 
 from actonce.core.ownership import owner
 from actonce.core.world import World
+from actonce.features.sources.standstills import Standstills
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.model.schedule import Overlap, Schedule
@@ -115,6 +116,7 @@ class Scheduler:
         self._membership = membership
         self._inbox = inbox
         self._note = note
+        self.standstills = Standstills(world, agent, ledger)
         self._declared = [schedule for _, schedule in sorted(agent.schedules.items())]
         self._all = [Progress(schedule) for schedule in self._declared]
 
@@ -160,8 +162,11 @@ class Scheduler:
         # Occurrences handled while we were suspended may be forgotten by now, and would look unstarted.
         del progress.open[: bisect(progress.open, mark.slot)]
         progress.unknown = [occurrence for occurrence in progress.unknown if occurrence > mark.slot]
+        seen = progress.cursor
         self.begin_due(progress, wall, ours=ours)
         self._advance_mark(progress, mark, marks)
+        if progress.cursor > seen and progress.open and progress.open[0] < progress.cursor:
+            self.standstills.observe(schedule, oldest=progress.open[0], cursor=progress.cursor)
 
     def begin_due(self, progress: Progress, wall: float, *, ours: bool) -> None:
         """Apply `missed` and `overlap` to what is due behind the cursor, and write the tasks if they are `ours`."""

@@ -98,7 +98,7 @@ class WaitRunner:
         self._deadline = steps.deadline
         self._step = step
         self._main = asyncio.current_task()
-        self._asked_ms = 0
+        self.asked_ms = 0
 
     def sleep_spec(self, until: Until, name: str | None) -> WaitSpec:
         """The wait behind `Context.sleep`."""
@@ -160,7 +160,7 @@ class WaitRunner:
             entered: list[str] = []
             label, start, since_ms, until_ms = await step(entry, self._entry(spec, deadline_ms, entered))
             if spec.before_begin is not None:
-                self._asked_ms = max(self._asked_ms, since_ms)  # a replayed question keeps its time to itself too
+                self.asked_ms = max(self.asked_ms, since_ms)  # a replayed question keeps its time to itself too
             ending = Step(label, key="ended") if in_branch else Step(f"{label} ended")
             wait = OpenWait(
                 source=spec.source,
@@ -242,7 +242,7 @@ class WaitRunner:
             entered.append(inside.get() or "")
             since_ms = int(services.world.wall() * 1000)
             if spec.before_begin is not None:  # other replicas tell the questions of one name apart by this time
-                since_ms = self._asked_ms = max(since_ms, self._asked_ms + 1)
+                since_ms = self.asked_ms = max(since_ms, self.asked_ms + 1)
             return [entered[0], start, since_ms, deadline_ms(since_ms)]
 
         return enter

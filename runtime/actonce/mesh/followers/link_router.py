@@ -10,15 +10,25 @@ from actonce.core.world import World
 from actonce.mesh.discovery import Discovery
 from actonce.mesh.followers.dissemination import Dissemination
 from actonce.mesh.peer_metadata import PeerMetadata
-from actonce.mesh.wire.messages import unpack_view
+from actonce.mesh.strangers import ORIGINS_HEAD, Strangers
+from actonce.mesh.wire.introduction_messages import Welcome
+from actonce.mesh.wire.messages import encode, unpack_view
 from actonce_transports import End, Identity, Link, Reach, Receiver
+
+WELCOME = encode(Welcome())
 
 
 class LinkRouter:
     """The transport's receiver: links between members go one way, all others to `Dissemination`."""
 
     def __init__(
-        self, world: World, mesh: Receiver, dissemination: Dissemination, discovery: Discovery, recovered: Recovered
+        self,
+        world: World,
+        mesh: Receiver,
+        dissemination: Dissemination,
+        discovery: Discovery,
+        strangers: Strangers,
+        recovered: Recovered,
     ) -> None:
         """
         Raises:
@@ -30,6 +40,9 @@ class LinkRouter:
         self._world = world
         self._mesh = mesh
         self._dissemination = dissemination
+        self._strangers = strangers
+        self._held: dict[str, tuple[str, ...]] = {}
+        """The peers that may belong to another mesh, each with the founders that we have named to it."""
         self._followers: set[str] = set()
         """Names of the peers whose links belong to `Dissemination`."""
         self.joins = discovery.given
@@ -60,6 +73,12 @@ class LinkRouter:
         """As `Receiver.link_up`."""
         if link.address in self.joins:
             self.joins[link.address] = ""
+        if self._strangers.accepts(link):
+            self._pass_up(link)
+        else:
+            self._held[link.peer.name] = self._strangers.ask(link)
+
+    def _pass_up(self, link: Link) -> None:
         if self.follow or _follows(link.peer):
             self._followers.add(link.peer.name)
             self._dissemination.link_up(link)
@@ -68,11 +87,25 @@ class LinkRouter:
 
     def frame(self, link: Link, data: bytes) -> None:
         """As `Receiver.frame`."""
-        (self._dissemination if link.peer.name in self._followers else self._mesh).frame(link, data)
+        name = link.peer.name
+        is_question = data[:2] == ORIGINS_HEAD
+        if name in self._held:
+            is_stranger = is_question and not self._strangers.is_same_mesh(link, self._held[name], data)
+            if is_stranger or self.accept(link.peer, link.dialed) is not None:  # its name may be taken by now
+                link.close()
+                return
+            del self._held[name]
+            self._pass_up(link)
+        elif is_question:
+            link.send(WELCOME)
+        if not is_question and data != WELCOME:
+            (self._dissemination if name in self._followers else self._mesh).frame(link, data)
 
     def link_down(self, link: Link, end: End) -> None:
         """As `Receiver.link_down`."""
-        if link.peer.name in self._followers:
+        if link.peer.name in self._held:
+            del self._held[link.peer.name]
+        elif link.peer.name in self._followers:
             self._followers.discard(link.peer.name)
             self._dissemination.link_down(link, end)
         else:

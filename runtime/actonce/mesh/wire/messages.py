@@ -22,6 +22,7 @@ from actonce.mesh.wire.base import Address, Count, Digest, MessageBase, Name
 from actonce.mesh.wire.blob_messages import BlobMessage
 from actonce.mesh.wire.bootstrap_messages import Candidacy
 from actonce.mesh.wire.copy_messages import CopyMessage
+from actonce.mesh.wire.introduction_messages import Declarations, Origins, Welcome
 from actonce.mesh.wire.overlay_messages import OverlayMessage
 from actonce.mesh.wire.stream_messages import StreamMessage
 from actonce.mesh.wire.transfer_messages import TransferMessage
@@ -206,7 +207,7 @@ class TextDigest(MessageBase, frozen=True, tag=34):
 
 _Plain: TypeAlias = (
     Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Stalled | Edit | TextAsk | TextDigest
-    | Candidacy | CopyMessage | GuardedAppend | AskKept
+    | Candidacy | CopyMessage | GuardedAppend | AskKept | Origins | Welcome | Declarations
 )  # fmt: skip
 Message: TypeAlias = (
     Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage | BlobMessage | StreamMessage

@@ -41,6 +41,7 @@ GAUGES = (
     ("mesh_version", "The version whose features the mesh uses."),
     ("mesh_doubts", "In-doubt effects in the mesh that wait for an operator."),
     ("mesh_skipped_posts", "Posts in the mesh that were skipped in doubt, and that no operator has dealt with."),
+    ("mesh_blocked_schedules", "Schedules in the mesh that stand still behind an unfinished occurrence."),
 )
 BLOBS = (
     ("count", "blobs", "Large values on this replica's disk."),

@@ -25,7 +25,7 @@ from actonce.engine.context import handling
 from actonce.engine.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.functions import inside, latest, may_differ, skippable
-from actonce.server.process import messages
+from actonce.server.process import exclusive, messages
 from actonce.server.process.child import END_S, WorkerProcess
 from actonce.server.process.errors import ErrorTable
 from actonce.server.process.messages import Ended, Function, Mode, Request, Returned
@@ -33,6 +33,8 @@ from actonce.server.process.operations import Operations
 from actonce.server.process.pool import WorkerPool
 from actonce.server.process.target import Target
 from actonce_crdt import has_notes, unpack_value
+
+log = logging.getLogger("actonce.handlers")
 
 IMPORT_S = 300.0
 """How long a worker may take to start and import the handler. The task's timeout is paused meanwhile."""
@@ -88,7 +90,7 @@ class ProcessAttempt:
         Raises:
             Exception: what the handler raised, with its traceback as text.
             WorkerCrashed: the worker ended first.
-            ReplayAttempt: the handler gave up its worker during a wait, which is over now.
+            ReplayAttempt: the handler gave up its worker during a wait, which is over now, or lost it with its lease.
         """
         with handling(self._calls):
             self._variables = copy_context()
@@ -121,6 +123,10 @@ class ProcessAttempt:
 
     async def _begin(self, worker: WorkerProcess, payload: bytes) -> None:
         run = self._run
+        if run.spec.is_exclusive:
+            with self._calls.deadline.waiting():
+                await exclusive.outwait_predecessor(self._services, run)
+            exclusive.keep_lease(self._services, run, worker)
         self._check_run()
         worker.listener = self._receive
         worker.send(
@@ -157,6 +163,11 @@ class ProcessAttempt:
         if self._ended.done():
             return self._ended.result()
         self._check_run()
+        if worker.has_expired:
+            log.warning("task %s was stopped, because its guard did not confirm it in time", self._run.task)
+            raise ReplayAttempt
+        if self._run.spec.is_exclusive and self._services.gate.shut:
+            raise ReplayAttempt
         raise WorkerCrashed(f"the worker process {worker.ended.result()}")
 
     def _check_run(self) -> None:

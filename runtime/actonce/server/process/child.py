@@ -6,6 +6,7 @@ import asyncio
 import codecs
 import json
 import logging
+import math
 import os
 import pickle
 import signal
@@ -13,6 +14,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from contextvars import Context
@@ -20,6 +22,8 @@ from typing import IO
 
 from actonce.core.files import start_folder
 from actonce.server.process.messages import HEADER, FromWorker, Logged, ToWorker, frame
+from actonce.server.process.supervisor import STOP
+from actonce.server.real_world import steady_clock, steady_now
 
 END_S = 5.0
 """How long the supervisor has to end the worker, before its whole process group is killed."""
@@ -29,9 +33,9 @@ OUTPUT_S = 1.0
 
 BOOTSTRAP = """\
 import json, sys
-replica, lifeline, channel, sys.path[:], sys.argv[:] = json.loads(sys.stdin.read())
+replica, lifeline, channel, clock, grace_s, sys.path[:], sys.argv[:] = json.loads(sys.stdin.read())
 from actonce.server.process.supervisor import fork_worker
-fork_worker(replica=replica, lifeline=lifeline, channel=channel)
+fork_worker(replica=replica, lifeline=lifeline, channel=channel, clock=clock, grace_s=grace_s)
 from actonce.server.process.worker import serve
 serve(channel)
 """
@@ -40,8 +44,13 @@ serve(channel)
 class WorkerProcess:
     """A new interpreter, never a fork of the replica. Use it on the handler loop."""
 
-    def __init__(self) -> None:
-        """Start it. Raises `OSError` if the system refuses."""
+    def __init__(self, *, grace_s: float = 0.0) -> None:
+        """Start it. Raises `OSError` if the system refuses.
+
+        Args:
+            grace_s: the time from SIGTERM to SIGKILL. With 0 there is no SIGTERM.
+        """
+        self._grace_s = grace_s
         folder = start_folder.get()
         with ExitStack() as theirs, ExitStack() as ours:
             self._lifeline, lifeline = socket.socketpair()
@@ -60,7 +69,8 @@ class WorkerProcess:
                 start_new_session=True,  # Ctrl-C is for the replica, which drains
             )
             assert self._process.stdin is not None
-            setup = [os.getpid(), lifeline.fileno(), channel.fileno(), list(map(str, sys.path)), sys.argv]
+            path = list(map(str, sys.path))
+            setup = [os.getpid(), lifeline.fileno(), channel.fileno(), steady_clock(time), grace_s, path, sys.argv]
             with suppress(BrokenPipeError), self._process.stdin as stdin:
                 stdin.write(json.dumps(setup).encode())
             ours.pop_all()
@@ -69,6 +79,10 @@ class WorkerProcess:
         self._writer: asyncio.StreamWriter | None = None
         self._unsent: list[bytes] = []
         self.is_usable = True
+        self.deadline = math.inf
+        """When the supervisor ends the worker unasked."""
+        self.has_expired = False
+        """It was ended because the deadline had passed."""
         self.is_new = True
         """It has not run an attempt yet."""
         self.listener: Callable[[FromWorker], None] | None = None
@@ -87,7 +101,28 @@ class WorkerProcess:
         with self._lock, suppress(OSError):
             if self.is_usable:
                 self.is_usable = False
-                self._lifeline.send(b"!")
+                self._lifeline.send(STOP)
+
+    def extend(self, deadline: float) -> None:
+        """Set the deadline, unless the last one has passed. Any thread."""
+        try:
+            with self._lock:
+                if self.is_usable and deadline != self.deadline:
+                    self._lifeline.send(f"{deadline}\n".encode())
+        except OSError:  # the supervisor does not read, so the last deadline stands
+            return
+        self._check_deadline()  # after sending: if the supervisor has found it passed, so do we
+        self.deadline = deadline
+
+    def _check_deadline(self) -> None:
+        if self.is_usable and steady_now() >= self.deadline:
+            self.has_expired = True
+            self.kill()
+
+    def _is_terminated(self) -> bool:
+        """Whether SIGTERM may have been sent. A program that then exits with status 0 has not done its work."""
+        self._check_deadline()
+        return not self.is_usable
 
     async def _serve(self) -> str:
         outputs = {"stdout": self._process.stdout, "stderr": self._process.stderr}
@@ -95,9 +130,11 @@ class WorkerProcess:
         report = b""
         try:
             await self._read_messages()
+            self._check_deadline()
             self.kill()
             with suppress(OSError):  # or a timeout
-                report = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(self._lifeline, 16), END_S)
+                reading = asyncio.get_running_loop().sock_recv(self._lifeline, 16)
+                report = await asyncio.wait_for(reading, self._grace_s + END_S)
         finally:
             self.kill()
             with self._lock:
@@ -126,7 +163,7 @@ class WorkerProcess:
                     return
                 if isinstance(message, Logged):
                     logging.getLogger().handle(logging.makeLogRecord(message.record))
-                elif self.listener is not None:
+                elif self.listener is not None and not (self._grace_s and self._is_terminated()):
                     self.listener(message)
 
 

@@ -12,6 +12,7 @@ from contextvars import Context
 from actonce.core.errors import GateClosed, WorkerCrashed
 from actonce.core.settings import Settings, fixed_slots
 from actonce.model.run import Run
+from actonce.server.process import exclusive
 from actonce.server.process.child import END_S, WorkerProcess
 
 WORKERS_MIN = 4
@@ -78,7 +79,7 @@ class WorkerPool:
         finally:
             self._waiting -= 1
         try:
-            worker = self._take_idle() or self._start()
+            worker = self._start_exclusive() if run.spec.is_exclusive else self._take_idle() or self._start()
         except BaseException:
             self._permits.release()
             raise
@@ -93,11 +94,17 @@ class WorkerPool:
                 return worker
         return None
 
-    def _start(self) -> WorkerProcess:
+    def _start_exclusive(self) -> WorkerProcess:
+        """Start a worker for a single attempt. In a full pool it replaces an idle one."""
+        if len(self._workers) >= self._size and (idle := self._take_idle()) is not None:
+            idle.kill()
+        return self._start(grace_s=exclusive.GRACE_S)
+
+    def _start(self, *, grace_s: float = 0.0) -> WorkerProcess:
         if self._is_closed:
             raise GateClosed("the replica has ended")
         try:
-            worker = WorkerProcess()
+            worker = WorkerProcess(grace_s=grace_s)
         except OSError as error:
             raise WorkerCrashed(f"no worker process could be started: {error}") from None
         self._workers.add(worker)
@@ -113,7 +120,7 @@ class WorkerPool:
             return
         worker.listener = None
         worker.is_new = False
-        if reuse and worker.is_usable:
+        if reuse and worker.is_usable and not run.spec.is_exclusive:
             self._idle[worker] = asyncio.get_running_loop().call_later(IDLE_S, worker.kill, context=Context())
             self._permits.release()
         else:

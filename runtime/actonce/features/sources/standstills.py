@@ -1,0 +1,89 @@
+"""Notices schedules that stand still, because one unfinished occurrence keeps the later ones from starting.
+
+Each replica derives this from the tasks and the schedule's progress. Nothing is stored, and a restart finds it again.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import shlex
+from collections.abc import Iterator
+from itertools import islice
+
+from actonce.core.world import World
+from actonce.model.agent import Agent
+from actonce.model.schedule import NEVER, Schedule
+from actonce.storage.ledger import Ledger
+from actonce_crdt import stamp_wall_s
+
+log = logging.getLogger("actonce")
+
+BLOCKED_MIN = 3
+"""A schedule stands still once so many occurrences in a row could not start."""
+STANDSTILL_S_MIN = 60
+"""It is normal for a job that runs every few seconds to outlast some periods."""
+LOG_EVERY_S = 3600.0
+"""The shortest time between two log lines about one kind, of which every user may have a schedule."""
+
+
+class Standstills:
+    """The schedules that stand still, as one replica knows them."""
+
+    def __init__(self, world: World, agent: Agent, ledger: Ledger) -> None:
+        self._world = world
+        self._specs = agent.tasks
+        self._ledger = ledger
+        self._blockers: dict[str, str] = {}
+        """The name of a schedule -> the task of the occurrence that holds it up."""
+        self._logged_at: dict[str, float] = {}
+
+    def observe(self, schedule: Schedule, *, oldest: int, cursor: int) -> None:
+        """Judge a schedule by its `oldest` unfinished occurrence. Those up to `cursor` have come due."""
+        task = schedule.task(oldest)
+        if schedule.overlap == "allow" or self._blockers.get(schedule.name) == task:
+            return
+        submission = self._ledger.task(task).task
+        spec = self._specs.get(schedule.kind)
+        if submission is None or (spec is not None and spec.is_endless):  # a daemon's schedule only restarts it
+            return
+        since = max(oldest, int(stamp_wall_s(submission.stamp)))  # a missed occurrence is submitted late
+        last_blocked = next(islice(schedule.rhythm.slots(since), BLOCKED_MIN - 1, None), NEVER)
+        if cursor < max(last_blocked, since + STANDSTILL_S_MIN):
+            return
+        self._blockers[schedule.name] = task
+        now = self._world.now()
+        if now - self._logged_at.get(schedule.kind, -math.inf) >= LOG_EVERY_S:
+            self._logged_at[schedule.kind] = now
+            log.warning("%s", _warning(schedule.kind, [task]))
+
+    def forget(self, name: str) -> None:
+        """Stop reporting a schedule, as when it was paused, replaced or deleted."""
+        self._blockers.pop(name, None)
+
+    def count(self) -> int:
+        """Count the schedules that stand still."""
+        return sum(map(len, self._by_kind().values()))
+
+    def warnings(self) -> Iterator[str]:
+        """Give one health warning for each kind."""
+        return (_warning(kind, tasks) for kind, tasks in sorted(self._by_kind().items()))
+
+    def _by_kind(self) -> dict[str, list[str]]:
+        tasks: dict[str, list[str]] = {}
+        for name, task in list(self._blockers.items()):
+            state = self._ledger.task(task)
+            if state.task is not None and state.done is None:
+                tasks.setdefault(state.task.kind, []).append(task)
+            else:
+                self.forget(name)
+        return tasks
+
+
+def _warning(kind: str, tasks: list[str]) -> str:
+    more = f", and so do {len(tasks) - 1:,} more" if len(tasks) > 1 else ""
+    return (
+        f"a schedule of kind {kind!r} stands still{more}. An unfinished occurrence has kept at least {BLOCKED_MIN} "
+        f"later ones from starting. See why with `actonce explain {shlex.quote(min(tasks))}`, then cancel it, or give "
+        "its wait a timeout."
+    )
