@@ -309,6 +309,22 @@ test("two tabs agree on messages, approvals and reminders", async () => {
   assert.equal((await bot().chats()).chats[0].id, id);
 });
 
+test("an edit keeps a delivered reminder, in each tab and on each page", async () => {
+  const id = randomUUID();
+  const [one, other] = [watch(id), watch(id)];
+  await one.sendMessage({ text: "hello" });
+  await one.sendMessage({ text: "remind" });
+  await until(() => [one, other].map((chat) => texts(chat).at(-1)), ["Stretch!", "Stretch!"]);
+  for (const text of ["tea", "coffee"]) {
+    const expected = ["hello", "You said: hello", "Stretch!", text, `You said: ${text}`];
+    await one.sendMessage({ text, messageId: one.messages.findLast(({ role }) => role === "user").id });
+    assert.deepEqual(texts(one), expected);
+    await until(() => texts(other), expected);
+    const last = await bot().messages(id, { limit: 1 });
+    assert.deepEqual([await bot().messages(id, { cursor: last.earlier }), last].flatMap(texts), expected);
+  }
+});
+
 test("a chat is renamed and deleted although each first answer is lost, and another tab empties", async () => {
   const id = `${randomUUID()} ?#%/`;
   const title = async () => (await bot().chats()).chats.find((chat) => chat.id === id)?.title;

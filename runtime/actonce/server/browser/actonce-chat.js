@@ -289,9 +289,20 @@ function trackRewrites(chat) {
   chat.sendMessage = (message, request) => {
     if (message?.messageId == null) return sendMessage(message, request);
     rewrite.editedId = message.messageId;
-    return undoIfRefused(() => sendMessage(message, request));
+    return undoIfRefused(() => {
+      chat.messages = withRemindersBefore(message.messageId, chat.messages);
+      return sendMessage(message, request);
+    });
   };
   return rewrite;
+}
+
+/** An edit removes what follows its message. Reminders stay, and move above it, as they do on the replicas. */
+function withRemindersBefore(editedId, messages) {
+  const edited = messages.findIndex(({ id, role }) => id === editedId && role === "user");
+  if (edited === -1) return messages;
+  const reminders = messages.slice(edited + 1).filter((message) => message.metadata?.reminder);
+  return [...messages.slice(0, edited), ...reminders, messages[edited]];
 }
 
 /**
@@ -475,12 +486,17 @@ class Mirror {
     this.#version = page.version;
     this.#mustResume = page.running && isHidden();
     if (kept === 0) this.earlier = page.earlier;
+    for (const part of page.messages.flatMap((message) => message.parts)) {
+      // After a restore, a question that this tab has answered may be open again.
+      if (part.state === "approval-requested") this.#answers.sentApprovals.delete(part.approval.id);
+    }
     chat.messages = isUnsent ? [...messages, last] : messages;
     if (isUnsent) return;
     // The error of a turn has no status. An operator or another tab may have retried that turn.
     const latest = messages.findLast((message) => !message.metadata?.reminder);
     const isRetried = chat.error && chat.error.status === undefined && !latest?.metadata?.error;
-    if (chat.error?.status === 0 || isRetried) chat.clearError();
+    const isLost = chat.error?.status === 404; // it was about a turn that the chat no longer has, as after a restore
+    if (chat.error?.status === 0 || isRetried || isLost) chat.clearError();
     if (page.running && !this.#mustResume) chat.resumeStream();
   }
 

@@ -13,7 +13,14 @@ from actonce.features.chats.passages import Passage, arguments_of, read_passages
 from actonce.features.chats.questions import Question
 from actonce.server.http.chats.ai_sdk_ids import answer_id
 from actonce.server.http.chats.ai_sdk_messages import StoredMessage, usage_metadata
-from actonce.server.http.chats.ai_sdk_parts import NO_LONGER_OPEN, WAS_STOPPED, Part, json_or_text, question_call
+from actonce.server.http.chats.ai_sdk_parts import (
+    NO_LONGER_OPEN,
+    WAS_STOPPED,
+    Part,
+    json_or_text,
+    known_outputs,
+    question_call,
+)
 from actonce.server.http.chats.ai_sdk_requests import ASKED_AGAIN, UiPart
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line, tool_call_id
@@ -182,6 +189,8 @@ class MessageWriter:
                 yield from self._finish(follower)
 
     def _end_early(self, follower: TurnFollower) -> Iterator[Chunk]:
+        for call, (outcome, fields) in known_outputs(follower.turn).items():
+            yield from self._output(call, outcome, **fields)
         if follower.turn.done is not None and follower.has_acted():
             yield from self._text(PARAGRAPH + ENDED_AFTER_ACTION if follower.shown else ENDED_AFTER_ACTION)
         yield from self._end_text()

@@ -9,6 +9,7 @@ from itertools import islice
 
 from actonce.core.errors import KeyReused, WrongState
 from actonce.engine.status.chats import ChatTurn
+from actonce.features.chats.calls import held_signals
 from actonce.features.chats.questions import Reason, bounded, notes_in
 from actonce.server.http.chats.ai_sdk_files import with_sent_files
 from actonce.server.http.chats.ai_sdk_ids import ID_CHARS_MAX, keep_id, tasks_from, turn_with_id
@@ -40,6 +41,7 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
         key = turns[-1].task.partition("/")[2]
     else:
         await _refuse_if_deleted(chat, body, turns)
+        await _take_unsent_answers(chat, body)
         replaces = await _replaced_turns(chat, message_id, turns, key) if is_edit or regenerates else []
         answer = await answer_of_twins(chat, turns[-1:])
         if answer is None:
@@ -53,6 +55,15 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
         rewrites = is_edit or regenerates or len(turns) > 1
         await keep_id(chat, answer.turn, key=key, message_id=message_id, text=message.text, rewrites=rewrites)
     return answer
+
+
+async def _take_unsent_answers(chat: Conversation, body: UiRequest) -> None:
+    """Pass on the clicks that a page has kept back, as it does while another card of the same answer is open."""
+    if chat.chat.interrupt_approvals and (turn := chat.call.queries.current_chat_turn(chat.id)) is not None:
+        keys = {question.key for question in turn.approvals if question.signal in held_signals(turn.steps)}
+        clicks = (one for message in body.messages for one in message.approvals("approval-responded"))
+        if unsent := [one for one in clicks if one.task == turn.task and one.question_key in keys]:
+            await answer_approvals(chat, unsent)
 
 
 async def _refuse_if_deleted(chat: Conversation, body: UiRequest, turns: Sequence[ChatTurn]) -> None:

@@ -58,6 +58,18 @@ async def shown_turns(chat: Conversation, cursor: Cursor | None = None) -> Async
         cursor = min(cursor or page.next, page.next)
 
 
+async def reminders_kept_by(chat: Conversation, turn: ChatTurn) -> list[ChatTurn]:
+    """List the reminders among the turns that this one has replaced, newest first. They stay in the chat."""
+    reminders = []
+    first = place_before(chat, turn)
+    cursor: Cursor | None = place(turn)
+    while cursor is not None and cursor > first:
+        page = await paced(chat.call.queries.chat_turns(chat.id, limit=TURNS_AT_ONCE, cursor=cursor, with_foreign=True))
+        reminders += [one for one in page.rows if one.payload is None and place(one) > first]
+        cursor = page.next
+    return reminders
+
+
 async def keep_id(chat: Conversation, turn: ChatTurn, *, key: str, message_id: str, text: str, rewrites: bool) -> None:
     """Note the id of the message with this key, if it has become `turn` or has answered one of its approvals.
 

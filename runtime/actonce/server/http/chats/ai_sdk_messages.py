@@ -11,7 +11,7 @@ from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.selection import Cursor
 from actonce.features.chats.questions import Sent, notes_in
 from actonce.features.chats.usage import Usage, usage_between
-from actonce.server.http.chats.ai_sdk_ids import answer_id, place, place_before, sent_as, shown_turns
+from actonce.server.http.chats.ai_sdk_ids import answer_id, place, place_before, reminders_kept_by, sent_as, shown_turns
 from actonce.server.http.chats.ai_sdk_parts import Part, answer_parts, last_answered
 from actonce.server.http.chats.changes import Version, message_digest, read_version, settled_digest
 from actonce.server.http.chats.conversation import Conversation
@@ -84,6 +84,8 @@ async def read_messages(chat: Conversation, *, limit: int, cursor: Cursor | None
             if is_known and messages:
                 page["after"] = messages[-1]["id"]
                 break
+            for reminder in await reminders_kept_by(chat, turn):
+                messages[:0] = await _messages_of(chat, reminder, ends)
             page["messages"][:0] = messages
             size += size_of(messages)
             count += 1

@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from actonce.engine.status.chats import ChatTurn
+from actonce.features.chats.calls import ACTED, NOT_RUN, Fate
 from actonce.features.chats.events import PARAGRAPH, tool_error, with_answer
 from actonce.features.chats.passages import Passage, Reasoning, arguments_of, read_passages
 from actonce.features.chats.questions import Question, Reason, notes_in
@@ -19,7 +20,15 @@ from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
 Part: TypeAlias = dict[str, Any]
 NO_LONGER_OPEN = "this approval was no longer open"
 WAS_STOPPED = "the turn was stopped"
+_EXPIRED = "Nobody approved this "
+"""How the result of a call begins whose approval has timed out, in our loop and in the adapters."""
 _STEP: Part = {"type": "step-start"}
+_OUTPUTS: dict[Fate, tuple[str, Part]] = {
+    Fate.RETURNED: ("available", {"output": None}),
+    Fate.FAILED: ("error", {"errorText": tool_error(None)}),
+    Fate.ACTED: ("available", {"output": ACTED}),
+    Fate.NOT_RUN: ("error", {"errorText": tool_error(NOT_RUN)}),
+}
 
 
 def json_or_text(text: str) -> object:
@@ -32,6 +41,11 @@ def json_or_text(text: str) -> object:
 def question_call(turn: ChatTurn, question: Question) -> str:
     """The id of the tool call that stands for an approval."""
     return tool_call_id(turn, question.call_id or question.key)
+
+
+def known_outputs(turn: ChatTurn) -> dict[str, tuple[str, Part]]:
+    """Give the outcome and its fields for each call of an unsuccessful turn whose fate is known."""
+    return {tool_call_id(turn, call): _OUTPUTS[fate] for call, fate in turn.fates.items() if fate in _OUTPUTS}
 
 
 def last_answered(turn: ChatTurn) -> int:
@@ -134,10 +148,16 @@ class _Message:
         """A result may lie in a later passage than its call."""
         for tool in (tool for passage in passages for tool in passage.tools if tool.result is not None):
             called = self._calls.get(tool_call_id(self._turn, tool.id))
+            if called and called.get("errorText") == NO_LONGER_OPEN and (tool.result or "").startswith(_EXPIRED):
+                called["callProviderMetadata"] = {"actonce": {"expired": True}}  # released pages read the error's text
+            if self._turn.fates.get(tool.id) is Fate.ACTED:
+                continue  # it has only failed together with its turn
             if tool.failed:
                 self._settle(called, "error", errorText=tool_error(tool.result))
             else:
                 self._settle(called, "available", output=json_or_text(tool.result or ""))
+        for call, (outcome, fields) in known_outputs(self._turn).items():
+            self._settle(self._calls.get(call), outcome, **fields)
         for part in self._calls.values():
             if part["state"] == "approval-responded" and self._turn.state in ("done", "waiting"):
                 self._settle(part, "available", output=None)

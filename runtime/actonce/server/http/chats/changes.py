@@ -101,6 +101,8 @@ def _outline(turn: ChatTurn) -> object:
     notes = [len(notes_in(turn.steps, Sent)), len(notes_in(turn.steps, Reason))]
     ending = None if turn.done is None else [turn.done.stamp, sorted(passage_notes(turn.steps))]
     outline = [turn.task, state, turn.merged_into, [one.key for one in turn.pending], turn.decisions, notes, ending]
+    if turn.effects and turn.fates:  # a receipt may come after the turn's end
+        outline.append([fate.name for fate in turn.fates.values()])
     if turn.delayed_by == "doubt":  # its text is stored after its doubt
         outline.append(sorted(map(len, passage_notes(turn.steps).values())))
     return [*outline, turn.outage, turn.failed_attempts] if turn.outage else outline

@@ -2,15 +2,16 @@
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NotRequired, TypedDict, TypeVar
 
+import anyio
 import anyio.lowlevel
 
 from actonce.core.auth.tokens import Scope, allows
-from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, UnknownKind, storable
+from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, UnknownKind, WrongState, storable
 from actonce.core.naming import key_text
 from actonce.core.settings import CUT_BYTES_MAX, PAYLOAD_BYTES_MAX
 from actonce.core.trace_context import read_trace_headers
@@ -22,11 +23,12 @@ from actonce.engine.status.previews import message_start
 from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import paced
 from actonce.features.chats.events import as_text
-from actonce.features.chats.questions import Question, digest
+from actonce.features.chats.questions import Question, Reason, digest
 from actonce.mesh.blobs.pieces import PIECES_VERSION, CutValue
 from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
 from actonce.model.outages import GAVE_UP
+from actonce.model.quotas import spent_notice_in
 from actonce.server.http.allowances import SMALL_MESSAGE_BYTES, URGENT_FACTOR
 from actonce.server.http.call import Call
 from actonce.server.http.chats.chunks import cut_files, cut_payload
@@ -44,6 +46,9 @@ from actonce_crdt import parse_ref, unpack_value
 UNDISCLOSED = "the agent could not answer this message"
 """Stands for an error in the agent's code, by default also for a backend, which may pass it on to its users."""
 UNAVAILABLE = "a service that the agent needs has stayed unavailable, so this answer will not come"
+WROTE_INSTEAD = "The user has sent a new message instead, which you get next. Call no further tool, and answer briefly."
+DECLINING_S = 10.0
+"""How long a message waits for a turn's further questions, to decline them. After that it queues behind them."""
 RECENT_TURNS = 100
 """How far back a request looks in its conversation."""
 SHARING_TURNS = 3
@@ -297,7 +302,28 @@ class Conversation:
     def turn_to_interrupt(self) -> str:
         """Find the turn that a message would stop under `interrupt_approvals`; "" if there is none."""
         current = self.call.queries.current_chat_turn(self.id) if self.chat.interrupt_approvals else None
-        return current.task if current is not None and current.approvals else ""
+        return current.task if current is not None and current.approvals and not current.holds_approved_call else ""
+
+    async def release_approved_calls(self) -> None:
+        """Under `interrupt_approvals`, decline the questions that keep an approved call from running.
+
+        A new message does this in place of stopping that turn, and then queues behind it.
+        """
+        turn = self.call.queries.current_chat_turn(self.id) if self.chat.interrupt_approvals else None
+        if turn is None or not turn.holds_approved_call:
+            return
+        self.call.refuse_if_cut_off(self.guard)
+        with anyio.move_on_after(DECLINING_S):
+            while (turn := self.turn(turn.task)).holds_approved_call:
+                changed = anyio.Event()
+                with ExitStack() as watch, suppress(KeyReused, WrongState):  # another answer has come first
+                    watch.callback(self.call.commands.watch_turn(turn.task, changed.set))
+                    for question in turn.approvals:
+                        self.call.commands.record_sent(turn.task, question.key, Reason(text=WROTE_INSTEAD))
+                        await self.decide(turn.task, signal=question.signal, key=question.key, approves=False)
+                    if turn.pending and not turn.approvals:
+                        return  # it asks for this very message
+                    await changed.wait()
 
     def ahead_of_approval(self, message: Message) -> Message:
         """Make a message interrupt an open approval, if the chat opts in. Both are then one write."""
@@ -527,6 +553,8 @@ class Conversation:
             return None
         if self._shows_errors:
             return as_text(await self.call.values.read(turn.done.result))
+        if notice := spent_notice_in(turn.done.result):
+            return notice
         return UNAVAILABLE if turn.done.result.endswith(GAVE_UP.encode()) else UNDISCLOSED
 
     async def _read_text(self, option: str, stored: bytes, annotation: Any) -> str | None:

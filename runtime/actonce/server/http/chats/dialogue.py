@@ -90,6 +90,8 @@ async def send(
             answer = await replace_turns(chat, said, replaced) or await answer_if_rewritten(chat, said, message)
             if answer is not None:
                 return answer
+        if not may_queue:
+            await chat.release_approved_calls()
         if said.turns and (asking := chat.turn_to_interrupt()) not in ("", task):
             await stop_turns(chat, [asking])  # the history must say whether a click elsewhere has made it act
             message = await _prepare(chat, said)

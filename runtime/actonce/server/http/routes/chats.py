@@ -79,6 +79,8 @@ async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey
     is_repeat = bool(replaced) and chat.find_turn(chat.task_of(said.key)) is not None
     if not is_repeat and (notice := await replace_turns(chat, said, replaced)) is not None:
         raise WrongState(notice.strip("*"))
+    if chat.chat.interrupt_approvals and chat.find_turn(chat.task_of(said.key)) is None:
+        await chat.release_approved_calls()
     submitted = await chat.submit(chat.ahead_of_approval(message), said.key)
     is_new = submitted.new or key is None
     return json_response(202 if is_new else 200, Submitted(task=submitted.task, new=is_new))
