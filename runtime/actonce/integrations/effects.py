@@ -18,6 +18,7 @@ import anyio.lowlevel
 from actonce import ConfigError, Context, Duration, Effect, SyncContext, current_context
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.lost_answers import doubting, framework_refusals, is_pausing
+from actonce.integrations.past_calls import note_effect
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 OnDoubt = Literal["raise", "ask", "resend", "skip"]
@@ -109,6 +110,7 @@ def options_of_call(declared: Effect, *, key: str | None = None, returns: Any = 
     options.key = key or (None if call is None else call.next_key(declared.name))
     options.returns = returns
     options.refusals = (*declared.refusals, *framework_refusals())
+    note_effect(options)
     return options
 
 

@@ -4,8 +4,8 @@ A call reserves one request and an estimate of its tokens, and is corrected by t
 quota may count "tokens", "input_tokens" and "output_tokens"; other units are left alone.
 
 Provider SDKs retry inside one call, where no framework sees it. So the first metered call wraps `send` of the httpx
-clients, as tracing libraries do. Outside a metered call the wrapper only passes the request on. Inside one, every
-retry waits for permits of its own, and every response is reported to `Spend.answered`.
+clients, as tracing libraries do. Inside a metered call, every retry waits for permits of its own, and every response
+is reported to `Spend.answered`. `WholeStreams` uses the same wrapper. Elsewhere it only passes the request on.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from contextvars import ContextVar
-from types import TracebackType
+from types import ModuleType, TracebackType
 from typing import Any, Self
 
 from actonce import Context, Spend, current_context
+from actonce.integrations.cut_streams import check_end
 from actonce.integrations.handler_loop import run_async, run_blocking
 
 CHARS_PER_TOKEN = 4
@@ -28,6 +29,19 @@ _HTTP_PACKAGES = ("httpx", "httpx2")
 _MARK = "__actonce_metered__"
 
 _active: ContextVar[Meter | None] = ContextVar("actonce_meter", default=None)
+_whole_streams: ContextVar[WholeStreams | None] = ContextVar("actonce_whole_streams", default=None)
+
+
+class WholeStreams:
+    """The block around a model call. A stream that is opened in it raises `ConnectionError` if it breaks off."""
+
+    def __enter__(self) -> None:
+        _wrap_http_clients()
+        self.is_open = True
+        _whole_streams.set(self)  # never reset, because a stream may end in another context
+
+    def __exit__(self, *_: object) -> None:
+        self.is_open = False
 
 
 class Meter:
@@ -141,21 +155,33 @@ def _meter_of(request: Any) -> Meter | None:
     return meter if "json" in request.headers.get("content-type", "") else None
 
 
+def _checked(package: ModuleType, request: Any, response: Any) -> Any:
+    block = _whole_streams.get()
+    if block is not None and block.is_open and isinstance(response, package.Response):
+        check_end(package, request, response)
+    return response
+
+
 def _wrap_http_clients() -> None:
     for name in _HTTP_PACKAGES:
         package = sys.modules.get(name)
-        if package is not None and not hasattr(package.Client.send, _MARK):
-            package.Client.send = _metered_sync(package.Client.send)
-        if package is not None and not hasattr(package.AsyncClient.send, _MARK):
-            package.AsyncClient.send = _metered_async(package.AsyncClient.send)
+        if package is not None and _needs_wrapper(package.Client):
+            package.Client.send = _metered_sync(package, package.Client.send)
+        if package is not None and _needs_wrapper(package.AsyncClient):
+            package.AsyncClient.send = _metered_async(package, package.AsyncClient.send)
 
 
-def _metered_sync(send: Callable[..., Any]) -> Callable[..., Any]:
+def _needs_wrapper(client: Any) -> bool:
+    """Return whether a client class has an unwrapped `send`. A test may have replaced the class with a factory."""
+    return hasattr(client, "send") and not hasattr(client.send, _MARK)
+
+
+def _metered_sync(package: ModuleType, send: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(send)
     def metered(client: Any, request: Any, **options: Any) -> Any:
         meter = _meter_of(request)
         if meter is None:
-            return send(client, request, **options)
+            return _checked(package, request, send(client, request, **options))
         if meter._spend is None:
             run_blocking(meter._acquire)
         try:
@@ -164,18 +190,18 @@ def _metered_sync(send: Callable[..., Any]) -> Callable[..., Any]:
             run_blocking(functools.partial(meter._failed, error))
             raise
         run_blocking(lambda _: meter._answered(response))
-        return response
+        return _checked(package, request, response)
 
     setattr(metered, _MARK, True)
     return metered
 
 
-def _metered_async(send: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+def _metered_async(package: ModuleType, send: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     @functools.wraps(send)
     async def metered(client: Any, request: Any, **options: Any) -> Any:
         meter = _meter_of(request)
         if meter is None:
-            return await send(client, request, **options)
+            return _checked(package, request, await send(client, request, **options))
         await run_async(meter._acquire)
         try:
             response = await send(client, request, **options)
@@ -183,7 +209,7 @@ def _metered_async(send: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitab
             await run_async(functools.partial(meter._failed, error))
             raise
         await run_async(lambda _: meter._answered(response))
-        return response
+        return _checked(package, request, response)
 
     setattr(metered, _MARK, True)
     return metered

@@ -18,6 +18,7 @@ from actonce.integrations.handler_loop import run_blocking
 from actonce.integrations.langgraph import cards
 from actonce.integrations.langgraph.breakpoints import Breakpoint, breakpoints_in, denial, open_calls, take_call_id
 from actonce.integrations.langgraph.cards import Card
+from actonce.integrations.langgraph.noted_calls import note_request
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.session import require_context
 from actonce.integrations.langgraph.tools import asking_call
@@ -90,6 +91,7 @@ class Questions:
     def _announce(self, request: ApprovalRequest) -> ApprovalRequest:
         """Tell the readers of the task's stream, as the other adapters do."""
         card = self._cards[request.signal]
+        self._note(request.signal, card)
         arguments = request.arguments.encode(errors="replace").decode()
         question = (card.question or None) if self._is_for_user else None  # a function may emit its own
         if self._is_for_user and card.reply:
@@ -101,6 +103,14 @@ class Questions:
             emit(event | bounded("question", question and str(question)[:QUESTION_CHARS_MAX]))
         return request
 
+    def _note(self, signal: str, card: Card) -> None:
+        """Note the model's own call. A tool may ask with any other value."""
+        asked = {"name": card.tool, "args": card.arguments}
+        calls = [call for call in open_calls(self._state.values) if call["id"] == card.call_id]
+        call = calls[0] if len(calls) == 1 else asked
+        note_request(self._run.calls, self._state.values)
+        self._run.calls.asking(signal, card.call_id, call["name"], call["args"])
+
     def _wait_for_user(self, request: ApprovalRequest) -> Any:
         context = require_context()
         return context.next_message() if self._cards[request.signal].reply else context.wait_for(request.signal)
@@ -111,6 +121,7 @@ class Questions:
                 answers[signal] = card.reply(_text_of(answers[signal]))
             else:
                 self._run.denied[card.call_id] = _is_denial(answers[signal])
+        self._run.calls.answered({signal: not _is_denial(answer) for signal, answer in answers.items()})
         for stop, requests in self._breakpoints:
             verdicts = [answers[request.signal] for request in requests]
             if any(isinstance(verdict, Command) for verdict in verdicts):

@@ -23,6 +23,7 @@ from actonce.integrations.langgraph.approving import Questions
 from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.node_effects import perform_effect
+from actonce.integrations.langgraph.noted_calls import OwnToolNodes, open_log
 from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
@@ -33,6 +34,7 @@ from actonce.integrations.langgraph.streams import EventTap, check_log_stream, e
 from actonce.integrations.langgraph.text_stream import Said, TextStream
 from actonce.integrations.langgraph.tool_events import ToolEvents
 from actonce.integrations.langgraph.watched import given_objects
+from actonce.integrations.past_calls import CallLog
 from actonce.integrations.warning import warn_once
 
 _DONE = object()
@@ -90,6 +92,7 @@ class Invocation:
         self._needs_only_state = needs_only_state
         self._verdicts: Verdicts = {} if previous is None else previous._verdicts
         self._denied: dict[str | None, bool] = {} if previous is None else previous._denied
+        self._calls: CallLog | None = None if previous is None else previous._calls
         self._is_resumed = False
         self._outer_config = var_child_runnable_config.get() or {}
         self._event_handler = event_handler(self._config) or event_handler(self._outer_config)
@@ -185,6 +188,9 @@ class Invocation:
         run.verdicts = self._verdicts
         try:
             await Import(session, run.thread, graph._owner).perform(context)
+            if self._calls is None:
+                self._calls, self._input = await open_log(context, graph, self._input, f"langgraph {run.thread.id}")
+            run.calls = self._calls
             records = await run.read()
             self._check_thread(records)
             for config in (self._config, self._outer_config):
@@ -220,6 +226,8 @@ class Invocation:
         run.mutations.watch(given_objects(run.context, context, whole["configurable"]), is_over=run.is_over)
         run.mutations.skip(run.thread.finished_tasks(""))
         handlers = [TaskWatcher(run, graph._untracked), *restore_usage(run, whole)]
+        if run.calls:
+            handlers.append(OwnToolNodes(run.calls))
         if self._own.stream:
             text = TextStream(run, self._own.stream, self._said)
             handlers += [text, ToolEvents(run, text, has_details=self._own.tool_details)]

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import aclosing, closing, suppress
+from contextlib import aclosing, closing, nullcontext, suppress
 from itertools import repeat
 from operator import attrgetter
 from typing import Any
@@ -29,6 +29,7 @@ from actonce.integrations.langgraph.calls import answer_key, current_node
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.records import Call
 from actonce.integrations.langgraph.values import digest
+from actonce.integrations.metering import WholeStreams
 
 _MESSAGE_FIELDS = ("type", "role", "name", "content", "tool_calls", "tool_call_id")
 """Without `id`, which is random."""
@@ -183,7 +184,7 @@ def _recording_generate(generate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         call.begin_blocking()
-        with call.observe(messages):
+        with call.observe(messages), WholeStreams():
             result = generate(self, messages, stop, callbacks, **options)
             call.finish(result)
         return result
@@ -203,7 +204,7 @@ def _recording_agenerate(agenerate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         await call.begin()
-        with call.observe(messages):
+        with call.observe(messages), WholeStreams():
             result = await agenerate(self, messages, stop, callbacks, **options)
             call.finish(result)
         return result
@@ -224,7 +225,7 @@ def _recording_stream(stream: Callable[..., Any]) -> Callable[..., Any]:
             return
         call.begin_blocking()
         seen = []
-        with call.observe(prompts), closing(stream(self, input, config, **options)) as chunks:
+        with call.observe(prompts), WholeStreams(), closing(stream(self, input, config, **options)) as chunks:
             for chunk in chunks:
                 seen.append(chunk)
                 yield chunk
@@ -247,7 +248,8 @@ def _recording_astream(astream: Callable[..., Any]) -> Callable[..., Any]:
             else:
                 model = call.playbacks(self)[0]
         seen = []
-        with Observation() if live is None else live.observe(prompts):
+        checking = nullcontext() if live is None else WholeStreams()
+        with Observation() if live is None else live.observe(prompts), checking:
             async with aclosing(astream(model, input, config, **options)) as chunks:
                 async for chunk in chunks:
                     seen.append(chunk)

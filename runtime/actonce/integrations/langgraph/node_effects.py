@@ -18,6 +18,7 @@ from actonce.integrations.langgraph.calls import NodeCall, current_node, enclosi
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.lost_answers import is_pausing
+from actonce.integrations.past_calls import note_effect
 
 _ENVELOPE = "langgraph"
 _CHANGES = "changes"
@@ -67,6 +68,7 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
         call.repeat_interrupts(answers - call.answers - is_interrupted)  # those of an earlier attempt
         value = run.serde.loads_typed((kind, data))
         if is_interrupted:
+            note_effect(options, acts=False)
             call.pause()
             raise GraphInterrupt(tuple(value))
         outcome = tuple(value) if outcome.get(_IS_TUPLE) else value
@@ -74,6 +76,12 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
         outcome = _as_result_of(effect.function, outcome)
     call.finish(outcome, answers=answers)
     return outcome
+
+
+def result_in(serde: Any, receipt: Any) -> Any:
+    """Return what the function of an effect has returned, or else the receipt of a lookup or an operator."""
+    is_envelope = isinstance(receipt, dict) and _ENVELOPE in receipt
+    return serde.loads_typed(tuple(receipt[_ENVELOPE][2:])) if is_envelope else receipt
 
 
 def _as_result_of(function: Callable[..., Any], receipt: Any) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import Any
 
@@ -38,6 +39,8 @@ class Charges:
         self._meters[call] = meter
         if self._run.is_on_loop():
             self._begun_on_loop.add(call)
+        elif not _is_async():  # in a sync call, LangChain would only log the async handler's `QuotaSpent`
+            meter.__enter__()
 
     async def acquire(self, call: object) -> None:
         """Wait for the call's permits."""
@@ -81,6 +84,8 @@ class _Watch(_Handler):
 
 
 class _Pay(_Handler):
+    run_inline = False  # after an inline handler's error, LangChain never awaits the coroutines of the others
+
     async def on_chat_model_start(self, *_: Any, run_id: object, **options: Any) -> None:
         await self._charges.acquire(run_id)
 
@@ -92,6 +97,14 @@ class _Pay(_Handler):
 
     async def on_llm_error(self, error: BaseException, *, run_id: object, **options: Any) -> None:
         await self._charges.release(run_id, error=error)
+
+
+def _is_async() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 def _usage(response: Any) -> tuple[int, int]:

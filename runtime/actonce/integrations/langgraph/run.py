@@ -31,6 +31,7 @@ from actonce.integrations.langgraph.records import (
     ThreadRecord,
 )
 from actonce.integrations.langgraph.session import Session
+from actonce.integrations.past_calls import CallLog
 
 _Result = TypeVar("_Result")
 
@@ -93,6 +94,7 @@ class Run:
         self.modes = modes
         self.options = options
         self.verdicts: Verdicts = {}
+        self.calls: CallLog
         self.denied: dict[str | None, bool] = {}
         """By the id of a tool call, whether the approver's latest answer was a denial."""
         self._used_answers: list[Call] = []

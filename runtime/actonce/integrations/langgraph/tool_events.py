@@ -63,8 +63,8 @@ class ToolEvents(BaseCallbackHandler):
                     self._stream.show(task, key, self._failures.pop((task, key)))
 
     def on_chain_error(self, error: BaseException, *, run_id: UUID, **options: Any) -> None:
-        """A node that has failed may run again, but the graph does not."""
-        if self._nodes.get(run_id) == "":
+        """A node that has failed may run again, but the graph does not. A cancelled call may have acted."""
+        if self._nodes.get(run_id) == "" and isinstance(error, Exception):
             self.on_chain_end(None, run_id=run_id)
 
     def on_tool_start(self, serialized: Any, text: str, *, run_id: UUID, **options: Any) -> None:

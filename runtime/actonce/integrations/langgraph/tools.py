@@ -13,7 +13,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -26,6 +26,7 @@ from actonce.integrations.langgraph.breakpoints import denial
 from actonce.integrations.langgraph.calls import SCRATCHPAD, NodeCall, is_in, tasks_in, unstored_graph
 from actonce.integrations.langgraph.interrupts import has_asked
 from actonce.integrations.langgraph.journal import SEALED
+from actonce.integrations.langgraph.noted_calls import note_request, note_result
 from actonce.integrations.langgraph.records import Call
 from actonce.integrations.langgraph.run import Run, current_run
 
@@ -73,8 +74,9 @@ def _recording(run_one: Callable[..., Any]) -> Callable[..., Any]:
         call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
         if call.is_finished:
             return call.recorded_result()
-        with call.running(), guarding_tool():
+        with _noting(run, call, tool_call, runtime) as returned, call.running(), guarding_tool():
             result = run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.config))
+        note_result(returned, tool_call, result)
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
             run.context.from_thread(call.enter)
@@ -93,14 +95,20 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
         call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
         if call.is_finished:
             return call.recorded_result()
-        with call.running(), guarding_tool():
+        with _noting(run, call, tool_call, runtime) as returned, call.running(), guarding_tool():
             result = await run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.config))
+        note_result(returned, tool_call, result)
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
             await run.on_loop(call.enter)
         return result
 
     return recording
+
+
+def _noting(run: Run, call: NodeCall, tool_call: Any, runtime: Any) -> AbstractContextManager[Callable[..., None]]:
+    note_request(run.calls, runtime.state)
+    return run.calls.calling(call.key, tool_call["id"], tool_call["name"], tool_call["args"])
 
 
 def _verdict(run: Run, tool_call: Any, runtime: Any) -> Any:

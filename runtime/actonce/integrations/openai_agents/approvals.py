@@ -13,6 +13,7 @@ from actonce import ConfigError, Context, Duration, Step, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.events import approval_event, emit
 from actonce.integrations.openai_agents.scopes import digest
+from actonce.integrations.past_calls import CallLog
 
 _USABLE_ID = re.compile(r"[\w-]{1,64}", re.ASCII)
 
@@ -65,18 +66,22 @@ async def _recorded_call(signal: str, call: str) -> str:
     return str(await context.step(Step("approval request", key=signal), given))
 
 
-async def decide(result: Any, approve: Approver, *, signals: Signals, run: str) -> Any:
+async def decide(result: Any, approve: Approver, *, signals: Signals, run: str, calls: CallLog) -> Any:
     """The `RunState` of an interrupted run, with every request approved or rejected."""
     requests = [await _request(item, signals, run) for item in result.interruptions]
     for request in requests:
+        calls.asking(request.signal, request.item.call_id, request.tool, request.arguments)
         emit(approval_event(request.signal, request.item.call_id, request.tool, request.arguments))
     state = result.to_state()
+    approved = {}
     for request in requests:
         answer = await ask(approve, request)
+        approved[request.signal] = answer is True
         if answer is True:
             state.approve(request.item)
         else:
             state.reject(request.item, rejection_message=answer if answer and isinstance(answer, str) else None)
+    calls.answered(approved)
     return state
 
 

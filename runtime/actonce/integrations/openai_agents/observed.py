@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from actonce import Context
+from actonce.integrations.metering import WholeStreams
 
 
 class ObservedModel:
@@ -30,7 +31,7 @@ class ObservedModel:
 
     async def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
         """As `Model.stream_response`."""
-        with ExitStack() as observing:
+        with WholeStreams(), ExitStack() as observing:
             observation = observing.enter_context(self._context.observe("model", self._shown(*args, **kwargs)))
             stream = self._model.stream_response(*args, **kwargs)
             try:

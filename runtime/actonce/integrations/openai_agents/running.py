@@ -21,6 +21,8 @@ from actonce.integrations.openai_agents.errors import control_error
 from actonce.integrations.openai_agents.events import DefaultEvents
 from actonce.integrations.openai_agents.scopes import Keys, Scope, current_scope, digest, entered, numbered
 from actonce.integrations.openai_agents.seams import connect
+from actonce.integrations.openai_agents.session import open_log
+from actonce.integrations.past_calls import CallLog
 from actonce.integrations.twins import Twins, traits_of
 from actonce.integrations.warning import warn_once
 
@@ -306,9 +308,8 @@ class _Request:
         """The `RunState` after a round of approvals; None if the run is over."""
         if self.approve is None or not self.needs_decision:
             return None
-        return await decide(
-            self.result, self.approve, signals=self.signals, run="" if scope is None else scope.keys.key
-        )
+        run, calls = ("", CallLog()) if scope is None else (scope.keys.key, scope.calls)
+        return await decide(self.result, self.approve, signals=self.signals, run=run, calls=calls)
 
     async def _scope(self, *, keeps_events: bool) -> Scope | None:
         context = current_context()
@@ -325,6 +326,8 @@ class _Request:
             if outer is not None and outer.guardrail is not None and self.key is None:
                 keys = outer.guardrail.next_run(self.agent.name, self.input, former=keys)
             scope = Scope(context=context, keys=keys) if outer is None else replace(outer, keys=keys, guardrail=None)
+        if outer is None:
+            scope = replace(scope, calls=await open_log(self.options.get("session"), self.input))
         own = {one.name if isinstance(one, Effect) else one: one for one in self.effects}
         effects = scope.effects | own
         scope = replace(scope, expected_tools=(self.agent, frozenset(own)))

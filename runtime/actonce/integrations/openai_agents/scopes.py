@@ -15,6 +15,7 @@ from typing import Any
 
 from actonce import Context, Effect, Step
 from actonce.integrations.openai_agents.run_context import ContextChanges
+from actonce.integrations.past_calls import CallLog
 
 _TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d[T ])?\d\d?:\d\d(:\d\d(\.\d+)?)?")
 
@@ -101,6 +102,7 @@ class Scope:
 
     context: Context
     keys: Keys
+    calls: CallLog = field(default_factory=CallLog)
     quota: str | None = None
     effects: dict[str, str | Effect] = field(default_factory=dict)
     """The tools in `effects=`, by name."""

@@ -10,6 +10,8 @@ from agents import SessionSettings
 
 from actonce import ConfigError, Conversation, current_context
 from actonce.integrations.histories import import_list, read_list, unbundled
+from actonce.integrations.openai_agents.tools import result_in
+from actonce.integrations.past_calls import NOT_FINISHED, CallLog, PastTurn
 
 log = logging.getLogger("actonce.handlers")
 
@@ -112,6 +114,32 @@ def _checked(items: list[Any]) -> list[Any]:
 
 def is_foreign(session: object) -> bool:
     """Whether this is a session that is stored elsewhere. The SDK's wrappers, as for encryption, may enclose ours."""
+    return not isinstance(_unwrapped(session), ConversationSession | None)
+
+
+def _unwrapped(session: object) -> object:
     while hasattr(session, "underlying_session") and not isinstance(session, ConversationSession):
         session = session.underlying_session
-    return session is not None and not isinstance(session, ConversationSession)
+    return session
+
+
+async def open_log(session: Any, input: object) -> CallLog:
+    """Return the log for a run's tool calls, after adding to its session the turns that this lacks."""
+    own = _unwrapped(session)
+    if not isinstance(own, ConversationSession) or not isinstance(input, str | list):
+        return CallLog()
+    if isinstance(input, list):
+        input = [item.get("content") for item in input if isinstance(item, dict) and item.get("role") == "user"]
+    log = CallLog(own.name, input)
+    for turn in await log.recall(result_in):
+        await session.add_items(_items_of(turn))
+    log.remove_outdated_copies()
+    return log
+
+
+def _items_of(turn: PastTurn) -> list[Any]:
+    items = [{"role": "user", "content": turn.request}]
+    for call in turn.calls:
+        items.append({"type": "function_call", "call_id": call.id, "name": call.name, "arguments": call.arguments})
+        items.append({"type": "function_call_output", "call_id": call.id, "output": call.result})
+    return [*items, {"role": "assistant", "content": NOT_FINISHED}]

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import agents.tool
 import anyio
-from agents import ApplyPatchTool, ComputerTool, CustomTool, FunctionTool, LocalShellTool, ShellTool
+from agents import ApplyPatchTool, ComputerTool, CustomTool, FunctionTool, ItemHelpers, LocalShellTool, ShellTool
 from agents.exceptions import ModelBehaviorError, UserError
 from agents.tool import _FunctionToolInvocationResult as Invocation
 
@@ -20,15 +20,17 @@ from actonce import ConfigError, Effect, SinkUnknown, Step
 from actonce.integrations.effects import CONFIRMED, guarding_tool, is_effect, options_of_call, tool_call
 from actonce.integrations.lost_answers import doubting, is_pausing
 from actonce.integrations.openai_agents.run_context import NO_CHANGES, snapshot
-from actonce.integrations.openai_agents.scopes import Scope, entered
+from actonce.integrations.openai_agents.scopes import Keys, Scope, entered
 from actonce.integrations.openai_agents.tool_outputs import dump_output, load_output
 from actonce.integrations.openai_agents.usage import counting_usage, restore_usage
 from actonce.integrations.openai_agents.values import to_text
+from actonce.integrations.past_calls import text_of
 from actonce.integrations.twins import state_of
 from actonce.integrations.warning import warn_once
 
 _Tool = TypeVar("_Tool")
 _UNRECORDED = "_actonce_unrecorded"
+_RECORD_KEYS = {"output", "is_error", "custom_data"}
 _TIMER_RESOLUTION_S = 0.001
 
 
@@ -115,13 +117,26 @@ async def recorded_invocation(
     outcome = _Outcome()
     token = _outcome.set(outcome)
     scope.keys.succeeded.discard(tool_context.tool_call_id)
+    keys = scope.keys.tool_call(call_id=tool_context.tool_call_id, name=tool.qualified_name, arguments=arguments)
+    if tool.tool_output_guardrails:
+        scope.calls.keep_private(keys.key)
     try:
-        invocation = await _invocation(scope, partial(_in_time, scope, invoke, tool), tool, tool_context, arguments)
+        with scope.calls.calling(keys.key, tool_context.tool_call_id, tool.name, arguments) as returned:
+            invocation = await _invocation(scope, partial(_in_time, scope, invoke, tool), tool, tool_context, keys)
     finally:
         _outcome.reset(token)
     if not outcome.has_failed:
         scope.keys.succeeded.add(tool_context.tool_call_id)
+    may_be_asking = _is_container(tool) and not invocation.output
+    if scope.calls and not may_be_asking:
+        returned(_text_for_model(invocation, tool, tool_context), failed=outcome.has_failed)
     return invocation
+
+
+def _text_for_model(invocation: Any, tool: Any, tool_context: Any) -> str:
+    if tool.tool_output_guardrails or tool_context.tool_call is None:  # a guardrail may yet withhold the result
+        return "The call has ended, but its result is not available."
+    return text_of(ItemHelpers.tool_call_output_item(tool_context.tool_call, invocation.output)["output"])
 
 
 async def _in_time(scope: Scope, invoke: Callable[[], Awaitable[Any]], tool: Any) -> Any:
@@ -139,9 +154,8 @@ async def _in_time(scope: Scope, invoke: Callable[[], Awaitable[Any]], tool: Any
 
 
 async def _invocation(
-    scope: Scope, invoke: Callable[[], Awaitable[Any]], tool: Any, tool_context: Any, arguments: str
+    scope: Scope, invoke: Callable[[], Awaitable[Any]], tool: Any, tool_context: Any, keys: Keys
 ) -> Any:
-    keys = scope.keys.tool_call(call_id=tool_context.tool_call_id, name=tool.qualified_name, arguments=arguments)
     is_listed = tool.name in scope.effects
     if scope.recording_tool is not None and (is_listed or is_effect(getattr(tool, "__wrapped__", None))):
         raise ConfigError(
@@ -204,7 +218,7 @@ async def _listed_call(scope: Scope, call_tool: Callable[..., Any], tool: Any, t
             raise
     else:
         _outcome.get().has_failed = False
-    if isinstance(output, str) and _object_in(output).keys() >= {"output", "is_error", "custom_data"}:
+    if isinstance(output, str) and _object_in(output).keys() >= _RECORD_KEYS:
         return output
     if output is None and not is_pausing(scope.context, options):
         return None
@@ -224,6 +238,12 @@ async def _make_effect(scope: Scope, options: Effect, call_tool: Callable[..., A
         with context.may_differ():  # release 0.6.0 recorded no arguments
             making = context.effect(options, doubting(call_tool, context, options), **arguments)
         return await making
+
+
+def result_in(receipt: Any) -> Any:
+    """Return the plain result in the receipt of a tool in `effects=`, and any other receipt as it is."""
+    record = _object_in(receipt) if isinstance(receipt, str) else {}
+    return record["output"].get("plain") if record.keys() >= _RECORD_KEYS else receipt
 
 
 def _object_in(text: str) -> dict[str, Any]:

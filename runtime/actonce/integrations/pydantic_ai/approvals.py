@@ -13,8 +13,12 @@ from pydantic_ai.capabilities import AbstractCapability
 from actonce import ConfigError, Duration, WaitTimeout, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask, with_reason
 from actonce.integrations.pydantic_ai import events
+from actonce.integrations.pydantic_ai.keys import call_log
 from actonce.integrations.pydantic_ai.loops import on_handler_loop
 from actonce.integrations.pydantic_ai.waits import is_durable, keep_arguments, next_name
+
+_Decided = tuple[str, bool | ToolDenied]
+"""The signal of a call, and the decision on it."""
 
 
 @dataclass
@@ -39,21 +43,21 @@ class Approvals(AbstractCapability[Any]):
         self, ctx: RunContext[Any], *, requests: DeferredToolRequests
     ) -> DeferredToolResults | None:
         """As in `AbstractCapability`."""
-        decisions = {call.tool_call_id: _decision(await self._answer(ctx, call)) for call in requests.approvals}
-        return requests.build_results(approvals=decisions) if decisions else None
+        decisions = [await self._decide(ctx, call) for call in requests.approvals]
+        return _results(ctx, requests, decisions) if decisions else None
 
-    async def _answer(self, run: RunContext[Any], call: ToolCallPart) -> Any:
+    async def _decide(self, run: RunContext[Any], call: ToolCallPart) -> _Decided:
         request = partial(ApprovalRequest, tool=call.tool_name, item=call)
         if current_context() is None:
-            return await ask(
-                self.approve, request(arguments=call.args_as_json_str(), signal=f"approval:{call.tool_call_id}")
-            )
+            signal = f"approval:{call.tool_call_id}"
+            return signal, _decision(await ask(self.approve, request(arguments=call.args_as_json_str(), signal=signal)))
         if not is_durable(run):
             raise ConfigError("a rerun could apply an approval to another call: give the agent ActonceDurability()")
         signal = await _announce(run, call)
-        return await on_handler_loop(
+        answer = await on_handler_loop(
             lambda _: ask(self.approve, request(arguments=call.args_as_json_str(), signal=signal))
         )
+        return signal, _decision(answer)
 
 
 async def by_signals(
@@ -61,23 +65,29 @@ async def by_signals(
 ) -> DeferredToolResults:
     """Wait for a signal for each call that needs approval."""
     decisions = await asyncio.gather(*(_decide(run, call, limit) for call in requests.approvals))
-    calls = (call.tool_call_id for call in requests.approvals)
-    return requests.build_results(approvals=dict(zip(calls, decisions, strict=True)))
+    return _results(run, requests, decisions)
 
 
-async def _decide(run: RunContext[Any], call: ToolCallPart, limit: Duration | None) -> bool | ToolDenied:
+def _results(run: RunContext[Any], requests: DeferredToolRequests, decisions: list[_Decided]) -> DeferredToolResults:
+    call_log(run).answered({signal: decision is True for signal, decision in decisions})
+    pairs = zip(requests.approvals, decisions, strict=True)
+    return requests.build_results(approvals={call.tool_call_id: decision for call, (_, decision) in pairs})
+
+
+async def _decide(run: RunContext[Any], call: ToolCallPart, limit: Duration | None) -> _Decided:
     signal = await _announce(run, call)
     try:
         answer = await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=limit))
-        return _decision(await with_reason(answer, signal))
+        return signal, _decision(await with_reason(answer, signal))
     except WaitTimeout:
-        return ToolDenied("Nobody approved this tool call in time.")
+        return signal, ToolDenied("Nobody approved this tool call in time.")
 
 
 async def _announce(run: RunContext[Any], call: ToolCallPart) -> str:
     """Name the call's signal, and tell the readers of the task's stream."""
     await keep_arguments(run, call)
     signal = next_name(run, "approval", call_id=call.tool_call_id)
+    call_log(run).asking(signal, call.tool_call_id, call.tool_name, call.args or {})
     events.emit_approval(call, signal)
     return signal
 

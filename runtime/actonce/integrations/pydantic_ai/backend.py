@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from pydantic_ai import FunctionToolset
@@ -20,6 +21,7 @@ from pydantic_ai.durable_exec import (
 
 from actonce import Step, hooked
 from actonce.integrations.effects import guarding_tool, is_effect
+from actonce.integrations.metering import WholeStreams
 from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
@@ -71,6 +73,11 @@ def _with_hooks(params: Any) -> Any:
     return replace(params, tool=replace(params.tool, call_func=replace(schema, function=wrapped).call))
 
 
+async def _with_whole_streams(body: Body) -> Any:
+    with WholeStreams():
+        return await body()
+
+
 def _takes_context(params: Any) -> bool:
     toolset: Any = getattr(getattr(params, "tool", None), "toolset", None)
     tool = toolset.tools.get(params.name) if isinstance(toolset, FunctionToolset) else None
@@ -113,6 +120,8 @@ class StepBackend(JournalCallableOperationBackend[Any]):
         is_event = isinstance(operation_id, EventStreamHandlerId)
         if is_event and not self._records_events:
             return await body()
+        if config.is_model_call:
+            body = partial(_with_whole_streams, body)
         params = config.params
         run = params.run_context if hasattr(params, "run_context") else params.ctx
         deps_of(run).watch.check()

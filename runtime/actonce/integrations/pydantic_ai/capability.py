@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
@@ -37,7 +37,7 @@ from actonce.integrations.pydantic_ai import events, waits
 from actonce.integrations.pydantic_ai.approvals import by_signals
 from actonce.integrations.pydantic_ai.backend import StepBackend
 from actonce.integrations.pydantic_ai.history import DEFAULT_NAME, with_history
-from actonce.integrations.pydantic_ai.keys import current_attempt, executing
+from actonce.integrations.pydantic_ai.keys import call_log, current_attempt, executing
 from actonce.integrations.pydantic_ai.loops import is_ordered
 from actonce.integrations.pydantic_ai.metered import MeteredModel
 from actonce.integrations.pydantic_ai.state import deps_of
@@ -255,8 +255,14 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
             return await execute()
         key = current_attempt().next_key(ctx, "tool", call_id=call.tool_call_id)
         rerun = deps_of(ctx).unrecorded(key) if tool_def.durable is False else nullcontext()
-        with executing(ctx, key), tool_call(key), rerun:
-            return await execute()
+        log = call_log(ctx)
+        noting = log.calling(key, call.tool_call_id, call.tool_name, call.args or {})
+        with noting as returned, executing(ctx, key), tool_call(key), rerun:
+            result = await execute()
+        if log:
+            with suppress(ValueError):  # a hook may yet turn it into something that can be serialized
+                returned(events.result_text(call, result))
+        return result
 
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[Any], *, requests: DeferredToolRequests

@@ -66,10 +66,14 @@ def emit_tool_call(call: ToolCallPart) -> None:
 
 
 def emit_tool_result(call: ToolCallPart, result: object, *, has_details: bool) -> None:
-    """A tool has returned. Its details are what the model is told, without the metadata of a `ToolReturn`."""
+    """A tool has returned."""
+    emit(tool_result_event(call.tool_call_id, call.tool_name, result_text(call, result) if has_details else None))
+
+
+def result_text(call: ToolCallPart, result: object) -> str:
+    """Return what the model is told, without the metadata of a `ToolReturn`."""
     content = result.return_value if isinstance(result, ToolReturn) else result
-    text = ToolReturnPart(call.tool_name, content).model_response_str() if has_details else None
-    emit(tool_result_event(call.tool_call_id, call.tool_name, text))
+    return str(ToolReturnPart(call.tool_name, content).model_response_str())
 
 
 def emit_tool_error(call: ToolCallPart, error: Exception, *, has_details: bool) -> None:

@@ -8,10 +8,23 @@ from contextlib import contextmanager
 from operator import eq
 from typing import Any
 
-from pydantic_ai import AgentRunResult, ModelMessage, ModelMessagesTypeAdapter, RunContext, UserError
+from pydantic_ai import (
+    AgentRunResult,
+    ModelMessage,
+    ModelMessagesTypeAdapter,
+    ModelRequest,
+    ModelResponse,
+    RunContext,
+    TextPart,
+    ToolCallPart,
+    ToolReturnPart,
+    UserError,
+    UserPromptPart,
+)
 
 from actonce import ConfigError
 from actonce.integrations.histories import bundled, import_list, read_list, unbundled
+from actonce.integrations.past_calls import NOT_FINISHED, CallLog, PastTurn
 from actonce.integrations.pydantic_ai.keys import current_attempt, running_context
 
 log = logging.getLogger("actonce.handlers")
@@ -63,6 +76,7 @@ async def with_history(
             result = await handler()
             _replace(name, old=[], new=_dump(result.new_messages()))
         else:
+            await _add_past_turns(name, run)
             stored = unbundled(context.conversation.list(name))
             run.messages.extend(ModelMessagesTypeAdapter.validate_python(stored))
             loaded = _dump(run.messages)  # another version of PydanticAI may have stored other fields
@@ -72,6 +86,36 @@ async def with_history(
     finally:
         del users[name]
     return result
+
+
+async def _add_past_turns(name: str, run: RunContext[Any]) -> None:
+    """Store the turns that the history lacks, and begin the log of this run's tool calls."""
+    if run.prompt is not None:  # else it continues the stored messages
+        log = current_attempt().call_logs[run.run_id] = CallLog(name, run.prompt)
+        for turn in await log.recall():
+            _replace(name, old=[], new=_dump(_messages_of(turn, await _missing_prompts(name, run))))
+        log.remove_outdated_copies(_only_prompts)
+
+
+def _only_prompts(request: dict[str, Any]) -> list[Any]:
+    prompts = [part for part in request["parts"] if part["part_kind"] == "system-prompt"]
+    return [request | {"parts": prompts}] if prompts else []
+
+
+async def _missing_prompts(name: str, run: RunContext[Any]) -> list[Any]:
+    """Return the system prompts for a history's first message. PydanticAI adds them only to an empty history."""
+    if running_context().conversation.list(name) or run.agent is None:
+        return []
+    model: Any = run.model
+    return list(await run.agent.system_prompt_parts(deps=run.deps, model=model, prompt=run.prompt, usage=run.usage))
+
+
+def _messages_of(turn: PastTurn, prompts: list[Any]) -> list[ModelMessage]:
+    messages: list[ModelMessage] = [ModelRequest([*prompts, UserPromptPart(turn.request)])]
+    for call in turn.calls:
+        messages.append(ModelResponse([ToolCallPart(call.name, call.arguments, call.id)]))
+        messages.append(ModelRequest([ToolReturnPart(call.name, call.result, call.id)]))
+    return [*messages, ModelResponse([TextPart(NOT_FINISHED)])]
 
 
 @contextmanager

@@ -24,6 +24,7 @@ from pydantic import BaseModel
 from pydantic_ai import RunContext
 
 from actonce import ConfigError, Context, Step, SyncContext, current_context
+from actonce.integrations.past_calls import CallLog
 from actonce.integrations.pydantic_ai.loops import on_handler_loop
 from actonce.integrations.twins import Twins, traits_of
 
@@ -41,6 +42,8 @@ class Attempt:
 
     def __init__(self) -> None:
         self.open_histories: dict[str, object] = {}
+        self.call_logs: dict[str | None, CallLog] = {}
+        """By run id, for the runs that keep a history."""
         self._counts: dict[tuple[str, ...], Iterator[int]] = {}
         self._run_keys: dict[str, str] = {}
         self._streamed_keys: dict[str, str] = {}
@@ -119,6 +122,12 @@ def current_attempt() -> Attempt:
     """The state of the running handler."""
     context = running_context()
     return _attempts.get(context) or _attempts.setdefault(context, Attempt())
+
+
+def call_log(run: RunContext[Any]) -> CallLog:
+    """Return the log for the tool calls of a run."""
+    logs = {} if current_context() is None else current_attempt().call_logs
+    return logs[run.run_id] if run.run_id in logs else CallLog()
 
 
 @contextmanager
