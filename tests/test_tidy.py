@@ -52,6 +52,7 @@ RUNTIME_ORDER = (
     "server",
     "actonce",
     "integrations",
+    "loop",
     "lab",
     "testing",
     "pytest_plugin",
@@ -154,10 +155,18 @@ def imports(name: str, source: str) -> tuple[tuple[int, str], ...]:
     return tuple(parse_imports(name, source))
 
 
+def statements(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the statements at any depth. `ast.walk` would also visit every expression."""
+    for field in ("body", "handlers", "cases", "orelse", "finalbody"):
+        for child in getattr(node, field, ()):
+            yield child
+            yield from statements(child)
+
+
 def parse_imports(name: str, source: str) -> Iterator[tuple[int, str]]:
     """(line, dotted name) of all that is imported, wherever it stands in the file; `from a import b` gives `a.b`."""
     package = dotted(name) if name.endswith("__init__.py") else dotted(name).rpartition(".")[0]
-    for node in ast.walk(ast.parse(source, filename=name)):
+    for node in statements(ast.parse(source, filename=name)):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -250,6 +259,8 @@ def reaching_through_engine(root: Path) -> Iterator[str]:
     """The server and the CLI use `Queries` and `Commands`. Of the engine itself they may only call the life cycle."""
     life_cycle = {"start", "when_settled", "drain", "stop"}
     for name, source in modules(root, ("runtime/actonce/server", "runtime/actonce/cli")):
+        if "engine" not in source:
+            continue
         for node in ast.walk(ast.parse(source, filename=name)):
             if not isinstance(node, ast.Attribute) or node.attr in life_cycle:
                 continue
@@ -261,7 +272,7 @@ def resident_tasks(root: Path) -> Iterator[str]:
     """Outside storage the table of tasks in RAM has one name, and few readers."""
     for name, source in modules(root, ("runtime/actonce",)):
         short = name.removeprefix("runtime/actonce/")
-        if short.startswith("storage/"):
+        if short.startswith("storage/") or ".tasks" not in source:
             continue
         nodes = list(ast.walk(ast.parse(source, filename=name)))
         copies = (node for node in nodes if isinstance(node, ast.Assign) and isinstance(node.value, ast.Attribute))
@@ -330,6 +341,8 @@ def sleeping_tests(root: Path) -> Iterator[str]:
 def imported_tests(root: Path) -> Iterator[str]:
     """What several simulation tests share belongs in a module without tests."""
     for name, source in modules(root, ("tests",)):
+        if "test_" not in source.replace("def test_", ""):
+            continue
         for line, imported in imports(name, source):
             is_simulation = name.startswith("tests/simulation/") or imported.startswith("tests.simulation.")
             if is_simulation and any(part.startswith("test_") for part in imported.split(".")):
@@ -338,13 +351,15 @@ def imported_tests(root: Path) -> Iterator[str]:
 
 def left_behind(root: Path) -> Iterator[str]:
     rules = {
-        "a path of one machine": re.compile(r"(^|[^.\w])/(home|root|tmp|work)/[a-z]"),
+        "a path of one machine": re.compile(r"/(?<![.\w]/)(home|root|tmp|work)/[a-z]"),
         "work left open": re.compile(r"\b(TO" r"DO|FIX" r"ME|X" r"XX|HA" r"CK)\b"),
         "an index host": re.compile(r"py" r"pi\.org/simple|files\.python" r"hosted|--(extra-)?index-" r"url"),
     }
     for path in files(root):
-        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1):
-            for what, pattern in rules.items():
+        text = path.read_text(encoding="utf-8")
+        broken = {what: pattern for what, pattern in rules.items() if pattern.search(text)}
+        for number, line in enumerate(text.splitlines(), 1):
+            for what, pattern in broken.items():
                 if pattern.search(line):
                     yield f"{path.relative_to(root).as_posix()}:{number}: {what}: {line.strip()[:80]}"
 
@@ -362,6 +377,7 @@ def dead_links(root: Path) -> Iterator[str]:
                     yield f"{name}:{number}: links to {target}{heading and '#' + heading}, which is not there"
 
 
+@cache
 def headings(page: Path) -> set[str]:
     """As they are named in links."""
     text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE | re.DOTALL)

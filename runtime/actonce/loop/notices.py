@@ -1,0 +1,12 @@
+"""What the user reads where the model gives no whole answer."""
+
+CUT = "*The answer ends here, because it has reached the model's length limit.*"
+EMPTY = "*The model gave no answer. Please try again.*"
+FILTERED = "*The model's provider has withheld the rest of this answer.*"
+LIMITS = ("*You have reached your daily limit.", "*The assistant has reached its daily limit.")
+"""How the notices for `QuotaSpent` begin."""
+NOT_SET_UP = "*The assistant cannot use its model. Its operator must check the key, the credit and the model's name.*"
+REFUSED = "*The model's provider has refused this message.*"
+TOO_LONG = "*This is too long for the model. Please send a shorter message.*"
+TOOLS_RAN = "*The tool calls above have already run.*"
+UNFINISHED = "*I could not finish that.*"

@@ -1,0 +1,178 @@
+"""Offers functions to a model. A tool takes the context, and then the arguments that the model chooses."""
+
+import inspect
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from datetime import datetime, timedelta
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+from pydantic import BaseModel, PydanticUserError, TypeAdapter, ValidationError, create_model
+
+from actonce import (
+    ActonceError,
+    ConfigError,
+    Context,
+    EffectFailed,
+    NonRetryable,
+    QuotaError,
+    Step,
+    StepTimeout,
+    TaskFailed,
+    WaitTimeout,
+    is_outage,
+)
+from actonce.integrations.past_calls import CallLog
+
+Tool = Callable[..., Awaitable[object]]
+"""An async function that takes the context, and then the arguments that the model chooses."""
+
+RESULT_CHARS = 20_000
+CRASHED = "The tool has failed, and may have done a part of its work. Tell the user so, and do not call it again."
+NOT_DONE = "The action was refused by its service, or given up by our staff. Tell the user so, and do not try again."
+EXPIRED = "Nobody approved this call in time."
+NOT_SAVED = "(Its turn has ended early, so what it wrote to the agent's memory is lost. All else that it did holds.)"
+ORDINARY = (NonRetryable, QuotaError, StepTimeout, TaskFailed, WaitTimeout)  # Actonce's errors that a model may get
+
+log = logging.getLogger("actonce.handlers")
+
+_JSON: TypeAdapter[Any] = TypeAdapter(Any, config={"ser_json_bytes": "base64"})
+_running: ContextVar[str] = ContextVar("actonce_tool", default="")
+_signatures: WeakKeyDictionary[Tool, tuple[type[BaseModel], dict[str, Any]]] = WeakKeyDictionary()
+
+
+class ToolError(Exception):
+    """Raise this in a tool that has changed nothing. The model and the user read its text, and the model may retry."""
+
+
+class _Expired(ToolError):
+    """Nobody has answered an approval."""
+
+
+class Result(NamedTuple):
+    """What the model is told of its call."""
+
+    text: str
+    failed: bool = False
+    is_last: bool = False
+    """The model must answer next. Another try could order twice, or would ask a user who has left."""
+
+
+async def approve(ctx: Context, question: str, *, timeout: str | float | timedelta | None = "1d") -> bool:  # noqa: ASYNC109
+    """Ask the chat's user from within a tool, and return whether they have said yes. No process waits meanwhile.
+
+    Outside a chat, the signal "approval" answers it. If a deploy changes the open question, the user is asked again.
+
+    Raises:
+        ToolError: nobody has answered within the timeout. The model then ends its turn.
+    """
+    ctx.emit({"type": "approval", "name": _running.get(), "question": question})
+    try:
+        return await ctx.wait_for("approval", timeout=timeout) is True
+    except WaitTimeout:
+        raise _Expired(EXPIRED) from None
+
+
+def sent_at(ctx: Context) -> datetime:
+    """Return when the turn's message was sent, or a delayed task was due, in UTC. Count "in an hour" from this."""
+    return ctx._due_at()
+
+
+def describe_all(tools: Sequence[Tool]) -> list[dict[str, Any]]:
+    """Describe the tools to a model, by their names, docstrings and annotations. Raises `ConfigError`."""
+    described: dict[str, dict[str, Any]] = {}
+    for tool in tools:
+        if not inspect.iscoroutinefunction(tool) or not hasattr(tool, "__name__"):
+            raise ConfigError(f"the tool {tool!r} must be an `async def`: it can run sync code with ctx.step")
+        if tool.__name__ in described:
+            raise ConfigError(f"two tools are named {tool.__name__!r}: rename one")
+        _, described[tool.__name__] = _signature(tool)
+    return list(described.values())
+
+
+async def call_tool(
+    ctx: Context, call: dict[str, Any], tools: Sequence[Tool], calls: CallLog, *, shown_id: str
+) -> Result:
+    """Run a model's call, unless it has finished in an earlier run, and show it with its result."""
+    name, arguments = call["function"]["name"], call["function"]["arguments"]
+    ctx.emit({"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)})
+
+    async def run() -> list[object]:
+        return list(await _result_of(ctx, name, arguments, tools))
+
+    with calls.calling(shown_id, shown_id, name, arguments) as returned:
+        fields, has_written = await ctx._block(Step("tool", key=shown_id), run)
+        result = Result(*fields)
+        returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=result.failed)
+    ctx.emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": result.failed})
+    return result
+
+
+async def _result_of(ctx: Context, name: str, arguments: str, tools: Sequence[Tool]) -> Result:
+    token = _running.set(name)
+    try:
+        return Result(_shortened(await _run(ctx, name, arguments, tools)))
+    except Exception as error:
+        if _must_end_the_attempt(error):
+            raise
+        if isinstance(error, ToolError):
+            return Result(_shortened(str(error)), failed=True, is_last=isinstance(error, _Expired))
+        log.exception("the tool %s has failed", name)  # only here, since the error may quote a secret
+        return Result(NOT_DONE if isinstance(error, EffectFailed) else CRASHED, failed=True, is_last=True)
+    finally:
+        _running.reset(token)
+
+
+async def _run(ctx: Context, name: str, arguments: str, tools: Sequence[Tool]) -> str:
+    tool = next((one for one in tools if one.__name__ == name), None)
+    if tool is None:
+        raise ToolError(f"There is no tool named {name}.")
+    expected, _ = _signature(tool)
+    try:
+        values = expected.model_validate_json(arguments)
+    except ValidationError as error:
+        raise ToolError(f"The arguments are wrong: {error.json(include_url=False)}") from None
+    result = await tool(ctx, **dict(values))
+    return result if isinstance(result, str) else _JSON.dump_json(result).decode()
+
+
+def _must_end_the_attempt(error: BaseException | None) -> bool:
+    """Whether the error is, or comes from, one such as StepsChanged, or an outage that `retry_for` waits out."""
+    if error is None:
+        return False
+    if isinstance(error, EffectFailed):
+        return is_outage(error)
+    if isinstance(error, ActonceError) and not isinstance(error, ORDINARY):
+        return True
+    members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    return any(map(_must_end_the_attempt, (error.__cause__ or error.__context__, *members)))
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= RESULT_CHARS else f"{text[:RESULT_CHARS]}\n(The rest is left out: it is too long.)"
+
+
+def _signature(tool: Tool) -> tuple[type[BaseModel], dict[str, Any]]:
+    """Return the type of a tool's arguments, and its description."""
+    if tool not in _signatures:
+        try:
+            expected = _arguments(tool)
+            schema = expected.model_json_schema()
+        except (NameError, PydanticUserError) as error:
+            raise ConfigError(f"the arguments of the tool {tool.__name__} cannot be described: {error}") from None
+        function = {"name": tool.__name__, "description": inspect.getdoc(tool) or "", "parameters": schema}
+        _signatures[tool] = expected, {"type": "function", "function": function}
+    return _signatures[tool]
+
+
+def _arguments(tool: Tool) -> type[BaseModel]:
+    parameters = list(inspect.signature(tool, eval_str=True).parameters.values())
+    if not parameters or parameters[0].annotation not in (Context, Any, inspect.Parameter.empty):
+        raise ConfigError(f"the tool {tool.__name__} must take `ctx: Context` first")
+    fields: dict[str, Any] = {}
+    for one in parameters[1:]:
+        if one.annotation is one.empty or one.kind not in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
+            raise ConfigError(f"the tool {tool.__name__} needs named arguments with types, as in `{one.name}: str`")
+        fields[one.name] = (one.annotation, ... if one.default is one.empty else one.default)
+    return create_model(tool.__name__, **fields)
