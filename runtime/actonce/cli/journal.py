@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import shutil
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from pathlib import Path
-from typing import Any
+from tempfile import TemporaryDirectory
 
 import click
 
+from actonce.cli.client import Client, check_at
+from actonce.cli.failure import Failure
 from actonce.cli.options import json_option
 from actonce.cli.show import print_json, print_lines
+from actonce.model.loading import load_agent
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite.maintenance import Facts
 
 FILE = click.Path(path_type=Path)
+PIPE = Path("-")
 
 data_option = click.option(
     "--data",
@@ -154,16 +161,47 @@ def export(file: Path, data: Path, skip_lost_blobs: bool, as_json: bool) -> None
 @click.argument("file", type=FILE)
 @data_option
 @skip_option
+@click.option(
+    "--if-ready",
+    metavar="HOST:PORT",
+    help="The replica's address. Fail unless it is ready: one that is stopped or cut off may be far behind.",
+)
 @json_option
-def backup(file: Path, data: Path, skip_lost_blobs: bool, as_json: bool) -> None:
+def backup(file: Path, data: Path, skip_lost_blobs: bool, if_ready: str | None, as_json: bool) -> None:
     """Write the state of a running replica to a file.
 
     The file is the same as from `export`: a snapshot of one moment, with every row verified. Backups cover the loss
     of all replicas at once; the other replicas cover the loss of some. An import forgets everything after the
     backup: effects sent since then are sent again, unless their sink refuses the key.
+
+    If FILE is -, the backup goes to standard output, by way of a temporary file.
     """
-    facts = maintenance.backup(data, file, skip_lost_blobs=skip_lost_blobs)
-    _show(facts, as_json, _summary(facts, file))
+    if file == PIPE and (as_json or sys.stdout.isatty()):
+        raise click.UsageError("with -, the backup is the output: redirect it to a file, and leave --json out")
+    if if_ready is not None:
+        if len(check_at(if_ready, "--if-ready")) > 1:
+            raise click.UsageError("--if-ready takes one address: that of the replica that uses --data")
+        if not Client(if_ready, None).ready()[0]:
+            raise Failure(f"the replica at {if_ready} is not ready, so it may be far behind: back up another one")
+    if file == PIPE:
+        with _temporary_file("stdout") as copy:
+            maintenance.backup(data, copy, skip_lost_blobs=skip_lost_blobs)
+            with copy.open("rb") as content:
+                shutil.copyfileobj(content, sys.stdout.buffer)
+            sys.stdout.buffer.flush()
+    else:
+        facts = maintenance.backup(data, file, skip_lost_blobs=skip_lost_blobs)
+        _show(facts, as_json, _summary(facts, file))
+
+
+@contextmanager
+def _temporary_file(stream: str) -> Iterator[Path]:
+    """Give the path of a file in which a backup is verified on its way through a stream."""
+    try:
+        with TemporaryDirectory() as folder:
+            yield Path(folder, stream)
+    except OSError as error:
+        raise Failure(f"the backup cannot pass through {stream}: {error.strerror}") from None
 
 
 def _summary(facts: Facts, place: Path) -> list[str]:
@@ -193,7 +231,7 @@ def vacuum(data: Path, as_json: bool) -> None:
 )
 @click.argument("file", type=FILE)
 @data_option
-@click.option("--agent", required=True, metavar="NAME", help="Name of the agent, as in Agent(NAME).")
+@click.option("--agent", metavar="NAME", help="Name of the agent, as in Agent(NAME). Required without --hold-back.")
 @click.option("--name", required=True, metavar="NAME", help="Name of the replica that will use this folder.")
 @click.option(
     "--renew",
@@ -201,20 +239,46 @@ def vacuum(data: Path, as_json: bool) -> None:
     help="Discard data that otherwise only grows: ids of past processes, memory places of removed values, and the "
     "edit history of texts. `actonce status` warns when this is needed.",
 )
+@click.option(
+    "--hold-back",
+    metavar="MODULE:AGENT",
+    help="Cancel this agent's tasks and pause its reminders that may have run since the backup, and print the command "
+    "that runs each. This founds the mesh, so no replica needs --new. Not for cells.",
+)
 @json_option
-def import_(file: Path, data: Path, agent: str, name: str, renew: bool, as_json: bool) -> None:
+def import_(
+    file: Path, data: Path, agent: str | None, name: str, renew: bool, hold_back: str | None, as_json: bool
+) -> None:
     """Restore from a file after all replicas are lost.
 
     FILE comes from `export` or `backup`. Import it on one replica and start that one with --new. Start the others
     with --join, on empty folders. The file is verified first. A file of another agent or version, a corrupt file,
-    and a folder that already holds a journal are refused, and nothing changes.
+    and a folder that already holds a journal are refused, and nothing changes. If FILE is -, standard input is read.
 
     The replica started with --new is the first voter of a new roster. It also gets all quota permits after one
     window, and those of a calendar budget in the next period.
     """
-    facts: dict[str, Any] = maintenance.import_(data, file, agent=agent, replica=name, renew=renew)
-    lines = [
-        *_summary(facts, data),
-        f"start it: actonce run ... --name {name} --data {data} --new, and all others with --join, on empty folders",
-    ]
-    _show(facts, as_json, lines)
+    with ExitStack() as stack:
+        source = file
+        if file == PIPE:
+            source = stack.enter_context(_temporary_file("stdin"))
+            with source.open("wb") as copy:
+                shutil.copyfileobj(sys.stdin.buffer, copy)
+        if hold_back is not None:
+            from actonce.cli.hold_back import import_held_back  # the other commands need no engine
+
+            with redirect_stdout(sys.stderr):
+                program = load_agent(hold_back)
+            if agent not in (None, program.name):
+                raise click.UsageError(f"{hold_back} is the agent {program.name!r}, not {agent!r}")
+            facts = import_held_back(data, source, agent=program, replica=name, renew=renew)
+        elif agent is not None:
+            facts = maintenance.import_(data, source, agent=agent, replica=name, renew=renew)
+        else:
+            raise click.UsageError("Missing option '--agent'.")
+    lines = _summary(facts, data)
+    for held in facts.get("held_back", ()):
+        lines += [f"{held['what']}. It may have run since the backup. To run it:", f"  {held['command']}"]
+    start = f"actonce run ... --name {name} --data {data}{'' if hold_back else ' --new'}"
+    lines.append(f"start it: {start}, and all others with --join, on empty folders")
+    _show(facts | {"file": str(file)}, as_json, lines)
