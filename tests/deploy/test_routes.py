@@ -92,11 +92,15 @@ def test_a_proxy_gives_the_replicas_the_chat_routes_and_the_backend_all_others(p
         ):
 
             def reached(method, path):
-                with contextlib.suppress(httpx.ConnectError):
-                    return client.request(method, path).headers.get("Reached")
+                return client.request(method, path).headers.get("Reached")
+
+            def is_ready():
+                """Vite first tries whether the port is free, and resets the connections that arrive meanwhile."""
+                with contextlib.suppress(httpx.TransportError):
+                    return reached("GET", "/api/health")
 
             process.start(command, cwd=tmp_path)
-            process.until("an answer", lambda: reached("GET", "/api/health"), WAIT_S)
+            process.until("an answer", is_ready, WAIT_S)
             for method in METHODS:
                 assert {path: reached(method, path) for path in expected()} == expected(), method
 
