@@ -12,9 +12,9 @@ BUDGETS = {
     "guarded turn: journal appends that are awaited": 3.3,
     "guarded turn: messages: Kept": 1.4,
     # A turn of the generated app with its page open, summed over three replicas, beyond what they do when idle.
-    "generated app: calls in Actonce": 25_000,
-    "generated app: bytes of journal rows": 21_800,
-    "generated app: bytes of messages": 15_900,
+    "generated app: calls in Actonce": 28_400,
+    "generated app: bytes of journal rows": 24_400,
+    "generated app: bytes of messages": 17_600,
     # What each further piece of its answer adds, at 50 pieces a second, with the libraries that Actonce calls.
     "streamed piece: calls": 145,
     # The cost at ten times the size, over that at the size. Linear growth gives 10, and quadratic growth up to 100.

@@ -73,12 +73,20 @@ def compose():
     return [Host(one["hostname"], name, arguments, environment | one["environment"]) for name, one in services.items()]
 
 
+def kubernetes_objects():
+    files = (STARTER / "shop.kubernetes.yaml", STARTER / "kubernetes.yaml")
+    return [one for file in files for one in yaml.safe_load_all(file.read_text())]
+
+
 def kubernetes():
     arguments, environment = image()
-    objects = yaml.safe_load_all((STARTER / "kubernetes.yaml").read_text())
+    objects = kubernetes_objects()
     (stateful_set,) = (one for one in objects if one["kind"] == "StatefulSet")
     spec = stateful_set["spec"]
     (container,) = spec["template"]["spec"]["containers"]
+    maps = {one["metadata"]["name"]: one["data"] for one in objects if one["kind"] == "ConfigMap"}
+    for source in container["envFrom"]:
+        environment |= maps[source["configMapRef"]["name"]]
     environment |= {one["name"]: one["value"] for one in container["env"]}
     names = [f"{stateful_set['metadata']['name']}-{index}" for index in range(spec["replicas"])]
     return [Host(name, spec["serviceName"], arguments, environment) for name in names]

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import sqlite3
 
 import httpx
@@ -12,6 +13,7 @@ from tests.processes import WAIT_S
 
 from actonce.cli.main import commands
 
+from .origins import run
 from .script import run_script
 from .stack import Stack
 
@@ -22,17 +24,15 @@ class Host(Stack):
     `front` is the replica that the guest and the operator talk to.
     """
 
-    def __init__(self, folder, front):
+    def __init__(self, project, image, front):
+        super().__init__(project, project.parent / "volumes")
+        self.project = project
+        self.image = image
         self.front = front
-        self.project = folder / "project"
-        assert CliRunner().invoke(commands, ["init", "--web", str(self.project)]).exit_code == 0
-        (self.project / "web" / "dist").mkdir()
-        self.image = Image(self.project, folder / "image")
-        super().__init__(self.project, folder / "volumes")
 
     def script(self, name, *arguments):
         """Runs in the folder above the project, as a relative path may be given from anywhere."""
-        return run_script(f"project/{name}", arguments, self, cwd=self.project.parent)
+        return run_script(f"{self.project.name}/{name}", arguments, self, cwd=self.project.parent)
 
     def succeeds(self, name, *arguments):
         done = self.script(name, *arguments)
@@ -71,6 +71,17 @@ class Host(Stack):
     def items(self):
         with contextlib.closing(sqlite3.connect(self.volume("orders") / "shop.db")) as shop:
             return [json.loads(body)["item"] for (body,) in shop.execute("SELECT body FROM orders ORDER BY id")]
+
+
+def new_host(folder, front, *, has_shop=True):
+    """Make a host whose project runs on the checkout, and has no page."""
+    project = folder / "project"
+    assert CliRunner().invoke(commands, ["init", "--web", str(project)]).exit_code == 0
+    (project / "web" / "dist").mkdir()
+    if not has_shop:
+        (command,) = re.findall(r"^rm shop.*", (project / "README.md").read_text(), re.MULTILINE)
+        run(*command.split(), cwd=project)
+    return Host(project, Image(project, folder / "image"), front)
 
 
 class Guest:

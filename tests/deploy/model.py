@@ -10,6 +10,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.processes import WAIT_S
+from tests.starter.provider import without_time
 
 
 class Model(ThreadingHTTPServer):
@@ -40,6 +41,7 @@ class Model(ThreadingHTTPServer):
 
     def deltas(self, replica, messages):
         prompt, last = messages[0]["content"], messages[-1]
+        last = last | {"content": without_time(last["content"])}
         self.asked.append(last["content"])
         if last["role"] == "tool":
             yield {"content": last["content"]}

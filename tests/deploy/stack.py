@@ -5,6 +5,8 @@ import json
 import secrets
 import shutil
 import subprocess
+import tempfile
+from pathlib import Path
 
 import httpx
 import yaml
@@ -16,6 +18,17 @@ from .origins import bare_environment, run
 from .script import Container
 
 REPLICAS = ("a", "b", "c")
+
+
+def compose_services(project):
+    """Read the services, with those of the override file and the variables that it adds."""
+    services = {}
+    for file in filter(Path.exists, (project / "compose.yaml", project / "compose.override.yaml")):
+        for name, service in yaml.safe_load(file.read_text())["services"].items():
+            before = services.get(name, {})
+            environment = before.get("environment", {}) | service.get("environment", {})
+            services[name] = before | service | {"environment": environment}
+    return services
 
 
 def is_app(service):
@@ -33,7 +46,7 @@ class Stack(contextlib.ExitStack):
         self._project = project
         self._folder = folder
         self.variables = variables
-        self._services = yaml.safe_load((project / "compose.yaml").read_text())["services"]
+        self._services = compose_services(project)
         self.ports = {name: free_port() for name in self._services}
         self._hosts = hosts or {}
         self.apps = [name for name, service in self._services.items() if is_app(service)]
@@ -56,6 +69,9 @@ class Stack(contextlib.ExitStack):
             self.start(name, image)
         for name in self.apps:
             self.until_healthy(name, image)
+        self.start_caddy()
+
+    def start_caddy(self):
         given = {name: self._local("caddy", value) for name, value in self._services["caddy"]["environment"].items()}
         homes = dict.fromkeys(("XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(self.volume("certificates")))
         command = [shutil.which("caddy"), "run", "--config", "Caddyfile"]
@@ -70,21 +86,19 @@ class Stack(contextlib.ExitStack):
         return run(*command, cwd=image.workdir, environment=self._environment(name, image))
 
     def container(self, name, image, arguments):
-        """A service that runs once. Its /var/lib is a folder of links to its volumes."""
-        service, root = self._services[name], self._folder / f"{name}-mounts"
+        """A service that runs once. Its /var/lib is a new folder with links to its volumes."""
+        service, root = self._services[name], Path(tempfile.mkdtemp(dir=self._folder))
         for volume, path in (mount.split(":") for mount in service["volumes"]):
             link = root / path.removeprefix("/var/lib/")
             link.parent.mkdir(parents=True, exist_ok=True)
-            if not link.is_symlink():
-                link.symlink_to(self._folder / volume)
-            self.volume(volume)
-        environment = self._environment(name, image)
-        environment |= {key: environment[key].replace("/var/lib", str(root)) for key in service["environment"]}
-        return Container([*service["entrypoint"], *arguments], image.workdir, environment)
+            link.symlink_to(self.volume(volume))
+        command = [self._local(name, word).replace("/var/lib", str(root)) for word in arguments]
+        return Container(command, image.workdir, self._environment(name, image))
 
     def orders(self, image):
         """The shop's receipts, read with the command of the project's README."""
-        return [json.loads(line) for line in self.run("shop", image, "python", "-m", "app.shop").splitlines()]
+        module = self._services["shop"]["command"][1].partition(":")[0]  # released projects have it in app/
+        return [json.loads(line) for line in self.run("shop", image, "python", "-m", module).splitlines()]
 
     def is_ready(self, name):
         return self.status(name, {"backend": "/api/health", "shop": "/health"}.get(name, "/readyz")) == 200

@@ -10,9 +10,9 @@ import shlex
 import pytest
 from tests.marks import require
 
-from .hosts import Guest, Host
+from .hosts import Guest, new_host
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 PHOTO = f"data:image/jpeg;base64,{base64.b64encode(os.urandom(300_000)).decode()}"
 CHATS = ("photo", "coffee", "reminded", "asking", "overdue", "tomorrow")
@@ -36,7 +36,7 @@ def damaged(backup):
 
 def test_chats_and_orders_return_on_a_new_host_and_nothing_runs_twice(tmp_path):
     require("openai")
-    with Host(tmp_path / "old", "a") as host:
+    with new_host(tmp_path / "old", "a") as host:
         guest = Guest(host)
         assert "No replica is ready" in host.script("backup.sh").stdout
         host.succeeds("deploy.sh")
@@ -64,7 +64,7 @@ def test_chats_and_orders_return_on_a_new_host_and_nothing_runs_twice(tmp_path):
         host.until("the tea", lambda: host.items() == ["coffee", "tea"])
         host.until("the reminder", lambda: "Reminder: drink" in guest.text("overdue"))
 
-    with Host(tmp_path / "new", "b") as host:
+    with new_host(tmp_path / "new", "b") as host:
         guest = Guest(host)
         output = host.succeeds("restore.sh", os.path.relpath(file, tmp_path / "new"))
         assert PHOTO in guest.text("photo")
@@ -97,3 +97,18 @@ def test_chats_and_orders_return_on_a_new_host_and_nothing_runs_twice(tmp_path):
         resume(host)
         guest.buy("asking")
         assert host.items() == ["coffee", "sandwich", "tea"], "the shop keeps its later orders, and stores none twice"
+
+
+def test_a_project_whose_sample_shop_is_deleted_is_deployed_backed_up_and_restored(tmp_path):
+    require("openai")
+    with new_host(tmp_path, "b", has_shop=False) as host:
+        guest = Guest(host)
+        host.succeeds("deploy.sh")
+        assert sorted(host.processes) == ["a", "b", "backend", "c"]
+        guest.say("before", "Hello")
+        host.processes["a"].close()
+        file = host.succeeds("backup.sh").splitlines()[-1]
+        guest.say("after", "Hello")
+        host.succeeds("restore.sh", "--discard", file)
+        assert "You said: Hello" in guest.text("before")
+        assert guest.messages("after") == []

@@ -59,7 +59,7 @@ def test_run_knows_the_variables_of_each_container(hosts):
     assert {"ACTONCE_JOIN"} <= given <= {parameter.envvar for parameter in run_command.params}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @needs_loopback_addresses
 @pytest.mark.parametrize("hosts", [compose_hosts, pods])
 def test_the_containers_form_one_mesh(hosts, tmp_path):

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from actonce.cli.main import commands
 from actonce.cli.run import run
 
-from .deployments import DEPLOY, STARTER, Site, compose, compose_replicas, kubernetes, systemd
+from .deployments import DEPLOY, STARTER, Site, compose, compose_replicas, kubernetes, kubernetes_objects, systemd
 
 FOUNDS = "first replica of a new mesh"
 needs_loopback_addresses = pytest.mark.skipif(sys.platform != "linux", reason="listens on 127.0.0.2 to 127.0.0.4")
@@ -60,7 +60,7 @@ def test_the_secret_is_read_by_its_group_since_docker_27_cannot_give_it_an_owner
 
 
 def manifest(kind, name):
-    objects = yaml.safe_load_all((STARTER / "kubernetes.yaml").read_text())
+    objects = kubernetes_objects()
     return next(one["spec"] for one in objects if (one["kind"], one["metadata"]["name"]) == (kind, name))
 
 
@@ -109,7 +109,7 @@ def test_pods_send_orders_to_one_shop_that_has_a_volume_and_admits_only_them():
     assert "assistant-shop" not in str(manifest("Ingress", "assistant"))
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @needs_loopback_addresses
 @pytest.mark.parametrize(("deployment", "order"), [(systemd, (0, 1, 2)), (compose, (2, 0, 1))])
 def test_hosts_with_a_list_of_names_form_one_mesh(deployment, order, tmp_path):

@@ -8,7 +8,7 @@ import shutil
 import pytest
 from tests.marks import require
 
-from .hosts import Guest, Host
+from .hosts import Guest, new_host
 from .stack import REPLICAS
 
 pytestmark = pytest.mark.soak
@@ -43,7 +43,7 @@ def start(host, *names):
 
 def test_chats_are_whole_after_400_days_a_new_replica_and_a_restore_but_a_deleted_one_is_on_no_disk(tmp_path):
     require("openai")
-    with Host(tmp_path, "a") as host:
+    with new_host(tmp_path, "a") as host:
         guest, app, private = Guest(host), host.image.workdir / "app", photo()
         (app / "__init__.py").write_text(LONG_AGO)
         (app / "bot.py").write_text((app / "bot.py").read_text() + CONTROL)

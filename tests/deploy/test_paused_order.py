@@ -22,8 +22,8 @@ CHECKING = "We are checking whether this went through."
 
 def use_a_shop_that_cannot_tell(app):
     """It stores every request as an order, and then answers 504. The bot names the number in its receipt."""
-    replace_once(app / "shop.py", "key TEXT UNIQUE", "key TEXT")
-    replace_once(app / "shop.py", r"return find_order\(.*", 'raise HTTPException(504, "<b>too slow</b>")')
+    replace_once(app.parent / "shop.py", "key TEXT UNIQUE", "key TEXT")
+    replace_once(app.parent / "shop.py", r"return find_order\(.*", 'raise HTTPException(504, "<b>too slow</b>")')
     replace_once(app / "orders.py", r"lookup_url=.*", "")
     replace_once(app / "orders.py", r"dedupe_window_s=.*", "")
     replace_once(app / "orders.py", r"timeout_s=2", "timeout_s=20")

@@ -119,12 +119,13 @@ def replace_in_mid_answer(name, stack, image, model, client, tab, expect):  # no
     stack.until_healthy(name, image)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     "sources",
     [
-        pytest.param((origins.wheel, origins.git), marks=pytest.mark.slow, id="wheel and git"),
-        pytest.param((origins.folder,), marks=pytest.mark.soak, id="folder"),
-        pytest.param((origins.editable,), marks=pytest.mark.soak, id="editable"),
+        pytest.param((origins.wheel, origins.git), id="wheel and git"),
+        pytest.param((origins.folder,), id="folder"),
+        pytest.param((origins.editable,), id="editable"),
     ],
 )
 def test_the_project_is_built_and_deployed(sources, tmp_path, page, expect):  # noqa: F811

@@ -58,9 +58,10 @@ class Compose:
             raise CommandFailed(subject)
 
 
-def deploy(compose, *arguments):
+def deploy(compose, *arguments, files=("deploy.sh", "shop.py")):
     with tempfile.TemporaryDirectory() as project:
-        shutil.copy(STARTER / "deploy.sh", project)
+        for name in files:
+            shutil.copy(STARTER / name, project)
         return run_deploy(Path(project), arguments, compose), compose.steps
 
 
@@ -75,6 +76,10 @@ def test_the_first_start_is_of_all_replicas_together():
 
 def test_a_change_is_checked_and_then_rolled_out():
     assert deploy(Compose()) == (0, ["build", "app.bot:agent", "shop", "a", "b", "c", "backend", "all"])
+
+
+def test_a_change_is_rolled_out_without_the_sample_shop():
+    assert deploy(Compose(), files=["deploy.sh"]) == (0, ["build", "app.bot:agent", "a", "b", "c", "backend", "all"])
 
 
 def test_the_check_can_be_left_out():

@@ -11,12 +11,11 @@ import sys
 
 import httpx
 import pytest
-import yaml
 from tests.runtime.locks.servers import etcd_server, running
 
 from actonce.lab.processes import Child, free_port
 
-from .deployments import DEPLOY, STARTER
+from .deployments import DEPLOY, STARTER, kubernetes_objects
 
 pytestmark = pytest.mark.slow
 START_S = 240
@@ -49,7 +48,7 @@ def test_the_compose_file(tmp_path):
     def configure(variables, text=None):
         (tmp_path / ".env").write_text(variables)
         (tmp_path / "compose.yaml").write_text(text or shipped)
-        command = (program("docker-compose"), "--file", str(tmp_path / "compose.yaml"), "config", "--format", "json")
+        command = (program("docker-compose"), "--project-directory", str(tmp_path), "config", "--format", "json")
         return call(*command, DOCKER_HOST=f"unix://{tmp_path}/no-engine")
 
     def services(variables):
@@ -66,6 +65,11 @@ def test_the_compose_file(tmp_path):
     assert [local[name]["volumes"][0]["source"] for name in "abc"] == ["data-a", "data-b", "data-c"]
     assert (local["a"]["environment"]["MODEL"], local["caddy"]["environment"]["SITE"]) == ("small", ":80")
     assert published(local) == [("caddy", "127.0.0.1", "8080"), ("caddy", "127.0.0.1", "8443")]
+    assert "shop" not in str(local)
+    shutil.copy(STARTER / "compose.override.yaml", tmp_path)
+    with_shop = services("AGENT_SECRET=secret\nMODEL=small\n")
+    for name in "abc":
+        assert with_shop[name]["environment"] == local[name]["environment"] | {"SHOP_URL": "http://shop:8000"}
     public = services("AGENT_SECRET=secret\nSITE=chat.example.org\nHTTP_PORT=80\nHTTPS_PORT=443\n")
     assert "backups" not in public, "it runs only for the scripts"
     assert published(public) == [("caddy", None, "80"), ("caddy", None, "443")]
@@ -130,12 +134,12 @@ def test_the_kubernetes_manifest(kubernetes):
         path = f"/{group}/{one['apiVersion']}/namespaces/bots/{plural}"
         return kubernetes.post(path, json=one, params={"fieldValidation": "Strict"})
 
-    objects = list(yaml.safe_load_all((STARTER / "kubernetes.yaml").read_text()))
+    objects = kubernetes_objects()
     stored = {}
     for one in objects:
         answer = create(one)
         assert (answer.status_code, answer.headers.get("warning")) == (201, None), answer.text
-        stored[one["kind"]] = answer.json()["spec"]
+        stored[one["kind"]] = answer.json().get("spec")
     (replica,) = stored["StatefulSet"]["template"]["spec"]["containers"]
     assert replica["lifecycle"]["preStop"] == {"sleep": {"seconds": 10}}
     objects[-1]["spec"]["replica"] = 3

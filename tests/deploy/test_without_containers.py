@@ -116,7 +116,7 @@ def approve_and_find_one_booking(task, host, page):
     approval = {"task": task, "name": "approval", "value": True}
     host.processes["caddy"].until("the approval", lambda: page.post("/signal", json=approval).is_success, WAIT_S)
     assert "A table for 4 is booked." in until_the_turn_is("done", host, page)["answer"]
-    assert [json.loads(line)["body"]["table_for"] for line in host.run("python -m app.shop").splitlines()] == [4]
+    assert [json.loads(line)["body"]["table_for"] for line in host.run("python -m shop").splitlines()] == [4]
 
 
 @pytest.mark.soak
@@ -130,7 +130,7 @@ def test_a_booking_outlasts_a_deploy_a_lost_disk_and_a_restore_without_container
 
     with Host(tmp_path / "host") as host:
         install(host, project)
-        for name, text in (("shop", "app.shop"), ("backend", "app.backend"), ("caddy", "caddy run")):
+        for name, text in (("shop", "shop:app"), ("backend", "app.backend"), ("caddy", "caddy run")):
             host.start(name, guide_command(text))
         for name in "abc":
             host.start_replica(name)
@@ -146,7 +146,8 @@ def test_a_booking_outlasts_a_deploy_a_lost_disk_and_a_restore_without_container
         until_the_turn_is("waiting", host, page)
         assert task in host.run(guide_command("actonce tasks"))
 
-        assert host.shell(guide_command("backups save")) == (0, "")
+        host.run(guide_command("journal backup"))
+        host.run(guide_command("shop save"))
 
         host.run(guide_command("actonce check"))
         assert host.processes["a"].stop(WAIT_S) == 0
@@ -164,14 +165,15 @@ def test_a_booking_outlasts_a_deploy_a_lost_disk_and_a_restore_without_container
         approve_and_find_one_booking(task, host, page)
 
         (backup,) = host.folder.glob("backup-*")
-        restore = re.sub(r"backup-\S+", backup.name, guide_command("backups restore"))
+        restore = re.sub(r"backup-\S+", backup.name, guide_command("journal import"))
         status, output = host.shell(restore)
         assert status == 1
-        assert "There are chats here" in output
+        assert "is not empty" in output
         for name in "ac":
             host.processes[name].kill()
         shutil.rmtree(host.folder / "actonce-data")
         host.run(restore)
+        host.run(guide_command("shop restore"))
         host.run(guide_command("RESTORED_AT"))
         for name in "abc":
             host.start_replica(name)

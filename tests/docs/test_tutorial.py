@@ -16,6 +16,7 @@ from tests.docs.pages import DOCS, blocks, commands
 from tests.integrations.model_server import ModelServer, say
 from tests.marks import require
 
+from actonce.cli.init import BOT
 from actonce.lab.processes import free_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -120,7 +121,10 @@ async def test_the_tutorial_works_as_written(model: ModelServer, terminals: Term
     for language, block in blocks(TUTORIAL):
         if language == "python":
             bot = terminals.folder / "bot.py"
-            bot.write_text(f"{bot.read_text()}\n\n{block}")
+            code = bot.read_text()
+            if "def reply" in block:
+                code = code.replace(BOT[BOT.index("async def ask_model") :], "")
+            bot.write_text(f"{code}\n\n{block}")
         elif language == "ini":
             (terminals.folder / ".env").write_text(block)
         elif language == "text":
@@ -131,7 +135,7 @@ async def test_the_tutorial_works_as_written(model: ModelServer, terminals: Term
                     pid = re.match(r"c +\| process (\d+) ", shown)[1]
                     await terminals.enter(command.replace("PID", pid))
                     await terminals.wait_for("c was killed by signal 9")
-                elif not command.startswith("pip "):
+                elif not command.startswith("actonce install "):
                     outputs[command.split()[1]] = await terminals.enter(command)
 
     assert "write/owls is done" in outputs["explain"]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.integrations.model_server import WAIT_S, ModelServer, call_tools, say
 from tests.integrations.node_pages import find_node, run_script
-from tests.marks import require
+from tests.marks import others_soak, require
 
 from actonce.lab.mesh import Mesh
 from actonce.lab.processes import Network
@@ -22,12 +22,13 @@ def script(request):
     last = request["messages"][-1]
     if last["role"] == "tool":
         return say(f"It is {last['content']}.")
-    match str(last["content"]).split():
+    match str(last["content"]).partition("\n\n(Sent on")[0].split():
         case ["buy", item]:
             return call_tools(("buy", {"item": item}))
         case ["remind", text]:
             return call_tools(("remind", {"text": text, "in_minutes": 0.05}))
-    return say("Heard: " + ", ".join(str(one["content"]) for one in request["messages"] if one["role"] == "user"))
+    heard = ", ".join(str(one["content"]) for one in request["messages"] if one["role"] == "user")
+    return say("Heard: " + heard.partition("\n\n(Sent on")[0])
 
 
 class NodePage:
@@ -73,7 +74,7 @@ class OpenAiPage:
                 self.messages[-1]["content"] += chunk.choices[0].delta.content or ""
 
 
-@pytest.mark.parametrize("library", ["openai", "ai", "@ag-ui/client"])
+@pytest.mark.parametrize("library", others_soak(["openai", "ai", "@ag-ui/client"], but=["ai"]))
 async def test_nothing_is_doubled_or_shared(library, tmp_path, monkeypatch):
     openai = require("openai")
     monkeypatch.chdir(tmp_path)

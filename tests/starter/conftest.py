@@ -39,7 +39,15 @@ def load(new_project, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    for name in ("OPENAI_API_KEY", "OPENAI_BASE_URL", "SHOP_URL", "MODEL", "DAILY_MODEL_CALLS", "CONTEXT_CHARS"):
+    for name in (
+        "OPENAI_API_KEY",
+        "OPENAI_BASE_URL",
+        "SHOP_URL",
+        "MODEL",
+        "DAILY_MODEL_CALLS",
+        "DAILY_USER_CALLS",
+        "CONTEXT_CHARS",
+    ):
         monkeypatch.delenv(name, raising=False)
     yield load
     forget()

@@ -55,8 +55,15 @@ class Provider(ThreadingHTTPServer):
 
     @property
     def messages(self):
-        """The messages of the latest request, without the prompt."""
-        return self.requests[-1]["messages"][1:]
+        """The messages of the latest request, without the prompt and the time."""
+        return [one | {"content": without_time(one.get("content"))} for one in self.requests[-1]["messages"][1:]]
+
+
+def without_time(content):
+    """Remove what the loop adds to the newest message."""
+    if isinstance(content, list):
+        return [part for part in content if not part.get("text", "").startswith("(Sent on")]
+    return content and content.partition("\n\n(Sent on")[0]
 
 
 class _Handler(BaseHTTPRequestHandler):

@@ -53,6 +53,18 @@ async def test_a_guest_keeps_an_identity_that_no_other_can_choose(browser, repli
         assert await user_of(replica, await browser().post("/api/token", **claim)) != user
 
 
+async def test_logging_out_ends_the_session_and_the_token_of_an_open_tab(browser, replica):
+    ada, bob = browser("https://app.example"), browser()
+    minted = [(await visitor.post("/api/token")).json() for visitor in (ada, bob)]
+    assert (await bob.post("/api/logout", headers={"sec-fetch-site": "cross-site"})).status_code == 403
+    assert (await ada.post("/api/logout")).headers["location"] == "/"
+
+    async with httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False) as tab:
+        lists = [await tab.get("/chat/reply", headers={"authorization": f"Bearer {one['token']}"}) for one in minted]
+    assert [one.status_code for one in lists] == [401, 200]
+    assert await user_of(replica, await ada.post("/api/token")) != minted[0]["user"]
+
+
 async def test_neither_scripts_nor_other_sites_get_the_cookie(browser):
     response = await browser("https://app.example").post("/api/token")
     cookie, *attributes = response.headers["set-cookie"].split("; ")

@@ -10,6 +10,7 @@ from tests.integrations.anthropic_server import anthropic_server
 from tests.integrations.model_server import NO_TELEMETRY, ModelServer, call_tools, refuse, say
 from tests.marks import require
 from tests.starter.chatting import events_of
+from tests.starter.users import say_as_users
 
 from actonce import TaskFailed
 from actonce.testing import Harness
@@ -78,6 +79,15 @@ def on_topic(run, agent, items):
     return GuardrailFunctionOutput(None, tripwire_triggered="homework" in str(items))
 
 assistant = Agent(name="clerk", model=OpenAIChatCompletionsModel("model", AsyncOpenAI()), input_guardrails=[on_topic])
+"""
+SYNC_GRAPH = """
+from langchain_core.language_models import FakeListChatModel
+from langgraph.graph import MessagesState, StateGraph
+
+def answer(state):
+    return {"messages": [FakeListChatModel(responses=["Fine."]).invoke(state["messages"])]}
+
+graph = StateGraph(MessagesState).add_node(answer).set_entry_point("answer").compile()
 """
 MCP_AGENTS = {
     "langgraph": """
@@ -165,15 +175,19 @@ def model(monkeypatch):
         yield model
 
 
+def follow_guide(library):
+    require(library)
+    start = block_with("ActonceDurability(") if library == "pydantic_ai" else ""
+    Path("app/mine.py").write_text(start + TOOLS + AGENTS[library])
+    Path("app/bot.py").write_text(block_with(BOTS[library]))
+
+
 @pytest.fixture
 def port(load, model):
     """Follows the guide for a library, and returns a strict harness and the list of refunds."""
 
     def port(library):
-        require(library)
-        start = block_with("ActonceDurability(") if library == "pydantic_ai" else ""
-        Path("app/mine.py").write_text(start + TOOLS + AGENTS[library])
-        Path("app/bot.py").write_text(block_with(BOTS[library]))
+        follow_guide(library)
         return Harness(load("app.bot").agent, strict=True), sys.modules["app.mine"].refunds
 
     return port
@@ -228,8 +242,20 @@ def test_the_daily_limit_of_the_project_holds(port, model, library, monkeypatch)
         today = bot.now.date()
         assert ask_for_refund(bot).result() == "Answer 2."
         assert bot.now.date() == today
-        bot.submit("reply", {"chat": "ada", "text": "Thanks."})
-        assert len(model.requests) == 3 or bot.now.date() > today
+        with pytest.raises(TaskFailed, match="The assistant has reached its daily limit"):
+            bot.submit("reply", {"chat": "ada", "text": "Thanks."}).result()
+        assert (len(model.requests), bot.now.date()) == (3, today)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("library", BOTS)
+def test_a_user_at_their_own_limit_is_told_and_others_go_on(load, model, library, monkeypatch):
+    monkeypatch.setenv("DAILY_USER_CALLS", "3")
+    follow_guide(library)
+    _, second, other = say_as_users(load("app.bot").agent, "ada", "ada", "bob")
+    assert second["metadata"]["error"] == "You have reached your daily limit. Please come back after midnight UTC."
+    assert "approval-requested" in str(other["parts"])
+    assert len(model.requests) == 3 + 2
 
 
 @pytest.mark.parametrize("library", ["langgraph", "agents", "pydantic_ai"])
@@ -243,6 +269,17 @@ def test_an_outage_after_the_refund_is_waited_out_and_spares_the_daily_limit(por
         bot.skip("10m")
         assert turn.result() == "Answer 2."
         assert (refunds, model.refusals, bot.now.date()) == ([40], 0, today)
+
+
+def test_the_daily_limit_holds_for_a_sync_node_whose_model_has_no_http_client(load, model, monkeypatch):
+    require("langgraph")
+    monkeypatch.setenv("DAILY_MODEL_CALLS", "1")
+    Path("app/mine.py").write_text(SYNC_GRAPH)
+    Path("app/bot.py").write_text(block_with(BOTS["langgraph"]))
+    with Harness(load("app.bot").agent) as bot:
+        assert bot.submit("reply", {"chat": "ada", "text": "Hello."}).result() == "Fine."
+        with pytest.raises(TaskFailed, match="daily limit"):
+            bot.submit("reply", {"chat": "ada", "text": "Thanks."}).result()
 
 
 def test_a_message_that_a_guardrail_refuses_stays_out_of_later_turns(load, monkeypatch):

@@ -7,6 +7,7 @@ import pytest
 from tests.runtime.harness import Lab, run
 from tests.starter.chatting import Chat
 from tests.starter.provider import Refusal, Stream, call
+from tests.starter.users import say_as_users
 
 from actonce import Agent, ConfigError, Context, QuotaError
 from actonce.testing import Harness
@@ -52,6 +53,15 @@ def test_refused_calls_are_not_counted_but_broken_answers_are(bot, provider):
     assert "daily limit" in Chat(bot, "c").say("Hello")
 
 
+def test_a_user_at_their_own_limit_is_told_and_others_go_on(load, provider, monkeypatch):
+    monkeypatch.setenv("DAILY_USER_CALLS", "1")
+    first, second, other = say_as_users(load("app.bot").agent, "ada", "ada", "bob")
+    assert "Done." in str(first["parts"])
+    assert "You have reached your daily limit" in str(second["parts"])
+    assert "Done." in str(other["parts"])
+    assert len(provider.requests) == 2
+
+
 class Site(Lab):
     """Three replicas with the project's limit. A task makes calls until one is refused."""
 
@@ -66,7 +76,7 @@ class Site(Lab):
         async def make_calls(ctx: Context, count: int) -> None:
             with suppress(QuotaError):
                 for _ in range(count):
-                    async with limit.counted_call(ctx):
+                    async with ctx.quota(limit.QUOTA):
                         self.calls += 1
             self._spent.set()
 
@@ -168,8 +178,14 @@ def test_the_share_of_a_lost_replica_is_back_on_the_next_day(on_a_site, is_repla
     on_a_site(scenario)
 
 
+def test_both_limits_have_defaults(load):
+    (quota,) = load("app.bot").agent.quotas.values()
+    assert (quota.requests.limit, quota.limit_per_user) == (1000, 100)
+
+
+@pytest.mark.parametrize("variable", ["DAILY_MODEL_CALLS", "DAILY_USER_CALLS"])
 @pytest.mark.parametrize("value", ["0", "1,000"])
-def test_a_limit_that_is_no_count_names_its_variable(load, provider, monkeypatch, value):
-    monkeypatch.setenv("DAILY_MODEL_CALLS", value)
-    with pytest.raises(ConfigError, match=f"DAILY_MODEL_CALLS={value}: give a whole number"):
+def test_a_limit_that_is_no_count_names_its_variable(load, provider, monkeypatch, variable, value):
+    monkeypatch.setenv(variable, value)
+    with pytest.raises(ConfigError, match=f"{variable}={value}: give a whole number"):
         load("app.bot")

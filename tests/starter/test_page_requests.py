@@ -44,7 +44,7 @@ def test_the_page_shows_reasoning_and_tools_and_the_model_remembers_them(on_the_
         assert all(shown in str(answer["parts"]) for shown in ("Hm.", "The reminder is set.", "Set."))
         await page.say("Thanks")
         assert [one["content"] for one in provider.messages[2:]] == ["The reminder is set.", "Set.", "Thanks"]
-        assert "Asia/Tokyo" in provider.requests[-1]["messages"][0]["content"]
+        assert "Asia/Tokyo" in provider.requests[-1]["messages"][-1]["content"]
 
     on_the_page(scenario)
 
@@ -56,6 +56,8 @@ def test_a_message_typed_during_an_approval_reaches_the_model(on_the_page, provi
         assert "Done." in str(await page.say("Make it a tea"))
         assert [one["content"] for one in provider.messages] == [
             "A coffee",
+            "",
+            "This call was not carried out.",
             "Buy one coffee for €3.50?\n\n(This answer was not finished.)",
             "Make it a tea",
         ]

@@ -24,11 +24,11 @@ class Shop(Child):
         self.url = f"http://127.0.0.1:{self._port}"
 
     def open(self):
-        self.start([sys.executable, "-m", "uvicorn", "app.shop:app", f"--port={self._port}"])
+        self.start([sys.executable, "-m", "uvicorn", "shop:app", f"--port={self._port}"])
         self.until("its start", lambda: "running on" in self.output(), WAIT_S)
 
     def orders(self):
-        printed = subprocess.check_output([sys.executable, "-m", "app.shop"], text=True, timeout=WAIT_S)
+        printed = subprocess.check_output([sys.executable, "-m", "shop"], text=True, timeout=WAIT_S)
         return [json.loads(line) for line in printed.splitlines()]
 
 

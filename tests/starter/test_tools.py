@@ -233,3 +233,22 @@ def test_a_model_that_never_stops_calling_is_asked_to_answer(chat, provider):
     provider.script = lambda messages: call("buy", item="car")
     assert "could not finish" in chat.say("A car")
     assert [request.get("tool_choice") for request in provider.requests] == [None] * 10 + ["none"]
+
+
+def test_a_card_expires_after_a_day_and_is_not_shown_again(chat, provider):
+    provider.replies = [call("buy", item="tea")]
+    turn = chat.send("A tea")
+    chat.bot.skip("25h")
+    assert (turn.result(), chat.bot.posts()) == ("Done.", [])
+    assert "Nobody approved" in provider.messages[-1]["content"]
+    assert provider.requests[-1]["tool_choice"] == "none"
+
+
+@pytest.mark.parametrize(("open_for", "then"), [("40m", "21m"), ("3h", "1m")])
+def test_a_reminder_counts_from_the_message_however_long_a_card_was_open(chat, provider, open_for, then):
+    provider.replies = [call("buy", item="tea"), call("remind", text="leave", in_seconds=3600)]
+    turn = chat.send("A tea, and remind me in an hour")
+    chat.bot.skip(open_for)
+    turn.signal("approval", True)
+    chat.bot.skip(then)
+    assert [task.result() for task in chat.bot.tasks("reminder")] == ["Reminder: leave"]

@@ -1,11 +1,13 @@
 """The project of `actonce init --web` in Chromium, on three replicas behind Caddy, while its model is down."""
 
+import threading
+
 import pytest
 from tests.marks import require
 from tests.starter.provider import Provider, Refusal, Stream, call, text
 from tests.ui.starter_site import Site
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 RECORD_NOTICES = """() => {
   window.notices = [];
@@ -65,3 +67,24 @@ def test_the_page_tells_of_an_outage_and_the_answer_follows_once(project, tmp_pa
             assert one.locator("main").inner_text().count("Your coffee is") == 1
         expect(notice).to_be_hidden()
         assert site.take_orders() == 1
+
+
+def test_the_page_tells_of_a_silent_model_and_still_takes_its_answer(project, tmp_path, page, expect):
+    require("openai")
+    has_thought = threading.Event()
+    with Provider() as provider, Site(project, tmp_path) as site:
+        site.callback(has_thought.set)
+        provider.script = lambda messages: has_thought.wait() and text("At last.")
+        site.open_own_bot(provider.url)
+        page.goto(site.url)
+        notice = page.get_by_text("This is taking longer than usual")
+
+        page.get_by_role("button", name="What can you do?").click()
+        expect(notice).to_be_visible(timeout=15_000)
+        page.reload()
+        expect(notice).to_be_visible()
+
+        has_thought.set()
+        expect(page.locator("article.assistant")).to_have_text("At last.")
+        expect(notice).to_be_hidden()
+        assert len(provider.requests) == 1

@@ -16,6 +16,7 @@ from tests.integrations.node_pages import find_node
 from tests.marks import require
 from tests.processes import Process
 from tests.release.program import CURRENT
+from tests.starter.provider import without_time
 
 from actonce.cli.main import commands
 from actonce.lab.processes import free_port
@@ -29,6 +30,7 @@ HOSTILE = """\
 
 def script(request):
     last = request["messages"][-1]
+    last = last | {"content": without_time(last["content"])}
     if last["role"] == "tool":
         return say(last["content"])
     if not isinstance(last["content"], str):

@@ -39,6 +39,8 @@ class Image:
         self.workdir = folder
         for part in ("app", "web/dist"):
             shutil.copytree(project / part, folder / part)
+        if (project / "shop.py").exists():
+            shutil.copy(project / "shop.py", folder)
         steps = instructions(project)
         self.variables = dict(rest.split("=", 1) for word, rest in steps if word == "ENV")
         (self.command,) = (json.loads(rest) for word, rest in steps if word == "CMD")

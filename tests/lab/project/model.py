@@ -7,6 +7,7 @@ import time
 from http.server import ThreadingHTTPServer
 
 from tests.deploy.model import Completion
+from tests.starter.provider import without_time
 
 REMINDER_S = 4
 WORDS = 6
@@ -32,7 +33,8 @@ class Model(ThreadingHTTPServer):
         self.server_close()
 
     def deltas(self, replica, messages):
-        request = self.requests[next(one["content"] for one in reversed(messages) if one["role"] == "user")]
+        asked = next(one["content"] for one in reversed(messages) if one["role"] == "user")
+        request = self.requests[without_time(asked)]
         request.replica = replica
         if messages[-1]["role"] == "user":
             request.pause_at("model")

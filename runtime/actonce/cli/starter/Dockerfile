@@ -24,13 +24,14 @@ RUN mkdir app && touch app/__init__.py \
     && pip install --no-cache-dir --constraint constraints.txt --editable .
 
 COPY app app
+# The sample shop may be deleted, and some builders refuse a COPY that finds no file.
+COPY pyproject.toml shop.py* ./
 COPY --from=page /web/dist web/dist
-RUN chmod -R a+rX app web
+RUN chmod -R a+rX .
 
 USER 10001:10001
 ENV ACTONCE_AGENT=app.bot:agent
 ENV ACTONCE_DATA=/var/lib/actonce/data
 ENV ACTONCE_LISTEN=0.0.0.0:7420
-ENV ORDERS_FILE=/var/lib/actonce/orders.jsonl
 ENV PYTHONUNBUFFERED=1
 CMD ["actonce", "run"]

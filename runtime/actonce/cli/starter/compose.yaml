@@ -1,4 +1,4 @@
-# Three replicas and the backend behind Caddy, and the shop, on one host. Start and update them with ./deploy.sh.
+# Three replicas and the backend behind Caddy, on one host. Start and update them with ./deploy.sh.
 
 x-required: ${AGENT_SECRET:?./deploy.sh will put a secret into .env}
 
@@ -20,7 +20,6 @@ x-replica: &replica
     ACTONCE_JOIN: a:7420,b:7420,c:7420
     ACTONCE_SECRET_FILE: /run/secrets/agent
     ACTONCE_SLOTS: auto
-    SHOP_URL: http://shop:8000
   healthcheck:
     test: [CMD, actonce, healthcheck]
     interval: 10s
@@ -55,38 +54,15 @@ services:
       timeout: 10s
       start_period: 1m
 
-  # It needs neither the secret nor the model's key.
-  shop:
-    build: .
-    command: [uvicorn, "app.shop:app", --host=0.0.0.0, --port=8000]
-    environment:
-      SHOP_DATABASE: /var/lib/orders/shop.db
-    volumes: ["orders:/var/lib/orders"]
-    cap_drop: [ALL]
-    init: true
-    restart: unless-stopped
-    healthcheck:
-      test: [CMD, python, -c, "import httpx; httpx.get('http://127.0.0.1:8000/health').raise_for_status()"]
-      interval: 10s
-      timeout: 10s
-      start_period: 1m
-
   # Runs only for backup.sh and restore.sh.
   backups:
     profiles: [backups]
     build: .
-    entrypoint: [python, -m, app.backups]
     env_file: [{ path: .env, required: false }]
-    environment:
-      ACTONCE_AT: a:7420,b:7420,c:7420
-      SHOP_DATABASE: /var/lib/orders/shop.db
-      SHOP_URL: http://shop:8000
-      VOLUMES: /var/lib/replicas
     volumes:
       - data-a:/var/lib/replicas/a
       - data-b:/var/lib/replicas/b
       - data-c:/var/lib/replicas/c
-      - orders:/var/lib/orders
     cap_drop: [ALL]
     init: true
     logging: { driver: none } # its output is the backup
@@ -106,7 +82,6 @@ volumes:
   data-a:
   data-b:
   data-c:
-  orders:
   certificates:
 
 # From a variable, because Compose can set the mode only of such a secret.

@@ -53,7 +53,7 @@ if [ -n "$running" ]; then
         echo "The check of the open turns failed, so nothing was deployed. To deploy anyway: $0 --no-check" >&2
         exit 1
     fi
-    up --no-deps shop
+    [ ! -e shop.py ] || up --no-deps shop
 
     # A replica is healthy only while it reaches another. If two are stopped, they start while the third still runs.
     stopped=$(replicas stopped)
@@ -72,5 +72,5 @@ if [ -n "$running" ]; then
     done
 fi
 
-up
+up --remove-orphans
 echo "Deployed. Caddy listens on $(docker compose port caddy 80)."

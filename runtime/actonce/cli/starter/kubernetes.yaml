@@ -1,4 +1,4 @@
-# Three replicas in a StatefulSet, the backend, the shop and an Ingress, for Kubernetes 1.30 or later. See the README.
+# Three replicas in a StatefulSet, the backend and an Ingress, for Kubernetes 1.30 or later. See the README.
 # Put in your image (three times), your host name (twice) and the class of your Ingress controller.
 
 # For the replicas: one DNS record for each pod, ready or not. A pod is ready only once it has found another.
@@ -89,8 +89,8 @@ spec:
               value: /etc/actonce/secret
             - name: ACTONCE_SLOTS
               value: auto
-            - name: SHOP_URL
-              value: http://assistant-shop:8000
+          envFrom:
+            - configMapRef: { name: assistant-shop, optional: true }
           ports:
             - name: actonce
               containerPort: 7420
@@ -208,94 +208,6 @@ spec:
           projected:
             sources: [secret: { name: assistant }, secret: { name: assistant-env }]
             defaultMode: 0440
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: assistant-shop
-spec:
-  selector:
-    app.kubernetes.io/name: assistant-shop
-  ports:
-    - name: http
-      port: 8000
----
-# The shop has no login, so only the replicas may reach it.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: assistant-shop
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: assistant-shop
-  ingress:
-    - from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: assistant
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: assistant-orders
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests:
-      storage: 1Gi
----
-apiVersion: apps/v1
-kind: Deployment
-metadata:
-  name: assistant-shop
-spec:
-  # One pod has the database. While it is replaced, the replicas send their orders again.
-  replicas: 1
-  strategy:
-    type: Recreate
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: assistant-shop
-  template:
-    metadata:
-      labels:
-        app.kubernetes.io/name: assistant-shop
-    spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        seccompProfile:
-          type: RuntimeDefault
-      containers:
-        - name: shop
-          image: registry.example.org/assistant:1
-          command: [uvicorn, "app.shop:app", --host=0.0.0.0, --port=8000]
-          env:
-            - name: SHOP_DATABASE
-              value: /var/lib/orders/shop.db
-          ports:
-            - name: http
-              containerPort: 8000
-          readinessProbe:
-            httpGet: { path: /health, port: http }
-            periodSeconds: 2
-          resources:
-            requests: { cpu: 50m, memory: 128Mi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            capabilities: { drop: [ALL] }
-          volumeMounts:
-            - name: orders
-              mountPath: /var/lib/orders
-      volumes:
-        - name: orders
-          persistentVolumeClaim:
-            claimName: assistant-orders
 ---
 # Only the chat routes reach the replicas. The dashboard, the metrics and the links between replicas stay inside.
 apiVersion: networking.k8s.io/v1

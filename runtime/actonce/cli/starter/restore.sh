@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the image and starts everything, with the chats and the orders of a file from backup.sh.
+# Builds the image and starts everything, with the data of a file from backup.sh.
 set -eu
 
 fail() {
@@ -7,9 +7,13 @@ fail() {
     exit 1
 }
 
-# Runs a command of app/backups.py.
-backups() {
-    docker compose run --rm -T backups "$1"
+run() {
+    docker compose run --rm -T "$@"
+}
+
+# Makes the journal of replica a in the given folder. The others copy it when they start.
+import_chats() {
+    run backups actonce journal import - --data="$1" --name=a --hold-back=app.bot:agent <"$parts/chats.actonce"
 }
 
 case "$#:${1-}" in
@@ -18,14 +22,21 @@ case "$#:${1-}" in
 *) fail "Usage: $0 [--replace | --discard] FILE" ;;
 esac
 [ -f "$1" ] || fail "There is no file $1, so nothing was restored."
-exec 4<"$1" 5<"$1" # it is read twice, and its path may be relative
+parts=$(mktemp -d)
+trap 'rm -rf "$parts"' EXIT
+trap 'exit 1' HUP INT TERM
+if ! gzip --test <"$1" || ! tar xzf - -C "$parts" <"$1" || [ ! -f "$parts/chats.actonce" ]; then
+    fail "This is not a whole file from backup.sh, so nothing was restored."
+fi
 cd "$(dirname "$0")"
 
 ./deploy.sh --prepare
-backups check <&4
+# A rehearsal, in a folder that goes with its container.
+import_chats /var/lib/actonce/trial >/dev/null || fail "The chats cannot be imported, so nothing was restored."
 
-replicas_with_data=$(backups list </dev/null)
-if [ -n "$replicas_with_data" ]; then
+volumes=/var/lib/replicas
+stored=$(run backups find $volumes/a/ $volumes/b/ $volumes/c/ -maxdepth 2 -path '*/data/*' </dev/null)
+if [ -n "$stored" ]; then
     case $mode in
     --replace) previous=$(./backup.sh) || fail "Nothing was restored. To restore without that backup, use --discard." ;;
     --discard) ;;
@@ -35,7 +46,13 @@ if [ -n "$replicas_with_data" ]; then
 fi
 
 docker compose stop
-backups restore <&5 || fail "The restore has failed, and all services are stopped. Repeat it with --discard."
+failed="The restore has failed, and all services are stopped. Repeat it with --discard."
+if [ -e shop.py ] && [ -e "$parts/shop.db" ]; then
+    run shop python -m shop restore <"$parts/shop.db" || fail "$failed"
+fi
+run backups rm -rf $volumes/a/data $volumes/b/data $volumes/c/data </dev/null || fail "$failed"
+import_chats $volumes/a/data >"$parts/report" || fail "$failed"
+sed -e '/^start /d' -e 's/^  actonce /  docker compose exec a actonce /' "$parts/report"
 
 # Nobody knows how much of today's limit was used, so app/limit.py begins a new count.
 printf '\nRESTORED_AT=%s\n' "$(date +%s)" >>.env

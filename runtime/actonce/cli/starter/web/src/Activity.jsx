@@ -7,6 +7,7 @@ import { Markdown } from "./Markdown.jsx";
 
 const NO_LONGER_OPEN = "this approval was no longer open";
 const WAS_STOPPED = "the turn was stopped";
+const NOT_RUN = "the tool has failed: This call was not carried out.";
 const FAILED = /^the tool has failed(: )?/;
 const DEPTH_MAX = 4;
 
@@ -49,12 +50,10 @@ export function ToolCall({ part, isRunning }) {
 
 /** The question comes from the bot's code, and the arguments from the model. Both are shown as plain text. */
 export function Approval({ part, isRunning, onDecide }) {
-  const { id, approved } = part.approval ?? {};
+  const { id } = part.approval ?? {};
   const name = getToolName(part);
   const isOpen = part.state === "approval-requested";
-  const wasStopped = approved && part.errorText === WAS_STOPPED; // Stop does not undo an action
-  const isVoid = part.state === "output-error" && !isFailure(part) && !wasStopped;
-  const isApproved = approved && !isVoid;
+  const { text, icon, mayHaveRun } = outcomeOf(part);
   return (
     <>
       <section className={isOpen ? "approval open" : "approval"} aria-label="Approval">
@@ -76,16 +75,28 @@ export function Approval({ part, isRunning, onDecide }) {
             <button onClick={() => onDecide(id, false)}>Decline</button>
           </div>
         ) : (
-          <div className={isApproved ? "outcome yes" : "outcome"}>
-            <Icon name={isApproved ? "check" : "close"} />
-            {isVoid ? "No longer open" : approved ? "Approved" : "Declined"}
-            {wasStopped && ", then stopped. It may have gone through."}
+          <div className={icon === "check" ? "outcome yes" : "outcome"}>
+            <Icon name={icon} />
+            {text}
           </div>
         )}
       </section>
-      {isApproved && <ToolCall part={part} isRunning={isRunning} />}
+      {mayHaveRun && <ToolCall part={part} isRunning={isRunning} />}
     </>
   );
+}
+
+/** What has become of a card that is closed. A yes alone does not mean that its action has happened. */
+function outcomeOf(part) {
+  const notRun = (text) => ({ text, icon: "close", mayHaveRun: false });
+  const begun = (text, icon) => ({ text, icon, mayHaveRun: true });
+  const hasError = part.state === "output-error";
+  if (part.callProviderMetadata?.actonce?.expired) return notRun("Expired");
+  if (!part.approval?.approved) return notRun(hasError ? "No longer open" : "Declined");
+  if (part.errorText === NOT_RUN) return notRun("Approved, but not carried out");
+  if (part.errorText === WAS_STOPPED) return begun("Approved, then stopped. It may have gone through.", "alert");
+  if (isFailure(part)) return begun("Approved, but the tool has failed", "alert");
+  return hasError ? notRun("No longer open") : begun("Approved", "check");
 }
 
 /** A part lacks `approval` if nobody has answered it, or if its stream was resumed. */

@@ -3,6 +3,7 @@ import { bot } from "./bot.js";
 import { Composer, focusComposer } from "./Composer.jsx";
 import { Answer, UserMessage } from "./Message.jsx";
 import { useConversation } from "./useConversation.js";
+import { useIsSilent } from "./useIsSilent.js";
 
 const SUGGESTIONS = ["What can you do?", "Buy a coffee", "Remind me in 10 seconds to stretch"];
 const DELAYS = {
@@ -21,6 +22,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
   const startsEmpty = useStartsEmpty(id, isNew);
   const isLoading = messages.length === 0 && !startsEmpty;
   const isWorking = isBusy && !isDelayed;
+  const isSilent = useIsSilent(isWorking, current);
   const [delay, outlook] = DELAYS[current?.metadata?.delayedBy] ?? DELAYS.step;
   const latestOfUser = messages.findLast((message) => message.role === "user");
 
@@ -84,6 +86,11 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
         {!isAvailable && (
           <p>
             <strong>The assistant is unavailable.</strong> Keep this page open, and the chat goes on when it is back.
+          </p>
+        )}
+        {isAvailable && isSilent && (
+          <p>
+            <strong>This is taking longer than usual.</strong> You can keep waiting, or press Stop.
           </p>
         )}
         {isAvailable && isDelayed && (

@@ -1,11 +1,22 @@
 import { connect } from "./actonce-chat.js";
 
-/** Called at first, and whenever the token has expired. The backend decides who the user is. */
+let shownUser;
+
+/** Called at first, and whenever the token has ended. The backend decides who the user is. */
 async function token() {
   const response = await fetch("/api/token", { method: "POST" });
-  if (response.status === 401) location.assign("/api/login"); // yours to write: see `current_user` in app/backend.py
+  if (response.status === 401) return leaveFor("/api/login"); // yours to write: see `current_user` in app/backend.py
   if (!response.ok) throw new Error(`the backend answered ${response.status}`);
-  return (await response.json()).token;
+  const minted = await response.json();
+  shownUser ??= minted.user;
+  if (minted.user === shownUser) return minted.token;
+  return leaveFor("/"); // after a logout, the next person must neither read this chat nor send it as their own
+}
+
+/** Never resolves, because a repeat of the request would begin the navigation again. */
+function leaveFor(path) {
+  location.replace(path);
+  return new Promise(() => {});
 }
 
 // While no replica is ready, the page says so, and each request is repeated until one is.
