@@ -18,7 +18,7 @@ from tests.marks import require
 from tests.processes import Replicas, Terminal
 from tests.release.program import CURRENT
 
-from actonce import Agent
+from actonce import Agent, Replica
 from actonce.lab.demo.feed import Feed
 from actonce.testing import Harness
 
@@ -43,7 +43,7 @@ RESULTS: dict[str, object] = {
 }
 """Guide -> result of its first `actonce submit` command."""
 
-NEEDS_EXTRA = {"bring-your-agent", "channels", "frameworks", "langgraph", "openai-agents", "pydantic-ai"}
+NEEDS_EXTRA = {"agent-loop", "bring-your-agent", "channels", "frameworks", "langgraph", "openai-agents", "pydantic-ai"}
 """Slow tests, which have the libraries, run the examples of these guides."""
 
 
@@ -200,6 +200,8 @@ def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(monke
 
     async def request() -> httpx.Response:
         transport = httpx.ASGITransport(app)  # In process: no socket is opened for the URL.
+        async with Replica(sys.modules["bot"].agent, name="a", data="data-a", listen="127.0.0.1:0", new=True) as first:
+            await first.settled()
         async with app.router.lifespan_context(app), httpx.AsyncClient(transport=transport) as client:
             return await client.request(method, url)
 

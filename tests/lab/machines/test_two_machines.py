@@ -1,0 +1,67 @@
+"""The guide for two machines: its agent, its trial on real processes, and the verdict of that trial."""
+
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+from tests.docs.examples import load
+from tests.lab.__main__ import NOT_RUN
+from tests.lab.machines import guide
+from tests.lab.support import ROOT
+
+from actonce.lab.demo.feed import Post
+
+
+def post(**body):
+    return Post(id=1, key=None, body=body, fence=None, at=0)
+
+
+def digest(minute, notes="- Remember 1\n"):
+    return post(digest=f"2030-01-07T08:0{minute}:00Z", notes=notes)
+
+
+REPLY = post(text="You said: Remember 1")
+
+
+def test_the_agent_is_short_and_answers_like_the_example_that_it_extends(run_agent, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    bot = run_agent(load("two-machines")["agent"])
+    bot.submit("reply", {"text": "hello"})
+    bot.crash(at="during post room")
+    bot.submit("reply", {"text": "Remember the milk"})
+    assert bot.posts("room") == [{"text": "You said: hello"}, {"text": "You said: Remember the milk"}]
+    assert bot.memory("NOTES.md") == "- Remember the milk\n"
+    assert len(guide.CODE.splitlines()) <= 30
+
+
+@pytest.mark.parametrize(
+    ("posts", "expected"),
+    [
+        ([digest(0)], "the reply 'You said: Remember 1' came 0 times"),
+        ([REPLY, REPLY, digest(0)], "the reply 'You said: Remember 1' came 2 times"),
+        ([REPLY], "no digest came"),
+        ([REPLY, digest(0), digest(0)], "the digest '2030-01-07T08:00:00Z' came 2 times"),
+        ([REPLY, digest(0), digest(2)], "no digest between"),
+        ([REPLY, digest(0), digest(1, notes="")], "the note '- Remember 1' came 0 times"),
+    ],
+)
+def test_the_verdict_finds_what_is_lost_or_doubled(posts, expected):
+    (found,) = guide.violations(["Remember 1"], posts)
+    assert found.startswith(expected)
+
+
+def test_the_verdict_finds_an_exceeded_rate_limit():
+    said = [str(number) for number in range(guide.LIMIT + 1)]
+    *posts, last = digest(0, notes=""), *(post(text=f"You said: {text}") for text in said)
+    assert guide.violations(said, [*posts, last]) == ["21 replies came within 10 s"]
+    assert guide.violations(said, [*posts, replace(last, at=guide.WINDOW_S)]) == []
+
+
+@pytest.mark.soak
+def test_the_guide_runs_as_written_through_all_faults(tmp_path):
+    command = [sys.executable, "-m", "tests.lab.machines", f"--folder={tmp_path}"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    if done.returncode == NOT_RUN:
+        pytest.skip(done.stdout)
+    assert done.returncode == 0, done.stdout + done.stderr
