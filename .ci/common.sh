@@ -103,7 +103,9 @@ conda_environment() {
     fi
 }
 
+# The pip that comes with Python 3.11 takes three times as long, here and in the tests that install a project.
 integration_libraries() {
+    "$bin/pip" install --quiet --constraint constraints.txt --upgrade pip
     "$bin/pip" install --quiet --constraint constraints.txt --editable '.[dev,docs,integration-tests]'
     "$bin/pip" check
 }

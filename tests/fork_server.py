@@ -1,12 +1,13 @@
 """Imports what one `actonce` command imports, then forks a process for each request of `forks.py`.
 
-    python [OPTION...] fork_server.py SOCKET COMMAND
+    python [OPTION...] fork_server.py SOCKET COMMAND [MODULE...]
 
-It imports nothing of the tests, so a forked process has the libraries of a cold one when its command begins.
+It imports nothing of the tests, so a forked process of that command has the libraries of a cold one.
 """
 
 import ctypes
 import gc
+import importlib
 import io
 import json
 import os
@@ -105,6 +106,8 @@ def main():
         del sys.path[0]
     gc.disable()
     import_command(sys.argv[2])
+    for module in sys.argv[3:]:
+        importlib.import_module(module)
     gc.freeze()  # as the command does after its imports
     gc.enable()
     with socket.socket(fileno=int(sys.argv[1])) as connection:

@@ -3,8 +3,11 @@
 This happens inside `subprocess.Popen`. The test's process adopts the forked one, so signals, exit status, zombies and
 CPU time are those of any child. Consecutive replicas come from different servers, and so have different hash seeds.
 
-A start is cold while its server is not ready, for all that `describe` declines, in a test marked `cold_starts`, and
-with the option `--cold-starts`.
+The first start of each command is cold. So is one whose server is not ready, all that `describe` declines, one in a
+test marked `cold_starts`, and each with the option `--cold-starts`.
+
+In a test marked `preloads(MODULE, ...)`, the commands that load an agent share one server, which has imported those
+modules too. They wait until it is ready, and have one hash seed.
 """
 
 import ctypes
@@ -44,6 +47,7 @@ class Kind(NamedTuple):
     command: str
     variables: frozenset[tuple[str, str]]
     inherited: tuple[str, ...]
+    libraries: tuple[str, ...] = ()
 
 
 def describe(call):
@@ -117,7 +121,7 @@ class Server:
         script = ROOT / "tests" / "fork_server.py"
         with theirs:
             self.process = subprocess.Popen(
-                [sys.executable, *kind.options, script, str(theirs.fileno()), kind.command],
+                [sys.executable, *kind.options, script, str(theirs.fileno()), kind.command, *kind.libraries],
                 env=dict(kind.variables),
                 cwd="/",
                 pass_fds=[theirs.fileno()],
@@ -127,10 +131,11 @@ class Server:
             )
 
     def is_ready(self):
-        """Never waits: the caller may be an event loop that carries the traffic of running replicas."""
+        """Waits only for libraries: the caller may be an event loop that carries the traffic of running replicas."""
         if not self._modules:
+            flags = 0 if self._kind.libraries else socket.MSG_DONTWAIT
             with suppress(BlockingIOError):
-                self._modules = set(json.loads(self._socket.recv(MESSAGE_BYTES, socket.MSG_DONTWAIT) or "[]"))
+                self._modules = set(json.loads(self._socket.recv(MESSAGE_BYTES, flags) or "[]"))
         return bool(self._modules)
 
     def fork(self, request, streams):
@@ -160,6 +165,7 @@ class Forks:
 
     def __init__(self):
         self.is_on = False
+        self.libraries = ()
         self.servers = {}
         """By kind and turn. The least recently used is first."""
         self._starts = Counter()
@@ -173,15 +179,19 @@ class Forks:
                 kind, request = described
                 given = call["p2cread"], call["c2pwrite"], call["errwrite"]
                 streams = [number if file == -1 else file for number, file in enumerate(given)]
+                if self.libraries and kind.command in ("run", "check"):
+                    kind = kind._replace(libraries=self.libraries)
                 with self._lock:
                     self._starts[kind] += 1
-                    if self._starts[kind] > 1:  # many kinds are started only once
+                    if self._starts[kind] > 1 or kind.libraries:  # many kinds are started only once
                         return self._next_server(kind).fork(request, streams)
         return None
 
     def _next_server(self, kind):
-        key = kind, self._starts[kind] % HASH_SEEDS if kind.command == "run" else 0
-        server = self.servers[key] = self.servers.pop(key, None) or Server(kind)
+        """All commands use the servers of `run`, which imports most of what they need."""
+        turn = self._starts[kind] % HASH_SEEDS if kind.command == "run" and not kind.libraries else 0
+        kind = kind._replace(command="run")
+        server = self.servers[kind, turn] = self.servers.pop((kind, turn), None) or Server(kind)
         if len(self.servers) > SERVERS_MAX:
             self.servers.pop(next(iter(self.servers))).close()
         return server
@@ -219,6 +229,7 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "cold_starts: every `actonce` command starts in a new interpreter")
+    config.addinivalue_line("markers", "preloads(*modules): replicas are forked from a server with these imports")
     if sys.platform == "linux" and not config.option.cold_starts:
         patch = pytest.MonkeyPatch()
         patch_popen(patch)
@@ -228,6 +239,7 @@ def pytest_configure(config):
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
     FORKS.is_on = item.get_closest_marker("cold_starts") is None
+    FORKS.libraries = tuple(module for mark in item.iter_markers("preloads") for module in mark.args)
 
 
 def pytest_sessionfinish():

@@ -120,6 +120,13 @@ def test_consecutive_replicas_differ_in_hash_seed_and_all_in_random_numbers(tmp_
     assert [len(set(drawn)) for drawn in numbers] == [3, 3, 3]
 
 
+def test_only_a_test_that_asks_for_libraries_finds_them_imported(tmp_path):
+    forks.FORKS.libraries = ("wave",)
+    assert "wave" in probe(tmp_path)["same"]["modules"]
+    forks.FORKS.libraries = ()
+    assert ["wave" in probe(tmp_path)["same"]["modules"] for _ in range(2)] == [False, False]
+
+
 def test_a_forked_replica_is_a_child_like_any_other(tmp_path):
     (tmp_path / "bot.py").write_text("import actonce\nagent = actonce.Agent('bot')\nagent.task('echo')(lambda _, x: x)")
     replica_of(tmp_path, "a", "--help").ended()
