@@ -7,7 +7,7 @@ import pytest
 from benchmarks.archive_healing import heal
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.anyio
 async def test_both_sides_end_with_all_tasks(tmp_path):
     assert (await heal(tmp_path, 150))["side_bytes"] > 0

@@ -82,7 +82,7 @@ with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(
     assert said == "True [(1, 'lo')]\n"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.anyio
 async def test_guarded_replicas_double_no_post_when_one_is_killed():
     load = Load(rate=20, post_s=0.2, before_s=0.5, after_s=0.2, settle_s=0)

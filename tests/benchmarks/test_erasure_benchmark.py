@@ -5,6 +5,6 @@ import pytest
 from benchmarks import erasure
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_conversation_leaves_three_archives():
     assert "erased 150 of 600 archived turns" in erasure.measured(turns=150, tasks=600)

@@ -7,7 +7,7 @@ from tests.marks import require
 from benchmarks import kept_chats
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_benchmark_reads_back_and_deletes_the_chats_that_it_has_made(monkeypatch):
     require("openai")
     for name, value in {"SETTLE_S": 0.2, "SHORT_CHATS": 2, "SHORT_TURNS": 2, "PHOTO_BYTES": 30_000}.items():

@@ -35,7 +35,7 @@ def test_the_slowdown_compares_the_ends_and_ignores_one_pause():
     assert compare.slowdown([2.0, 90.0, 2.0, *[1.0] * 24, 5.0, 5.0, 5.0]) == 2.5
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @SHAPES
 def test_actonce_gets_a_row(shape):
     lines = compare.compare(shape, compare.SYSTEMS[:1], sizes=[3], runs=1, say=print)

@@ -12,7 +12,7 @@ from tests.marks import require
 from actonce.lab.sim.cluster import simulate
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_people_with_visible_tabs_get_their_answers_from_real_replicas(tmp_path):
     require("openai")
     found = asyncio.run(crowd.measure(tmp_path, people=3, duration_s=0, watched=True))

@@ -9,7 +9,7 @@ import tempfile
 import pytest
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.postgres import postgres, restart
-from tests.marks import require
+from tests.marks import others_soak, require
 from tests.processes import WAIT_S, Replicas
 from tests.release.program import CURRENT
 
@@ -87,7 +87,7 @@ def model_socket():
         yield model
 
 
-@pytest.mark.parametrize("recipe", RECIPES)
+@pytest.mark.parametrize("recipe", others_soak(RECIPES, but=["sqlalchemy"]))
 async def test_200_chats_hold_no_connection_at_their_model_and_outlast_a_restart(recipe, database, replicas, addresses):
     def until_rows(sql, rows):
         replicas.processes["a"].until(f"{rows} from {sql}", lambda: query(database, sql) == rows, WAIT_S)

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.marks import require
+from tests.marks import others_soak, require
 from tests.runtime.harness import run
 from tests.simulation.guards.storm import Storm
 
@@ -86,7 +86,7 @@ async def miscounted_in_a_storm(framework, guard, seed, **options):
     return storm.miscounted({f"payment {number}" for number in range(storm.requests)})
 
 
-@pytest.mark.parametrize("framework", [langgraph, openai_agents, pydantic_ai])
+@pytest.mark.parametrize("framework", others_soak([langgraph, openai_agents, pydantic_ai], but=[langgraph]))
 @pytest.mark.seeds(slow=[1], soak=range(2, 12))
 def test_no_payment_is_doubled_or_lost_under_partitions_kills_and_a_deploy(framework, seed):
     assert run(miscounted_in_a_storm, framework, "majority", seed) == {}

@@ -27,12 +27,14 @@ def run(folder, app, recipe, *more):
     return json.loads(ended.stdout)
 
 
+@pytest.mark.soak
 def test_django_survives_dropped_connections(tmp_path, socket):
     require("django")
     assert run(tmp_path, "django", "without", socket)["async"].count(1) == 0
     assert run(tmp_path, "django", "with", socket) == dict.fromkeys(("sync", "thread", "async"), [1] * TASKS)
 
 
+@pytest.mark.soak
 def test_sqlalchemy_commits_each_step_or_fails_it(tmp_path, socket):
     require("sqlalchemy")
     assert "failed" in str(run(tmp_path, "sqlalchemy", "without", socket)["later"])

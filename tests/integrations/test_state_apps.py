@@ -111,7 +111,11 @@ def test_a_part_of_the_state_that_a_global_dict_holds_too_keeps_its_changes(kit)
 
 @pytest.mark.parametrize(
     "calls",
-    ["add a, add bb, add ccc", "late ccc, early a, late bb", "early a, late bb, late ccc, search aaaaaaaaaaaaaaaaaaaa"],
+    [
+        pytest.param("add a, add bb, add ccc", marks=pytest.mark.soak),
+        pytest.param("late ccc, early a, late bb", marks=pytest.mark.soak),
+        "early a, late bb, late ccc, search aaaaaaaaaaaaaaaaaaaa",
+    ],
 )
 def test_parallel_tools_change_the_same_list(kit, calls):
     assert check_replays(kit, shop(kit, [calls]))[:2] == [["a", "bb", "ccc"], 3]
@@ -183,6 +187,7 @@ def test_a_sync_handler(kit):
     assert play(kit, handler, "after effect pay")[0][0] == [["a", "a"], 2, ["3.00"]]
 
 
+@pytest.mark.soak
 def test_a_supervisor_keeps_the_state_and_usage_of_its_agents(kit):
     experts = {item: kit.agent([f"late {item}"], [kit.tool(late)], name=item) for item in ("a", "bb")}
 
@@ -206,6 +211,7 @@ def test_an_inner_agent_with_deps_of_its_own_keeps_the_change_of_an_effect():
     assert (result[3], CALLS["pay"]) == ("1.50", 1)
 
 
+@pytest.mark.soak
 def test_a_data_analyst_keeps_its_frames(kit):
     pandas = require("pandas")
 
@@ -279,6 +285,7 @@ def test_a_replay_does_not_undo_what_other_tasks_did_to_shared_state(kit):
         assert tasks[0].result()[:2] == [["a", "a"], 2]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("crashes", [False, pytest.param(True, marks=pytest.mark.soak)])
 def test_mcp_tools_over_stdio(kit, tmp_path, crashes):
     log = tmp_path / "calls"

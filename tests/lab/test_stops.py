@@ -170,7 +170,8 @@ async def run_stops(folder: Path, lengths: list[float], **environment: str) -> t
     return stage, stops, wrong
 
 
-@pytest.mark.parametrize("askable", [pytest.param("1", marks=pytest.mark.soak), "0"], ids=["lookup", "no lookup"])
+@pytest.mark.soak
+@pytest.mark.parametrize("askable", ["1", "0"], ids=["lookup", "no lookup"])
 async def test_a_stopped_replica_lets_nothing_out_when_it_wakes(tmp_path: Path, askable: str) -> None:
     lengths = [0.5, UNANSWERED_S] if askable == "1" else [LONG_S]
     stage, stops, wrong = await run_stops(tmp_path, lengths, ACTONCE_BENCH_ASKABLE=askable)

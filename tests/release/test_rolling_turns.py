@@ -122,7 +122,12 @@ def ran_on_both_releases(actions):
 @pytest.mark.parametrize(
     ("release", "is_guarded"),
     [
-        pytest.param(name, is_guarded, id=name + "-guarded" * is_guarded, marks=[pytest.mark.soak] * (name != LATEST))
+        pytest.param(
+            name,
+            is_guarded,
+            id=name + "-guarded" * is_guarded,
+            marks=() if name == LATEST and is_guarded else pytest.mark.soak,
+        )
         for name, release in RELEASES.items()
         for is_guarded in (False, True)
         if release.mesh_version >= (5 if is_guarded else 2)

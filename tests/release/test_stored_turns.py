@@ -16,7 +16,7 @@ import json
 import shutil
 
 import pytest
-from tests.marks import require
+from tests.marks import others_soak, require
 from tests.nats_cluster import NatsCluster
 from tests.release.page import Page, message, renewed, without_additions
 from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5
@@ -24,6 +24,8 @@ from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELE
 from actonce import Agent, Replica
 from actonce.lab.processes import free_port
 from actonce_crdt import VERSION
+
+pytestmark = pytest.mark.preloads("agents", "langgraph.graph", "pydantic_ai.models.function")
 
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
@@ -268,6 +270,12 @@ def test_the_folders_continue_as_a_mesh(rig):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "fixtures",
+    others_soak([RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5], but=[RELEASE_0_5]),
+    indirect=True,
+    ids=lambda folder: folder.name,
+)
 def test_a_new_mesh_continues_from_the_export(rig):
     export = rig.fixtures / "export.actonce"
     if rig.fixtures == RELEASE_0_5:

@@ -10,7 +10,7 @@ from tests.ui.test_dashboard import FITS
 from actonce.core.cells import slot_of
 from actonce.lab.processes import free_port
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 AGENT = """
 from actonce import Agent

@@ -225,6 +225,7 @@ CAPTIONS_OF_QUICK_TAKEOVERS = """async () => {
 }"""
 
 
+@pytest.mark.soak
 def test_large_values_double_clicks_new_writes_and_crowded_timelines(page, expect, replicas):
     replicas.start("a")
     first = replicas.submit("refund", "1", "long " * 50_000)
@@ -308,6 +309,7 @@ def test_an_operator_creates_pauses_and_deletes_a_schedule(page, expect, replica
     assert page.problems == []
 
 
+@pytest.mark.soak
 def test_every_page_counts_the_attempts_that_failed(page, expect, replicas):
     replicas.start("a")
     recovered, dead = (replicas.submit("fetch", str(failures), failures) for failures in (1, 2))

@@ -21,7 +21,7 @@ def running_demo(tmp_path):
         yield process
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_page_outlives_every_fault_and_each_can_be_undone(page, expect, running_demo, tmp_path):
     url = running_demo.event("dashboard")["dashboard"]
     base = url.removesuffix("/ui/")

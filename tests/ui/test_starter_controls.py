@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from tests.marks import others_soak
 from tests.ui.starter_bot import APPROVALS, CODE, LESSON, MARKUP
 from tests.ui.starter_site import Site
 
@@ -129,7 +130,7 @@ class User:
         pytest.fail(f"Tab does not reach {control}")
 
 
-@pytest.mark.parametrize("device", ["mouse", "keyboard", "touch"])
+@pytest.mark.parametrize("device", others_soak(["mouse", "keyboard", "touch"], but=["keyboard"]))
 def test_each_control_works(user, page, expect):
     user.send(LESSON_QUESTION)
     assert user.copied_by("Copy answer") == LESSON
@@ -184,6 +185,7 @@ def test_each_control_works(user, page, expect):
     assert page.problems == []
 
 
+@pytest.mark.soak
 def test_code_and_maths_load_on_demand_and_prices_stay_text(user, page, expect):
     def loaded():
         return " ".join(page.evaluate("performance.getEntriesByType('resource').map((entry) => entry.name)"))
@@ -205,6 +207,7 @@ def test_code_and_maths_load_on_demand_and_prices_stay_text(user, page, expect):
     assert page.problems == []
 
 
+@pytest.mark.soak
 def test_an_answer_stays_readable_if_its_libraries_fail(user, page, expect):
     page.route(re.compile("/(Formula|Highlighted)-"), lambda route: route.abort())  # as after a deploy
     user.send(LESSON_QUESTION)
@@ -307,6 +310,7 @@ def test_an_approval_shows_its_arguments_and_a_message_closes_it(user, site, pag
     assert (site.take_orders(), page.problems) == (0, [])
 
 
+@pytest.mark.soak
 def test_a_long_answer_streams_whole_code_blocks_and_lets_the_reader_scroll_up(user, site, page, expect):
     held = site.calls.hold("more")
     user.send("endless", waits=False)
@@ -331,6 +335,7 @@ def test_a_long_answer_streams_whole_code_blocks_and_lets_the_reader_scroll_up(u
     assert page.problems == []
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("last", ["Buy a coffee", "endless"])
 def test_a_chat_that_another_tab_deletes_gives_way_to_a_new_one(user, page, expect, last):
     user.send("kept")
@@ -357,6 +362,7 @@ def test_a_chat_that_another_tab_deletes_gives_way_to_a_new_one(user, page, expe
     expect(page.locator("aside a")).to_have_text(["half a thought", "kept"])
 
 
+@pytest.mark.soak
 def test_a_refused_deletion_is_shown_and_keeps_the_chat(user, page, expect):
     user.send("hello")
     page.route(f"**/chat/reply/{user.chat}", lambda route: route.fulfill(status=403, json={"error": "not allowed"}))

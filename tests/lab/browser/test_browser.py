@@ -10,6 +10,7 @@ import pytest
 from tests.docs.pages import DOCS, blocks
 from tests.lab.browser import trial
 from tests.lab.browser.trial import Answer
+from tests.marks import others_soak
 from tests.processes import Replicas
 
 from actonce import SyncClient
@@ -28,7 +29,7 @@ def require(*variables):
             (pytest.fail if is_expected else pytest.skip)(f"this test needs {name}")
 
 
-@pytest.mark.parametrize("sdk", ["6", "7"])
+@pytest.mark.parametrize("sdk", others_soak(["6", "7"], but=["7"]))
 def test_the_module_with_the_sdks_own_chat(sdk, tmp_path):
     require("ACTONCE_WITHOUT_NODE")
     shutil.copy(HERE / "module_agent.py", tmp_path / "bot.py")
@@ -45,6 +46,7 @@ def test_the_module_with_the_sdks_own_chat(sdk, tmp_path):
         subprocess.run(command, env=os.environ | variables, check=True, timeout=600)
 
 
+@pytest.mark.soak
 def test_answers_survive_each_fault(tmp_path):
     require()
     answers = trial.plan(len(trial.FAULTS), seed=1)

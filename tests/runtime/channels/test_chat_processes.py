@@ -7,7 +7,7 @@ import pytest
 from tests.processes import replica_of
 from tests.runtime.channels.services import NAMES, serving
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 MESSAGES = 200
 CHATS = 24

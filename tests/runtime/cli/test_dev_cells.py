@@ -15,7 +15,7 @@ from actonce.core.errors import ConfigError
 from actonce.lab.processes import free_port
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_two_cells_chat_reload_and_end_with_their_supervisor(tmp_path):
     actonce(f"init {tmp_path}")
     bot = tmp_path / "bot.py"

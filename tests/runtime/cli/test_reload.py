@@ -123,7 +123,7 @@ def test_an_editing_session(tmp_path):
         assert "dev | changed" not in rest
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_library_sees_variables_that_the_agent_sets_before_importing_it(tmp_path):
     bot = tmp_path / "bot.py"
     agent = "import yaml, actonce\nagent = actonce.Agent('kevin')\nagent.task('seen')(lambda ctx, payload: SEEN)\n"

@@ -97,7 +97,7 @@ def test_only_a_stop_between_gate_and_socket_excuses_a_duplicate(gate_at, next_e
     assert stopped_after_the_gate(lines, [{"body": {"to": "m"}, "fence": fence} for fence in fences]) == allowed
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_small_run(tmp_path: Path) -> None:
     options = ["--kills=1", "--stops=1", "--vanishes=1", "--work=1", "--keep", "--json"]
     environment = CURRENT.environment(TMPDIR=str(tmp_path))

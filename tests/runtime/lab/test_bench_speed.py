@@ -46,7 +46,7 @@ def test_what_all_heard_is_timed_from_the_submit_of_the_replica_that_began_it() 
     assert heard_waits([a, b]) == [0.5, 0.25, 0.25], "b began the second before it had heard of it by itself"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_small_run_of_each_latency() -> None:
     done = run("latency", "--tasks", "10", "--replicas", "2", "--json")
     assert done.exit_code == 0, done.output
@@ -56,7 +56,7 @@ def test_a_small_run_of_each_latency() -> None:
         assert 0 < found[f"{name}_p50_ms"] <= found[f"{name}_p99_ms"] < 10_000
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_small_run() -> None:
     done = run("throughput", "--tasks", "30", "--replicas", "2", "--json")
     assert done.exit_code == 0, done.output
@@ -77,7 +77,7 @@ def test_a_real_cut_heals_and_is_counted(monkeypatch: pytest.MonkeyPatch) -> Non
     assert 0 < found.trips_s < found.heal_s < 30
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux drops packets")
 def test_a_guarded_mesh_doubles_nothing_while_packets_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("IDLE_S", "WHOLE_S", "BEFORE_S"):

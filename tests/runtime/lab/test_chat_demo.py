@@ -161,7 +161,7 @@ def test_an_option_that_would_be_ignored_is_refused(arguments):
 # All of it
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_chats_survive_the_faults(tmp_path):
     with demo(tmp_path, "--chat", "--chats", "4", "--json") as process:
         process.process.wait(RUN_LIMIT_S)

@@ -26,7 +26,7 @@ def few_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(growth, "ROWS", 4)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_every_figure_is_measured_in_one_run() -> None:
     found = run_growth(120)
     assert found.tasks == 120
@@ -145,7 +145,7 @@ def test_one_line_of_json_has_what_is_promised() -> None:
     assert found["user_bytes"] == 120 * 5 * 10
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_real_processes_are_restarted_and_joined() -> None:
     done = click.testing.CliRunner().invoke(bench_growth.growth, ["--real", "--tasks", "120", "--json"])
     assert done.exit_code == 0, done.output

@@ -7,7 +7,7 @@ import sys
 import anyio
 import httpx
 import pytest
-from tests.marks import others_soak, require
+from tests.marks import require
 
 from actonce import Agent, CallableSink, Replica, SinkUnknown, TaskFailed
 from actonce.core.http_protocol import http_token
@@ -86,9 +86,9 @@ def make_agent():
     return agent
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.anyio
-@pytest.mark.parametrize("selection", others_soak(SELECTIONS, but=["writes"]))
+@pytest.mark.parametrize("selection", SELECTIONS)
 async def test_schemathesis_finds_no_server_error_and_no_undescribed_answer(selection, tmp_path):
     schemathesis = require("schemathesis")
     headers = {"Authorization": f"Bearer {http_token(SECRET)}"}

@@ -87,7 +87,7 @@ class Family(Deployment):
         return [post.body for post in self.posts]
 
 
-@pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 40))
+@pytest.mark.seeds(quick=[1], soak=range(2, 40))
 def test_a_fan_out_during_a_split_and_a_crash_runs_each_child_once(seed):
     people = [*MOVING[1:], STAYING[1]]
     texts = [f"{people[number % 4]} {number}" for number in range(24)]

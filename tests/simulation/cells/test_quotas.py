@@ -117,7 +117,7 @@ def violations(seed):
     return simulate(lambda: with_kills(seed))
 
 
-@pytest.mark.seeds(slow=[1, 3], soak=range(4, 100))
+@pytest.mark.seeds(slow=[1], soak=range(3, 100))
 def test_the_cells_stay_within_the_quota_across_a_split_with_kills(seed):
     assert violations(seed) == []
 

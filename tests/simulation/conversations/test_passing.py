@@ -85,6 +85,6 @@ def test_a_planted_bug_is_caught(owner, name, bug, finding, bug_patch):
     assert finding in str(run(answer_arrives_during_a_reminder))
 
 
-@pytest.mark.seeds(slow=[1, 2, 3], soak=range(4, 40))
+@pytest.mark.seeds(slow=[1], soak=range(2, 40))
 def test_seeds(seed):
     assert run(under_faults, seed) == []

@@ -45,7 +45,7 @@ def test_a_child_is_erased_after_its_turn_has_expired():
     run(erasing.a_child_outlives_its_turn)
 
 
-@pytest.mark.seeds(quick=[1], slow=[2, 3, 4, 5, 66], soak=range(100, 400))
+@pytest.mark.seeds(quick=[1], slow=[66], soak=[2, 3, 4, 5, *range(100, 400)])
 def test_nothing_returns_under_faults(seed):
     run(erasing.under_faults, seed)
 

@@ -77,7 +77,10 @@ def found(hunt: Hunt, seed: int) -> list[str]:
     return [f"seed {seed}: {text} (plan {plan})" for text in outcome.violations if OUTSIDE not in text]
 
 
-@pytest.mark.parametrize("hunt", [MIXED, MIXED_UNASKED, SIDES, RESTARTED, CUT_OFF, CUT_OFF_EARLY, TAKEN_OVER])
+@pytest.mark.parametrize(
+    "hunt",
+    [MIXED, pytest.param(MIXED_UNASKED, marks=pytest.mark.soak), SIDES, RESTARTED, CUT_OFF, CUT_OFF_EARLY, TAKEN_OVER],
+)
 @pytest.mark.seeds(slow=[1], soak=[2, 3])
 def test_once(seed: int, hunt: Hunt) -> None:
     assert found(hunt, seed) == []

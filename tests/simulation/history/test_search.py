@@ -9,6 +9,6 @@ def test_a_few_faults_leave_one_history(seed):
     assert search(seed, 3, voters=3) == []
 
 
-@pytest.mark.seeds(slow=[3, 4], soak=range(5, 305))
+@pytest.mark.seeds(slow=[3], soak=range(4, 305))
 def test_many_faults_leave_one_history(seed):
     assert search(seed) == []

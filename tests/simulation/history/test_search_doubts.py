@@ -16,7 +16,7 @@ def test_failing_services_leave_one_history(seed):
     assert search(seed, 0, voters=1, on_doubt="pause") == []
 
 
-@pytest.mark.seeds(slow=[2, 4], soak=range(5, 205))
+@pytest.mark.seeds(slow=[2], soak=range(4, 205))
 def test_failing_services_with_cuts_and_crashes_leave_one_history(seed):
     assert search(seed, 4, on_doubt="pause") == []
 

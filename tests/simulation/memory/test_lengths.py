@@ -64,7 +64,7 @@ async def differences(seed):
     return found
 
 
-@pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 50))
+@pytest.mark.seeds(quick=[1], soak=range(2, 50))
 def test_the_length_is_the_number_of_items(seed):
     assert run(differences, seed) == []
 

@@ -10,7 +10,7 @@ from tests.simulation.ownership import connected
 from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
 
 
-@pytest.mark.seeds(quick=[1, 2], slow=[3, 4], soak=[*range(5, 15), *range(16, 102)])
+@pytest.mark.seeds(quick=[1, 2], soak=[*range(3, 15), *range(16, 102)])
 def test_nothing_is_lost_and_nothing_is_doubled(seed: int) -> None:
     outcome, counts = run(connected.one_day, seed)
     assert connected.violations(outcome, counts) == []

@@ -54,7 +54,7 @@ TROUBLES: dict[str, Plan] = {
 
 
 @pytest.mark.parametrize("replicas", others_soak(REPLICAS, but=[3]))
-@pytest.mark.parametrize("trouble", TROUBLES)
+@pytest.mark.parametrize("trouble", others_soak(TROUBLES, but=list(TROUBLES)[1::2]))
 @pytest.mark.seeds(slow=[1])
 def test_nothing_waits_long_and_nothing_doubles(seed: int, trouble: str, replicas: int) -> None:
     found = outcome(seed, replicas, TROUBLES[trouble])

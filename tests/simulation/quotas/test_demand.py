@@ -56,7 +56,14 @@ def alone(limit: int, per: float, one_way_s: tuple[float, float], since: float, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("limit", "per", "share"), [(60, 10.0, 0.95), (20, 2.0, 0.92), (20, 1.0, 0.88)])
+@pytest.mark.parametrize(
+    ("limit", "per", "share"),
+    [
+        pytest.param(60, 10.0, 0.95, marks=pytest.mark.soak),
+        pytest.param(20, 2.0, 0.92, marks=pytest.mark.soak),
+        (20, 1.0, 0.88),
+    ],
+)
 def test_concentrated_demand_gets_the_limit(limit: int, per: float, share: float) -> None:
     """95 percent and more where a window is much longer than a call; and everywhere, but for the margin for clocks (2.5
     percent in these simulations), what one process alone would get.
@@ -89,7 +96,9 @@ def test_no_process_may_use_a_right_earlier_than_a_window_after_the_response() -
 @pytest.mark.parametrize(
     ("limit", "per", "one_way_s", "share"),
     [
-        *((60, 10.0, LATENCY_S, 0.9), (20, 2.0, LATENCY_S, 0.9), (20, 1.0, LATENCY_S, 0.86)),
+        (60, 10.0, LATENCY_S, 0.9),
+        pytest.param(20, 2.0, LATENCY_S, 0.9, marks=pytest.mark.soak),
+        pytest.param(20, 1.0, LATENCY_S, 0.86, marks=pytest.mark.soak),
         (20, 1.0, (0.001, 0.003), 0.95),
     ],
 )
@@ -190,7 +199,7 @@ def test_a_witness_leaves_all_rights_to_those_that_run_handlers(witness: str) ->
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_transfers_do_not_grow_with_tasks() -> None:
     """Twenty times the limit, the calls and the callers: no more transfers than time allows."""
 

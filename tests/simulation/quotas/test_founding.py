@@ -48,7 +48,7 @@ def test_a_follower_that_has_read_nothing_yet_says_nothing_of_rights() -> None:
     run(scenario)
 
 
-@pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 50))
+@pytest.mark.seeds(quick=[1], soak=range(2, 50))
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @pytest.mark.parametrize("is_together", [False, True], ids=["one by one", "together"])
 def test_survivors_have_permits_if_the_founder_is_killed_as_soon_as_they_act(seed, names, is_together) -> None:

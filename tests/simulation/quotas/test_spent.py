@@ -207,7 +207,7 @@ def test_the_last_of_a_budget_is_not_divided_among_those_for_whom_it_is_too_litt
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_task_waits_for_the_next_day_whatever_its_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
     work = Work(cents=(10, "day"))

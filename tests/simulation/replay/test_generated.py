@@ -8,12 +8,12 @@ from actonce.features.replay.matching import Matcher
 from actonce.features.replay.order import DeliveryOrder
 from actonce.features.steps.caught import CaughtErrors
 
-SEEDS = [3, 0, 1, 7, 9, 15, 17, 44, 65, 66, 110, 116, 357, 150, 209, 228, 284, 296, 306, 502]
-SEEDS += [2555, 4019, 4501, 6676, 8080, 9410, 10123, 10910, 22323]
-LONG_SEEDS = [158, 257, 24462]
+SEEDS = [3, 9, 17, 44, 66, 209, 296, 357, 502]
+FURTHER_SEEDS = [65, 110, 116, 150, 158, 228, 257, 284, 306]
+FURTHER_SEEDS += [2555, 4019, 4501, 6676, 8080, 9410, 10123, 10910, 22323, 24462]
 
 
-@pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], soak=[*LONG_SEEDS, *range(5001, 5051)])
+@pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], soak=[0, 1, 7, 15, *FURTHER_SEEDS, *range(5001, 5051)])
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 

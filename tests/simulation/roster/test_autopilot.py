@@ -37,7 +37,7 @@ async def rollout(count, *, surge, seed=1, **settings):
     return fleet
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_twenty_replacements_lose_no_task_and_no_permit_and_leave_little_behind():
     async def scenario():
         fleet = await rollout(20, surge=True, compact_absent_after_s=8.0, compact_after_entries=32)

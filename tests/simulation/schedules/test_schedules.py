@@ -57,7 +57,7 @@ def expected(upto: int = SECONDS) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("names", others_soak(["ab", "abc", "abcde"], but=["abc"]))
-@pytest.mark.parametrize(("seed", "skew_s"), [(1, 0.0), (2, 3600.0), (3, -3600.0)])
+@pytest.mark.parametrize(("seed", "skew_s"), [pytest.param(1, 0.0, marks=pytest.mark.soak), (2, 3600.0), (3, -3600.0)])
 def test_each_slot_once_over_a_crash_and_a_rolling_restart(seed: int, skew_s: float, names: str) -> None:
     cluster = run(each_second, seed, names, skew_s)
     slots = cluster.slots()
@@ -245,16 +245,12 @@ def test_a_slot_that_runs_on_costs_no_more_with_each_that_is_skipped(monkeypatch
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("start", "expected_utc"),
     [
         (datetime(2026, 10, 24, 23, 0, tzinfo=UTC), ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]),
-        pytest.param(
-            datetime(2026, 3, 28, 23, 0, tzinfo=UTC),
-            ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"],
-            marks=pytest.mark.soak,
-        ),
+        (datetime(2026, 3, 28, 23, 0, tzinfo=UTC), ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]),
     ],
     ids=["fall back", "spring forward"],
 )

@@ -88,7 +88,7 @@ def test_a_schedule_that_is_not_due_is_not_blamed_on_a_missing_example(tmp_path:
     assert "not submitted      dice, forgotten: " in output
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_schedule_that_does_not_come_due_is_left_out_and_can_be_given_a_slot(tmp_path: Path) -> None:
     daily = REPLY.replace('task("reply", example={"text": "hello"})', 'cron("0 8 * * *")') + "    pass\n"
     assert simulated(tmp_path, "--seeds", "1", agent=daily) == (1, "")
@@ -107,7 +107,7 @@ def test_a_handler_that_is_not_deterministic_is_named(tmp_path: Path) -> None:
     assert any("look at the handler of 'dice'" in text for text in found["nondeterministic"].values())
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize("seeds", [1, 2])
 def test_handlers_may_print_and_that_is_shown_for_a_single_seed(
     seeds: int, tmp_path: Path, capfd: pytest.CaptureFixture[str]
@@ -165,7 +165,7 @@ def test_seeds_without_a_result_are_an_error(tmp_path: Path) -> None:
     assert simulated(tmp_path, "--seeds", "2", agent=REPLY + "    os._exit(0)") == (1, "")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("call", "error"),
     [
@@ -183,7 +183,7 @@ def test_a_kind_of_which_every_task_fails_is_an_error(call: str, error: str, tmp
     assert error in found["errors"]["reply"]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize("defined", ["async def", "def"])
 def test_a_handler_that_sleeps_in_real_time_does_not_hold_up_all(defined: str, tmp_path: Path) -> None:
     """As clients of language models do between their attempts, none of which can succeed here."""
@@ -202,7 +202,7 @@ def test_what_was_refused_is_told_whatever_a_handler_makes_of_it(tmp_path: Path)
     assert re.search(r"refused programs +[1-9]\d*: a simulation has none", output)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("options", "body", "why"),
     [
@@ -220,7 +220,7 @@ def test_who_needs_longer_than_the_mesh_is_told_why_it_is_not_done(
     assert "--patience 10m" in output
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_handlers_that_take_long_can_be_waited_for(tmp_path: Path) -> None:
     slow = REPLY + "    await asyncio.sleep(60)"
     status, output = simulated(tmp_path, "--seeds", "1", "--only", "none", "--patience", "2m", "--json", agent=slow)

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.marks import first_is_quick
+from tests.marks import others_soak
 from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.forgetting.forgetting import NEAR, WORK
 from tests.simulation.planted import make_agent
@@ -22,7 +22,9 @@ def named(function):
     return function.__name__
 
 
-@pytest.mark.parametrize("old", first_is_quick(list(range(1, VERSION))))
+@pytest.mark.parametrize(
+    "old", [1, *others_soak(range(2, VERSION - 1), but=[]), pytest.param(VERSION - 1, marks=pytest.mark.slow)]
+)
 @pytest.mark.seeds(quick=[1], soak=[2, 3])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=named)
 def test_scenario(scenario, old, seed, monkeypatch):
