@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable
 from typing import Any, Protocol, TypeGuard, runtime_checkable
 
-from actonce.core.errors import SinkRefused
+from actonce.core.errors import ConfigError, SinkRefused
 
 Gate = Callable[[], None]
 
@@ -20,15 +20,16 @@ Gate = Callable[[], None]
 class Sink(Protocol):
     """Performs effects on an external service and, if it can, looks them up by key.
 
-    Two attributes are optional. `lookup_lag_s` is how long a performed effect may stay invisible to `lookup`. With
-    `short_key`, the sink gets each key as 32 hex digits.
+    Three attributes are optional. `dedupe_concurrent` declares that the service also deduplicates requests that
+    overlap, as a unique index does, so that an effect in doubt is resent at once. `lookup_lag_s` is how long a
+    performed effect may stay invisible to `lookup`. With `short_key`, the sink gets each key as 32 hex digits.
     """
 
     dedupe_window_s: float
     """How long the service rejects a repeated key: 0 for never, `math.inf` for always."""
     publish_timeout_s: float
     """After this long, no request from a dead replica can still be in flight or in progress. A lookup that finds
-    nothing before then proves nothing, and no key is resent before then.
+    nothing before then proves nothing, and without `dedupe_concurrent` no key is resent before then.
     """
     can_lookup: bool
 
@@ -58,6 +59,20 @@ class Sink(Protocol):
         is started again.
         """
         ...
+
+
+def dedupes_concurrent(sink: Sink) -> bool:
+    """Return the optional attribute `dedupe_concurrent` of any sink."""
+    return getattr(sink, "dedupe_concurrent", False) is True
+
+
+def checked_dedupe_concurrent(declared: object, window_s: float | None, *, window_option: str) -> bool:
+    """Return the option `dedupe_concurrent`. Raises `ConfigError` if it is no bool, or lacks its window."""
+    if not isinstance(declared, bool):
+        raise ConfigError(f"dedupe_concurrent must be True or False, not {declared!r}")
+    if declared and not window_s:
+        raise ConfigError(f"dedupe_concurrent needs {window_option}: how long the service remembers a key")
+    return declared
 
 
 def shorten(key: str) -> str:

@@ -156,6 +156,7 @@ def effect(
     timeout: str | float | None = None,
     refusals: type[Exception] | Iterable[type[Exception]] = (),
     dedupe_window: Duration | None = None,
+    dedupe_concurrent: bool = False,
     lookup_lag: Duration = 0,
     short_key: bool = False,
 ) -> Callable[[_Function], _Function]: ...
@@ -169,6 +170,7 @@ def effect(
     timeout: str | float | None = None,
     refusals: type[Exception] | Iterable[type[Exception]] = (),
     dedupe_window: Duration | None = None,
+    dedupe_concurrent: bool = False,
     lookup_lag: Duration = 0,
     short_key: bool = False,
 ) -> Any:
@@ -185,7 +187,7 @@ def effect(
 
     Args:
         name: the effect's name. It defaults to the function's.
-        on_doubt, lookup, timeout, refusals, dedupe_window, lookup_lag, short_key: as in `Effect`.
+        on_doubt, lookup, timeout, refusals, dedupe_window, dedupe_concurrent, lookup_lag, short_key: as in `Effect`.
 
     Raises:
         ConfigError: an option is invalid, or the marker is on something other than a plain function.
@@ -200,6 +202,7 @@ def effect(
             timeout=timeout,
             refusals=refusals,
             dedupe_window=dedupe_window,
+            dedupe_concurrent=dedupe_concurrent,
             lookup_lag=lookup_lag,
             short_key=short_key,
         )

@@ -45,6 +45,7 @@ class JetStreamSink:
     """Publishes a body as JSON, or as it is if it is bytes. The receipt is `{"stream": ..., "sequence": ...}`."""
 
     can_lookup = False
+    dedupe_concurrent = True
 
     def __init__(
         self,

@@ -28,6 +28,7 @@ from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown, told
 from actonce.core.limit_headers import COOL_S_MAX, PAUSES, exhausted_s
 from actonce.core.naming import as_seconds
 from actonce.core.sending import is_cautious
+from actonce.core.sink import checked_dedupe_concurrent
 from actonce.core.trace_context import current_trace_headers
 from actonce.core.values.payloads import well_formed
 from actonce.sinks import responses
@@ -69,6 +70,8 @@ class HttpSink:
             dict is sent as a form, and with any other that is not JSON, text is sent as it is.
         timeout_s: limit for one whole publish or lookup, including the connection.
         dedupe_window_s: how long the server rejects a repeated key: 0 for never, `math.inf` for always.
+        dedupe_concurrent: the server acts once even if a key is repeated while its first request runs, as Stripe or a
+            unique index does. A post in doubt is then resent at once, and otherwise after `timeout_s`.
         lookup_lag_s: how much longer than `timeout_s` the service may take to show a post to a lookup.
         short_key: send and look up 32 hex digits in place of the key, for a service that limits its length or signs.
         quote_key: True sends the header as a structured field, `"key"` with its quotes, as the IETF draft says. A
@@ -93,6 +96,7 @@ class HttpSink:
         headers: Mapping[str, str] | None = None,
         timeout_s: Duration = 10.0,
         dedupe_window_s: Duration = 0.0,
+        dedupe_concurrent: bool = False,
         lookup_lag_s: Duration = 0.0,
         short_key: bool = False,
         quote_key: bool | None = None,
@@ -108,6 +112,9 @@ class HttpSink:
         self.lookup_url = None if lookup_url is None else checked_url(lookup_url)
         self.can_lookup = lookup_url is not None
         self.dedupe_window_s = as_seconds(dedupe_window_s, name="dedupe_window_s")
+        self.dedupe_concurrent = checked_dedupe_concurrent(
+            dedupe_concurrent, self.dedupe_window_s, window_option="dedupe_window_s"
+        )
         self.publish_timeout_s = as_seconds(timeout_s, name="timeout_s")
         self.lookup_lag_s = as_seconds(lookup_lag_s, name="lookup_lag_s")
         self.short_key = short_key

@@ -61,6 +61,7 @@ class NostrSink:
     """
 
     dedupe_window_s = float("inf")
+    dedupe_concurrent = True
     can_lookup = False
 
     def __init__(

@@ -22,7 +22,7 @@ from actonce.core.files import anchored, lock_file, require_posix, sync_file, un
 from actonce.core.hooks import current_hooks, hooked, name_of
 from actonce.core.naming import as_seconds
 from actonce.core.sending import judged, watching_thread
-from actonce.core.sink import Gate, as_receipt
+from actonce.core.sink import Gate, as_receipt, checked_dedupe_concurrent
 from actonce.core.values.annotations import signature
 from actonce_crdt import Json
 
@@ -33,7 +33,7 @@ class CallableSink:
     """Performs each effect by calling `fn(body, key)`, an async function or a sync one run in a worker thread.
 
     Its JSON-like result, such as a message id, is the receipt. The optional `lookup(key)` is called the same way, and
-    returns None, False or an empty list for "not performed". `lookup_lag_s` and `short_key` are as in `Sink`.
+    returns None, False or an empty list for "not performed". The other options are as in `Sink`.
 
     Any exception from `fn` other than `SinkRefused` counts as `SinkUnknown`, because it may have been raised after the
     effect happened; by default the effect is then not repeated. So does running longer than `publish_timeout_s`. A sync
@@ -47,6 +47,7 @@ class CallableSink:
         *,
         lookup: Callable[[str], Any] | None = None,
         dedupe_window_s: Duration = 0.0,
+        dedupe_concurrent: bool = False,
         publish_timeout_s: Duration = 60.0,
         lookup_lag_s: Duration = 0.0,
         short_key: bool = False,
@@ -59,6 +60,9 @@ class CallableSink:
         if lookup is not None:
             check_call(lookup, "key")
         self.dedupe_window_s = as_seconds(dedupe_window_s, name="dedupe_window_s")
+        self.dedupe_concurrent = checked_dedupe_concurrent(
+            dedupe_concurrent, self.dedupe_window_s, window_option="dedupe_window_s"
+        )
         self.publish_timeout_s = as_seconds(publish_timeout_s, name="publish_timeout_s")
         self.lookup_lag_s = as_seconds(lookup_lag_s, name="lookup_lag_s")
         self.short_key = short_key
@@ -107,6 +111,7 @@ class FileSink:
     """
 
     dedupe_window_s = math.inf
+    dedupe_concurrent = True
     publish_timeout_s = 5.0
     can_lookup = True
 

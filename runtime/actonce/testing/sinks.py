@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from actonce.core.errors import SinkUnknown
-from actonce.core.sink import Gate, Sink, is_stamping, look_up
+from actonce.core.sink import Gate, Sink, dedupes_concurrent, is_stamping, look_up
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +40,7 @@ class RecordingSink:
         loses_answer: Callable[[str], bool],
     ) -> None:
         self.dedupe_window_s = sink.dedupe_window_s
+        self.dedupe_concurrent = dedupes_concurrent(sink)
         self.publish_timeout_s = sink.publish_timeout_s if is_called else 0.0
         self.can_lookup = sink.can_lookup
         self.lookup_lag_s = getattr(sink, "lookup_lag_s", 0.0)

@@ -25,13 +25,13 @@ from actonce.core.errors import (
 from actonce.core.outage_errors import VERDICT
 from actonce.core.sending import Progress, sending
 from actonce.core.settings import Settings
-from actonce.core.sink import RecipientPaused, Sink, is_stamping
+from actonce.core.sink import RecipientPaused, Sink, dedupes_concurrent, is_stamping
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
 from actonce.features.effects.outbox import EffectLog, Plan, Publish, Refuse, Replay, Settle
-from actonce.features.effects.pauses import Pauses
+from actonce.features.effects.pauses import POLL_S_MIN, Pauses, backoff_s
 from actonce.features.effects.restores import Restore, Restores
 from actonce.features.effects.stalls import Stalls
 from actonce.features.steps.functions import may_differ
@@ -103,6 +103,8 @@ class Effect:
     """The packed bodies at hand, by what an intent holds for them."""
     _needs_lookup: bool = False
     """It may have been performed in the history that a restore has lost."""
+    _overlaps: bool = False
+    """This try may overlap an earlier request. It may fail for that very reason, so only its receipt counts."""
     _observed: ObservedPost = field(init=False)
 
     def __post_init__(self) -> None:
@@ -131,6 +133,7 @@ class Effect:
         while True:
             with self.deadline.for_others(services.gate, self.run):
                 plan: Plan = await services.ask(self._prepare)
+            self._overlaps = False
             try:
                 match plan:
                     case Refuse(error):
@@ -170,7 +173,7 @@ class Effect:
             except RecipientPaused as paused:
                 await self._back_off(paused.retry_after_s or 0.0, attempt)
             except (SinkRefused, SinkUnknown) as error:
-                attempt += 1
+                attempt += 0 if self._overlaps else 1
                 await self._pause(error, attempt)
 
     @property
@@ -193,6 +196,7 @@ class Effect:
         progress = self.services.progress.setdefault(self.key, Progress(run.task, claim=claim))
         if progress.claim != claim:  # another replica may have sent it in between
             progress.claim = claim
+            progress.overlap_until = None
             progress.forget_findings()
         return progress
 
@@ -245,7 +249,10 @@ class Effect:
             failure = f"{self.sink_name} refused effect {self.key!r}: {error.reason}" if error.permanent else ""
         if not failure and attempt >= settings.effect_attempts_max:
             failure = f"effect {self.key!r} failed {attempt} times: {error.reason}"
-        if failure:
+        if self._overlaps:
+            left_s = (self._progress.overlap_until or 0.0) - self.services.world.now()
+            asked_s = max(asked_s, backoff_s(self.quiet_s - left_s))
+        elif failure:
             given_up = self.services.outbox.given_up
             doubt = self.in_doubt
             await self.services.wait(lambda reply: given_up(self.run, self.key, in_doubt=doubt, reply=reply))
@@ -300,7 +307,7 @@ class Effect:
 
         def gate() -> None:
             nonlocal left
-            if doubt is not None and not self.sink.can_lookup and not self._is_refused_again(doubt):
+            if doubt is not None and (self._overlaps or not self.sink.can_lookup) and not self._is_refused_again(doubt):
                 raise GateClosed("the sink may have forgotten the key while this waited for it")
             self._leaving()
             mark = object()
@@ -339,8 +346,8 @@ class Effect:
         """Resolve an in-doubt effect by a sink lookup or else by the kind's policy. Return False if it must be resent.
 
         "Absent" is trusted only once no earlier request can still arrive: `publish_timeout_s` after the previous sender
-        stopped. A key is repeated only then too, because many services reject a duplicate only after finishing the
-        first request.
+        stopped. Unless it `_may_overlap`, a key is repeated only then too, because many services reject a duplicate
+        only after finishing the first request.
         """
         sink = self.sink
         world = self.services.world
@@ -352,7 +359,11 @@ class Effect:
                 return True
             if is_quiet:
                 return False
-            if await self._gets_receipt_before(quiet_at):
+        if rule != "skip" and self._may_overlap(doubt, quiet_at):
+            self._overlaps = True
+            return False
+        if sink.can_lookup:
+            if await self._is_found_before(quiet_at, doubt):
                 return True
             had_thread = bool(self._progress.running)
             return await self.find(doubt.body) or await self._outwaits_thread() or had_thread
@@ -372,6 +383,29 @@ class Effect:
         else:
             await self._give_up()
         return True
+
+    def _may_overlap(self, doubt: Settle, quiet_at: float) -> bool:
+        """Whether to resend now, although an earlier request may run until `quiet_at`.
+
+        Each resend begins the wait anew, and a refusal or an "absent" counts only after a whole one. So resends replace
+        only the first wait.
+        """
+        progress = self._progress
+        if not dedupes_concurrent(self.sink) or progress.running or not self._is_refused_again(doubt):
+            return False
+        if progress.overlap_until is None:
+            progress.overlap_until = quiet_at
+        return self.services.world.now() < min(quiet_at, progress.overlap_until)
+
+    async def _is_found_before(self, time: float, doubt: Settle) -> bool:
+        """As `_gets_receipt_before`, and look the effect up at doubling intervals meanwhile."""
+        interval_s = POLL_S_MIN
+        while (due := self.services.world.now() + interval_s) < time:
+            with self.deadline.waiting(), suppress(SinkRefused, SinkUnknown):  # the lookup after the wait decides
+                if await self._gets_receipt_before(due) or await self.find(doubt.body):
+                    return True
+            interval_s *= 2
+        return await self._gets_receipt_before(time)
 
     async def _outwaits_thread(self) -> bool:
         """If the thread of an earlier call still runs, list the doubt, wait for it or an operator, and return True."""

@@ -24,6 +24,7 @@ from actonce.core.sink import (
     RecipientPaused,
     RecipientRefused,
     Sink,
+    dedupes_concurrent,
     is_stamping,
     look_up,
     paused_until,
@@ -65,6 +66,7 @@ class Failover:
         self.sinks = sinks
         self.one_store = one_store
         self._window_s: float | None = None if one_store or len(sinks) == 1 else 0.0
+        self.dedupe_concurrent = all(map(dedupes_concurrent, sinks))
         self.publish_timeout_s = max(sink.publish_timeout_s for sink in sinks)
         self.lookup_lag_s = max(getattr(sink, "lookup_lag_s", 0.0) for sink in sinks)
         asked = [sink.can_lookup for sink in sinks]

@@ -84,6 +84,7 @@ class FunctionSink:
         self._invoke = invoke
         assumed_s = math.inf if options.on_doubt == "resend" and not pauses else 0.0
         self.dedupe_window_s = assumed_s if options.dedupe_window_s is None else options.dedupe_window_s
+        self.dedupe_concurrent = options.dedupe_concurrent
         self.lookup_lag_s = options.lookup_lag_s
         self.short_key = options.short_key
         self.publish_timeout_s = options.timeout_s or 0.0

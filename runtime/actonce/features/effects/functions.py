@@ -24,6 +24,8 @@ from actonce.core.errors import (
     PayloadInvalid,
     SinkError,
     SinkRefused,
+    SinkUnknown,
+    told,
 )
 from actonce.core.outage_errors import VERDICT
 from actonce.core.sending import Progress, judged, watching_thread
@@ -413,6 +415,13 @@ class _Send(api.Effect):
         result = await super()._publish(body, settled, doubt)
         self.services.tell(partial(fenced.returned, self.run, self.key))
         return result
+
+    async def _send(self, body: Json, gate: Callable[[], None]) -> object:
+        outcome = await super()._send(body, gate)
+        if self._overlaps and isinstance(outcome, Failure):
+            reason = f"a resend failed while the first call may still run: {told(outcome.error)}"
+            raise SinkUnknown(reason) from outcome.error
+        return outcome
 
     async def _give_up(self) -> None:
         if self.policy != "raise":

@@ -8,6 +8,7 @@ from typing import Any, Literal, get_args
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
 from actonce.core.naming import as_seconds, key_text, parse_duration_s
+from actonce.core.sink import checked_dedupe_concurrent
 from actonce.features.steps.options import check_step_name
 from actonce.sinks.sink import check_call
 
@@ -37,6 +38,8 @@ class Effect:
         refusals: the classes of errors which prove that nothing has happened, such as a declined card. They reach the
             handler at once in an agent with `on_doubt="pause"`.
         dedupe_window: how long the service remembers `idempotency_key()`. A call in doubt is repeated within it.
+        dedupe_concurrent: the service acts once even if a key is repeated while its first request runs, as Stripe or a
+            unique index does. A call in doubt is then repeated without waiting for `timeout`.
         lookup_lag: how long a performed effect may stay invisible to `lookup`, as in a search index.
         short_key: `idempotency_key()` and the argument of `lookup` are 32 hex digits, which any service accepts.
 
@@ -45,6 +48,7 @@ class Effect:
     """
 
     __slots__ = (
+        "dedupe_concurrent",
         "dedupe_window_s",
         "key",
         "lookup",
@@ -68,6 +72,7 @@ class Effect:
         returns: Any = None,
         refusals: type[Exception] | Iterable[type[Exception]] = (),
         dedupe_window: Duration | None = None,
+        dedupe_concurrent: bool = False,
         lookup_lag: Duration = 0,
         short_key: bool = False,
     ) -> None:
@@ -91,6 +96,9 @@ class Effect:
         self.dedupe_window_s = None if dedupe_window is None else as_seconds(dedupe_window, name="dedupe_window")
         if self.dedupe_window_s is not None and not self.dedupe_window_s >= 0:
             raise ConfigError(f"effect {name!r}: dedupe_window must be a duration, not {dedupe_window!r}")
+        self.dedupe_concurrent = checked_dedupe_concurrent(
+            dedupe_concurrent, self.dedupe_window_s, window_option="dedupe_window"
+        )
         self.lookup_lag_s = parse_duration_s(lookup_lag, allow_zero=True) if lookup_lag else 0.0
         self.short_key = short_key
 

@@ -24,6 +24,7 @@ import anyio
 from actonce.core.errors import EffectFailed, GateClosed, SinkError, SinkRefused, SinkUnknown, storable, told
 from actonce.core.outage_errors import VERDICT, Verdict, call_verdict, outage_wait_s
 from actonce.core.sending import is_cautious
+from actonce.core.sink import dedupes_concurrent
 from actonce.features.effects.api import Effect, EffectServices, log
 from actonce.features.effects.function_sink import Failure
 from actonce.features.effects.outbox import Replay, Settle
@@ -238,7 +239,8 @@ class PausingEffect(Effect):
         progress = self._progress
         if progress.quiet_from is None:
             progress.quiet_from = doubt.quiet_from
-        left_s = progress.quiet_from + self.quiet_s - self.services.world.now()
+        quiet_at = progress.quiet_from + self.quiet_s
+        left_s = quiet_at - self.services.world.now()
         is_running = bool(progress.running)
         generation = progress.generation
         if not progress.is_absent and self._pool.is_backing_off:
@@ -246,9 +248,11 @@ class PausingEffect(Effect):
         if not progress.is_absent and self.sink.can_lookup:
             if await self._is_found(doubt):
                 return True
+            self._overlaps = self._may_overlap(doubt, quiet_at)
+            left_s = 0.0 if is_running or self._overlaps else left_s
             if is_running or left_s > 0 or self._failure or progress.generation != generation:
-                await self._wait(0.0 if is_running else left_s, backs_off=is_running, polls=True)
-            progress.is_absent = True
+                await self._wait(left_s, backs_off=is_running, polls=True)
+            progress.is_absent = not self._overlaps
             if self.run.revoked or self._is_cancelled:
                 await self._wait(0.0)
             self._is_calling = False
@@ -256,6 +260,10 @@ class PausingEffect(Effect):
             progress.is_absent = False
             self.services.tell(partial(self.services.pauses.absent, self.run, self.key))
             return True
+        if self._overlaps:
+            return False
+        if dedupes_concurrent(self.sink):  # no refusal of a resend is trusted here, so a wait would gain nothing
+            left_s = 0.0
         if is_running or not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
             await self._wait(math.inf)
         if left_s > 0 or self._failure:
