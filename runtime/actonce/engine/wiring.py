@@ -85,6 +85,7 @@ from actonce.features.waits.long_loops import warn_of_long_history
 from actonce.features.waits.service import Waits
 from actonce.features.waits.signals import SIGNAL, Signals
 from actonce.guards.autopilot import Autopilot
+from actonce.guards.availability import Availability
 from actonce.guards.electorate import Electorate
 from actonce.guards.fenced import Fenced
 from actonce.guards.guard import Available, Guards
@@ -394,6 +395,14 @@ class Parts:
             membership=self.membership,
             electorate=self.electorate,
             is_guarded=self._needs_grants,
+        )
+        self.availability = Availability(
+            membership=self.membership,
+            electorate=self.electorate,
+            sessions=self.gossip.sessions,
+            kinds=lambda: self.agent.tasks if self.witness is None else self.witness.kinds,
+            is_guarded=self._needs_grants,
+            note=self.note,
         )
         self.available = Available(me=self.me)
         self.keepers = Keepers(
@@ -1013,6 +1022,7 @@ class Parts:
         if self.follow:
             self.ledger.write_ban.register(self.dissemination)
         self.membership.archive_state.register(self.archive_sync)
+        self.membership.suffice.register(self.availability.may_resume_with)
         self.gossip.load.register(self.claims)
         self.gossip.disk.register(self.admission)
         self.admission.pending.register(self.intake.pending_count)
@@ -1107,6 +1117,7 @@ class Parts:
         if self._guarded and not self.follow:
             self.ledger.edit_read.subscribe(self.late_edits.edit_read)
             self.gossip.archive_needed.subscribe(self.late_edits.archive_needed)
+        self.membership.unanswered.subscribe(self.availability.unanswered)
         self.keepers.asking.subscribe(self.gossip.ask_kept)
         self.fenced.granted.subscribe(self.claims.granted)
         self.fenced.lock_lost.subscribe(lambda task: self.claims.changed([task]))

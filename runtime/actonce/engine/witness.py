@@ -47,6 +47,7 @@ class Witness:
         self._retention = retention
         self._leases = leases
         self._heard: dict[str, Declarations] = {}
+        self.kinds = set(agent.tasks)
         self.unguarded = {kind for kind, spec in agent.tasks.items() if spec.guard != "majority"}
         """The task kinds on which it does not vote."""
         if not has_code:
@@ -60,6 +61,7 @@ class Witness:
         guarded = {kind for one in heard for kind in one.retention.keys() - one.unguarded}
         self.unguarded = {kind for one in heard for kind in one.unguarded} - guarded
         kinds = {OTHER_KINDS}.union(*(one.retention for one in heard))
+        self.kinds = kinds - {OTHER_KINDS}
         self._retention.adopt(
             {kind: max(_retention(one, kind) for one in heard) for kind in kinds},
             schedules={schedule: kind for one in heard for schedule, kind in one.schedules.items()},

@@ -8,7 +8,7 @@ The same applies if A was only suspended, long enough for B to give it up: a sus
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 
 from actonce.core.ownership import Member, View
@@ -23,6 +23,7 @@ class Settled(Enum):
     NEW = "first replica of a new mesh"
     PEER = "synced with a settled replica"
     REUNION = "synced with every replica of the last views on disk"
+    MAJORITY = "synced with a majority of the voters, which guard all tasks"
     ALONE = "no replica of the last view came within the time limit: acting as after a partition"
 
 
@@ -46,12 +47,19 @@ class Waited(Enum):
 
 
 def try_settle(
-    me: str, last: View | None, new: bool, peers: Iterable[Peer], since: float, waited: Waited
+    me: str,
+    last: View | None,
+    new: bool,
+    peers: Iterable[Peer],
+    since: float,
+    waited: Waited,
+    suffice: Callable[[Iterable[Peer]], bool] | None = None,
 ) -> Settled | None:
     """How the replica `me`, whose last view on disk is `last`, has caught up; None if it has not yet.
 
     `new` is the user's assertion that no mesh exists yet; it counts only on an empty journal. A peer is synced when it
     is linked, has answered a heartbeat sent after `since`, and we have read everything it had read, and its texts.
+    `suffice` tells whether a guard lets us go on with only these synced peers.
 
     A caught-up peer counts only if it *vouches*. One that caught up from a third replica but has not been admitted by
     it does not know what that replica did meanwhile, and two such peers could catch up from each other. A peer without
@@ -73,6 +81,8 @@ def try_settle(
             reunion |= {member.name for member in peer.view.members | peer.view.lingering}
     if reunion - {me} <= synced.keys() and (synced or waited is not Waited.NOT):
         return Settled.REUNION
+    if synced and waited is not Waited.NOT and suffice is not None and suffice(synced.values()):
+        return Settled.MAJORITY
     return Settled.ALONE if waited is Waited.ENOUGH else None
 
 

@@ -12,7 +12,7 @@ Not promised: that views agree. `ownership` makes disagreeing views safe.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
 from actonce.core.events import Event, Port
@@ -62,6 +62,8 @@ class Membership:
         self.settings = settings
         self.kinds = kinds
         self.archive_state: Port[ArchiveState] = Port()
+        self.suffice: Port[Callable[[Iterable[Peer]], bool]] = Port()
+        """See `try_settle`."""
         self.peers: dict[str, Peer] = {}
         self.settled: Settled | None = None
         self.vouches = False
@@ -91,6 +93,8 @@ class Membership:
         """A view was installed. It must be stored before it is announced."""
         self.unsettled: Event[[]] = Event()
         """This replica must catch up again before it acts."""
+        self.unanswered: Event[[Peer, float]] = Event()
+        """`Peer.unanswered_s` has grown beyond the ordinary, at this time."""
         self._started = self._ticked = self._changed_at = now
         self._active = self._missed = 0.0
         self.denied_at = -math.inf
@@ -163,6 +167,9 @@ class Membership:
         peer = self.hear(name)
         before = peer.condition
         peer.is_ignored = self._keeps_out(peer) and peer.member not in self.view.members
+        # Neither a pause nor the burst of old heartbeats that follows it adds much.
+        gap_s_max = 2 * self.settings.heartbeat_s
+        peer.unanswered_s = 0.0 if beat.echo > peer.echoed else peer.unanswered_s + min(now - peer.wall_at, gap_s_max)
         peer.heartbeat(beat, mine, now)
         if peer.condition != before:  # a blocked loop changes who owns guarded tasks
             self.version += 1
@@ -170,6 +177,8 @@ class Membership:
         for other in sorted(peer.refused):
             self._certain(other)
         self._progress(now)
+        if peer.unanswered_s > gap_s_max:
+            self.unanswered.emit(peer, now)
 
     def integrated(self, clients: tuple[int, ...], mine: Mapping[int, int], now: float) -> None:
         """Our document grew by entries of these client ids."""
@@ -501,7 +510,8 @@ class Membership:
             # Whoever said goodbye before it admitted us has no view with us on its disk: it could come back alone.
             alive = [peer for peer in self.peers.values() if peer.member not in self._dead]
             is_new = self._new and self.may_found
-            self.settled = try_settle(self.me.name, self._last, is_new, alive, self._started, waited)
+            suffice = self.suffice.provider
+            self.settled = try_settle(self.me.name, self._last, is_new, alive, self._started, waited, suffice)
             if self.settled is None:
                 return
             self._note(f"settled: {self.settled.value}")

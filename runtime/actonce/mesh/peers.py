@@ -74,6 +74,11 @@ class Peer:
     """Answered heartbeats since the link came up, or since it was removed from the view."""
     late_since: float = math.inf
     """Our active time since which its answers have been late: see `suspicion`."""
+    unanswered_s: float = 0.0
+    """For how long its heartbeats have kept coming on this link without an answer to a newer one of ours."""
+    disconnections: int = 0
+    """How often we have lately closed its link for that reason, most recently at `disconnected_at`."""
+    disconnected_at: float = -math.inf
     admitted: float = -math.inf
     """Our active time when it became a member."""
     gone_at: float = -math.inf
@@ -209,6 +214,7 @@ class Peer:
     def unlink(self) -> None:
         """The link is gone; what it said stays, and grows old."""
         self.linked = False
+        self.unanswered_s = 0.0
         self.round_trips = 0
         self.their_sent = -math.inf
         self.confirmed = self.contact  # what was not flushed yet never will be: from here on we forget what we lack
