@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from actonce import Agent, Concurrency, Context, Failure, FileSink, ScheduleInvalid
 
-agent = Agent("assistant", replay="exact")
+agent = Agent("assistant", replay="exact", on_doubt="pause")
 agent.sink("chat", FileSink("replies.jsonl"))
 
 

@@ -29,7 +29,7 @@ TURNS_MAX = 10
 FACTS_MAX = 50
 """The newest are told to the model: a prompt that only grows is refused one day, and from then on always."""
 
-agent = Agent("tools", replay="exact")
+agent = Agent("tools", replay="exact", on_doubt="pause")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 agent.quota("model", 60, "1m")
 

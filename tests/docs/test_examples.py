@@ -162,3 +162,13 @@ async def test_another_thread_submits_to_the_embedded_replica():
     async with start(agent) as replica:
         loop = asyncio.get_running_loop()
         assert await asyncio.to_thread(names["submit_from_thread"], replica, loop, "hello") == "hello"
+
+
+def test_the_bank_gets_one_transfer_after_a_lost_answer(run_agent):
+    example = load("effects", without=["not charged", "import stripe", "import psycopg", "import smtplib"])
+    bot = run_agent(example["agent"])
+    bot.lose_answer("post bank")
+    began = bot.now
+    bot.submit("transfer", {"euros": 40}).result()
+    assert bot.posts("bank") == [{"euros": 40}]
+    assert (bot.now - began).total_seconds() < example["agent"].sinks["bank"].publish_timeout_s

@@ -39,13 +39,11 @@ from uuid import uuid4
 import actonce
 from actonce import *
 
-agent = Agent("shop", replay={replay!r}{options})
+agent = Agent("shop", {modes})
 agent.sink("desk", FileSink("desk.jsonl"))
 """
-EXACT_PAGES = ("resume", "deploys", "effects")
-"""Their programs belong to an exact agent."""
-OPTIONS = {"effects": ', on_doubt="pause"'}
-"""Page -> further options of its agent."""
+MODES = 'replay="exact", on_doubt="pause"'
+"""The options of every page's agent, except on the page of older modes."""
 STAND_IN = "async def {0}(*args, **kwargs):\n    return outside({0!r}, args, kwargs)\n"
 CALL = re.compile(r"(\w+)\(.*\)(?: -> (.+)| raises (\w+))?")
 AT_POINT = re.compile(r"> (?:crash|deploy) (.+)")
@@ -61,8 +59,7 @@ class Example:
     language: str
     program: str
     transcript: str
-    replay: str = "lenient"
-    options: str = ""
+    modes: str
 
     def source(self, *, deployed: bool) -> str:
         if self.language != "diff":
@@ -78,9 +75,9 @@ def examples(page: Path) -> list[Example]:
         if language in ("python", "diff"):
             program = (language, content)
         elif language == "text" and content.startswith("> "):
-            replay = "exact" if page.stem in EXACT_PAGES else "lenient"
+            modes = "" if page.stem == "older-modes" else MODES
             name = f"{page.stem}-{len(found) + 1}-{content.split()[2]}"
-            found.append(Example(name, *program, content, replay, OPTIONS.get(page.stem, "")))
+            found.append(Example(name, *program, content, modes))
     return found
 
 
@@ -179,7 +176,7 @@ class Session:
         self.forget_modules()
         first, *named = re.split(r"^# (\w+)\.py\n", self.example.source(deployed=self.is_deployed), flags=re.MULTILINE)
         files = {"bot": first, **dict(zip(named[::2], named[1::2], strict=True))}
-        prelude = PRELUDE.format(replay=self.example.replay, options=self.example.options)
+        prelude = PRELUDE.format(modes=self.example.modes)
         stand_ins = [STAND_IN.format(name) for name in undefined_names(prelude + files["bot"])]
         files["bot"] = "\n".join([prelude, *stand_ins, files["bot"]])
         folder = self.folder / str(len(list(self.folder.iterdir())))

@@ -16,7 +16,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
 from langgraph.types import Command, interrupt
 
-from actonce import Agent, Context, EffectInDoubt
+from actonce import Agent, Context
 from actonce.integrations.langgraph import durable, effect
 
 
@@ -43,13 +43,13 @@ async def call_model(state: MessagesState) -> dict[str, object]:
 
 builder = StateGraph(MessagesState)
 builder.add_node("model", call_model)
-builder.add_node("tools", ToolNode([send_mail], handle_tool_errors=EffectInDoubt))
+builder.add_node("tools", ToolNode([send_mail]))
 builder.add_edge(START, "model")
 builder.add_conditional_edges("model", tools_condition)
 builder.add_edge("tools", "model")
 graph = durable(builder.compile(), quota="llm")
 
-agent = Agent("langgraph", replay="exact")
+agent = Agent("langgraph", replay="exact", on_doubt="pause")
 agent.quota("llm", 500, "1m", tokens=200_000)
 
 
