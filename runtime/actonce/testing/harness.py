@@ -22,6 +22,7 @@ from actonce.engine.queries import Queries
 from actonce.engine.status.blobs import Placeholder
 from actonce.engine.status.steps import finish
 from actonce.features.detector.attempt import watch_handlers
+from actonce.features.detector.patches import warning_patches
 from actonce.features.memory.scopes import scope_of
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.model.agent import Agent, TaskSpec
@@ -81,6 +82,7 @@ class Harness:
         self._schedules = schedules
         self._is_strict = strict
         self._sent: list[Post] = []
+        warning_patches.allow()
         self._replica = HarnessReplica(
             self._adapt(agent),
             settings=settings,

@@ -27,6 +27,7 @@ from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import Snapshot
 from actonce.features.detector import messages
 from actonce.features.detector.graphs import GRAPHS, watch_graphs
+from actonce.features.detector.patches import warning_patches
 from actonce.features.detector.places import Place, places_from
 from actonce.features.detector.uses import AUDITED, Use, blamed, use_of
 from actonce.features.detector.variables import Variables
@@ -54,7 +55,9 @@ def watch_handlers(agent: Agent, report: Callable[[str], None] = log.warning) ->
 def handler_of(run: Run) -> Callable[..., Any]:
     """The function to call for an attempt: its handler, watched if `watch_handlers` has said so."""
     spec = run.spec
-    if GRAPHS in sys.modules:
+    if spec.report is not None:
+        warning_patches.allow()
+    if GRAPHS in sys.modules and warning_patches.are_allowed:
         watch_graphs(spec.kind)
     return spec.handler if spec.report is None else Detector(run, spec.report).watching(spec.handler)
 

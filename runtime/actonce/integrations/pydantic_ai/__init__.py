@@ -1,5 +1,6 @@
 """Runs a PydanticAI agent durably: `Agent(..., capabilities=[ActonceDurability()])`. Needs the extra `pydantic-ai`."""
 
+from actonce.features.detector.patches import warning_patches
 from actonce.integrations.effects import effect
 from actonce.integrations.extras import needs_extra
 
@@ -15,7 +16,7 @@ with needs_extra("pydantic-ai"):
 
 connect()
 record_output_functions()
-warn_of_plain_runs()
+warning_patches.add(warn_of_plain_runs)
 
 __all__ = [
     "ActonceDurability",

@@ -28,6 +28,7 @@ from typing import Any
 
 from actonce.core.errors import ConfigError
 from actonce.core.settings import EAGER_ARCHIVE, LAN
+from actonce.features.detector.patches import warning_patches
 from actonce.features.steps.api import inside
 from actonce.lab.sim import plan as faults
 from actonce.lab.sim.adopt import Adopted, due, importing, left_out, work_of
@@ -318,6 +319,7 @@ def main() -> None:
     os.dup2(2 if job["prints"] else os.open(os.devnull, os.O_WRONLY), 1)  # for what handlers print
     order = Order(**job["order"])
     vars(time)["sleep"] = _sleep
+    warning_patches.allow()
     before = _connections()
     made, make_agent, plan = scenario(order)
     sys.addaudithook(_refuse)  # handlers would make thousands of real calls
