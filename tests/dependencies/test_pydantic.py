@@ -65,6 +65,15 @@ def test_the_recorded_input_of_a_step_lacks_the_fields_that_a_model_hides():
     assert capture(lambda: Login(name="ada", password="sesame")) == {"name": "ada"}
 
 
+def test_the_recorded_input_of_a_step_lacks_the_fields_that_a_pydantic_dataclass_excludes():
+    @pydantic.dataclasses.dataclass
+    class Login:
+        name: str
+        pin: str = Field(exclude=True)
+
+    assert capture(lambda: Login(name="ada", pin="1234")) == {"name": "ada"}
+
+
 class Account(BaseModel):
     cents: int = 0
     _worker: threading.Thread | None = None

@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 
 from actonce.core.errors import storable
+from actonce.core.values.annotations import is_pydantic_model
 from actonce.features.replay.identity import SCALARS
 from actonce_crdt import pack_value
 
@@ -124,7 +125,8 @@ def _fields(value: Any) -> dict[Any, Any] | None:
     cls: Any = type(value)
     if isinstance(value, tuple) and hasattr(cls, "_fields"):
         return dict(zip(cls._fields, value, strict=True))
-    hidden = {name for name, one in getattr(cls, "__pydantic_fields__", {}).items() if one.exclude or not one.repr}
+    declared = cls.model_fields if is_pydantic_model(cls) else getattr(cls, "__pydantic_fields__", {})
+    hidden = {name for name, one in declared.items() if one.exclude or not one.repr}
     if hasattr(cls, "model_computed_fields"):
         dumped = value.model_dump(exclude={*hidden, *cls.model_computed_fields}, warnings=False)
         return dumped if isinstance(dumped, dict) else {"root": dumped}
