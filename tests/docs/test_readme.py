@@ -1,72 +1,213 @@
-"""Runs the agent and the commands of the README. Only the addresses are replaced, by free ports."""
+"""Runs the code and the commands of the README, on free ports, and checks its figures.
 
+`.ci/run` runs its demo and its sample of tests. The pages that it links to have tests of their own.
+"""
+
+import asyncio
+import json
 import os
 import re
+import runpy
 import shlex
 import signal
-import subprocess
+import sys
+import time
+from collections import defaultdict
+from contextlib import ExitStack
 from pathlib import Path
 
+import httpx
 import pytest
 from click.testing import CliRunner
 from tests.docs.pages import blocks, commands
-from tests.processes import Process, Replicas, Terminal
-from tests.release.program import CURRENT
+from tests.processes import WAIT_S, Process, Terminal
 
-from actonce.cli.init import BOT
+from actonce import Agent, CallableSink, HttpSink
 from actonce.cli.main import commands as command_line
 from actonce.lab.processes import free_port
+from actonce.lab.sim.cluster import Cluster, simulate
 
-WEB_APP, *README = blocks(Path(__file__).resolve().parents[2] / "README.md")
-PREFIX = "actonce "
-WAIT_S = 120
+ROOT = Path(__file__).resolve().parents[2]
+README = ROOT / "README.md"
+TEXT = " ".join(README.read_text(encoding="utf-8").split())
+TAKEOVER_S = 2
 
 
-def test_the_first_commands_write_the_script_that_they_start(tmp_path, monkeypatch):
+def block_with(text):
+    (block,) = (block for _, block in blocks(README) if text in block)
+    return block
+
+
+def arguments(block):
+    """Split each command of a block into words, without the program's name."""
+    return [shlex.split(line, comments=True)[1:] for line in commands(block)]
+
+
+def test_it_is_short():
+    assert len(TEXT.split()) <= 1300
+
+
+def test_its_figures_are_those_of_the_benchmarks():
+    def figures(text):
+        ranges = re.findall(r"(\d+\.\d+) \((\d+\.\d+) to (\d+\.\d+)\)", text)
+        return {tuple(round(float(number), 2) for number in numbers) for numbers in ranges}
+
+    assert figures(TEXT)
+    assert figures(TEXT) - figures((ROOT / "benchmarks" / "README.md").read_text(encoding="utf-8")) == set()
+
+
+@pytest.mark.parametrize("point", ["during step model", "after step model", "during post room", "after post room"])
+def test_the_agent_remembers_and_posts_once_through_a_crash(point, run_agent, tmp_path):
+    (tmp_path / "bot.py").write_text(block_with("@agent.poll"))
+    bot = run_agent(runpy.run_path(str(tmp_path / "bot.py"))["agent"], strict=True)
+    bot.crash(at=point)
+    for sender, text in (("ada", "milk"), ("bob", "rice"), ("ada", "tea")):
+        bot.submit("reply", {"from": sender, "text": text}).result()
+    assert [post["text"] for post in bot.posts()] == ["You need milk", "You need rice", "You need milk and tea"]
+
+
+@pytest.mark.slow
+def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
+    ports = defaultdict(free_port)
+
+    def localized(text):
+        return re.sub(r"\b74\d\d\b", lambda found: str(ports[found[0]]), block_with(text))
+
+    (tmp_path / "bot.py").write_text(localized("@agent.poll"))
+    (tmp_path / "main.py").write_text(localized("Replica("))
+    feed, *runs = arguments(localized("actonce feed"))
+    (url, _, message), status = arguments(localized("curl"))
+    expected = re.findall(r'"(You need \w[^"]*)"', TEXT)
+    (safe_status,) = re.findall(r'the status says "(.*?)"', TEXT)
+
+    def answers():
+        return [post["body"]["text"] for post in http.get(url).json() if "from" not in post["body"]]
+
+    def say(text):
+        before = answers()
+        http.post(url, content=text).raise_for_status()
+        room.until("an answer", lambda: answers() != before, WAIT_S)
+
+    def is_safe():
+        time.sleep(0.5)  # A status is too costly for the usual rate of polling.
+        return safe_status in CliRunner().invoke(command_line, status).output
+
+    with httpx.Client(timeout=WAIT_S) as http, ExitStack() as stack:
+        room = stack.enter_context(Process(tmp_path, *feed))
+        room.line("http://")
+        a, _, c = (stack.enter_context(Process(tmp_path, *run)) for run in runs)
+        say(message)
+        room.until(safe_status, is_safe, WAIT_S)
+        a.kill()
+        say(message.replace("milk", "tea"))
+        stack.enter_context(Process(tmp_path, *runs[0]))
+        room.until(safe_status, is_safe, WAIT_S)
+        c.stop(WAIT_S)
+        for _ in range(2):
+            with Process(tmp_path, "main.py", command=[sys.executable]) as program:
+                assert program.ended()[:2] == (0, f"{expected[-1]}\n"), program.tail()
+        assert answers() == expected
+
+
+@pytest.mark.slow
+def test_a_partition_doubles_posts_only_without_the_guard(tmp_path):
+    _, (*bench, plot_option, _) = arguments(block_with("bench convergence"))
+    assert plot_option in CliRunner().invoke(command_line, [*bench, "--help"]).output
+    with Process(tmp_path, *bench, "--seeds=1", "--partition=3s", "--load=5/s", "--json") as process:
+        status, output, errors = process.ended()
+    assert status == 0, errors
+    guards = json.loads(output.splitlines()[-1])["guards"]
+    assert 0 < guards["available"][0]["doubled"] <= guards["available"][0]["tasks"]
+    assert guards["majority"][0]["doubled"] == 0
+
+
+def test_the_web_commands_write_the_script_that_they_start(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    _, init, (_, script) = (shlex.split(line, comments=True) for line in commands(WEB_APP[1]))
-    assert CliRunner().invoke(command_line, init[1:]).exit_code == 0
+    _, init, (script,) = arguments(block_with("init --web"))
+    assert CliRunner().invoke(command_line, init).exit_code == 0
     assert Path(script).is_file()
 
 
 @pytest.mark.slow
-def test_the_first_chat_survives_a_kill(tmp_path, monkeypatch):
+def test_the_terminal_chat_survives_a_kill(tmp_path, monkeypatch):
     monkeypatch.delenv("ACTONCE_AT", raising=False)
-    (_, console), (_, dialogue), (_, handler) = README[:3]
-    init, dev, chat = (shlex.split(line, comments=True)[1:] for line in commands(console))
-    first, first_answer, second, second_answer = re.sub(r"> |Process \d+", "", dialogue).splitlines()
+    init, dev, chat = arguments(block_with("actonce chat"))
+    second_answer = re.escape(" here. You said: hello, then still there?")
     with Process(tmp_path, *init) as process:
         assert process.ended()[0] == 0
-    assert handler in (tmp_path / "bot.py").read_text()
     with Process(tmp_path, *dev, f"--port={free_port(3)}") as replicas:
         replicas.line("dev | ready")
         with Terminal(tmp_path, *chat) as terminal:
-            terminal.enter(first)
-            owner = terminal.expect(rf"Process (\d+){re.escape(first_answer)}")[1]
-            terminal.enter(second)
+            terminal.enter("hello")
+            owner = terminal.expect(r"Process (\d+) here\. You said: hello")[1]
+            terminal.enter("still there?")
             terminal.expect("Process")
             os.kill(int(owner), signal.SIGKILL)
-            terminal.expect(re.escape(second_answer))
+            terminal.expect(second_answer)
             terminal.enter("bye")
-            assert terminal.expect(rf"Process (\d+){re.escape(second_answer)}, then bye")[1] != owner
+            assert terminal.expect(rf"Process (\d+){second_answer}, then bye")[1] != owner
 
 
-@pytest.mark.slow
-def test_three_replicas_of_the_chat_agent_answer_once(tmp_path):
-    (tmp_path / "bot.py").write_text(BOT)
-    lines = [line for _, block in README[1:] for line in commands(block) if line.startswith(PREFIX)]
-    addresses = {}
-    printed = []
-    with Replicas(tmp_path) as replicas:
-        for line in lines:
-            localized = re.sub(r"127\.0\.0\.1:74\d\d", lambda found: addresses.get(found[0], "127.0.0.1:0"), line)
-            words = shlex.split(localized.removeprefix(PREFIX))
-            if started := re.search(r" run .*--name (\w+) --listen (\S+)", line):
-                replicas.run(words)
-                addresses[started[2]] = replicas.addresses[started[1]]
-            else:
-                command = [*CURRENT.command, *words]
-                printed.append(subprocess.check_output(command, env=CURRENT.environment(), text=True, timeout=WAIT_S))
-    assert len(addresses) == len(printed) == 3
-    assert all(output.count("You said: hello") == 1 for output in printed), printed
-    assert not any("hello, then" in output for output in printed), printed
+async def finds_it(key):
+    return "receipt"
+
+
+async def finds_nothing(key):
+    return None
+
+
+async def lose_sender(declaration):
+    """Let a replica vanish in mid-post. Returns the number of requests, and the virtual time until the task ends."""
+    senders = []
+
+    def make_agent(world, feed):
+        async def publish(body, key):
+            senders.append(world.name)
+            await asyncio.sleep(0.2)
+            await world.alive()
+            return "receipt"
+
+        agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+        agent.sink("bank", CallableSink(publish, publish_timeout_s=5, **declaration))
+
+        @agent.task("pay")
+        async def pay(ctx, euros):
+            await ctx.post("bank", euros)
+            ended_at.append(cluster.loop.time())
+
+        return agent
+
+    ended_at = []
+    cluster = Cluster(1, "abc", make_agent, roster=tuple("abc"))
+    cluster.one_host = False
+    for name in cluster.nodes:
+        cluster.start(name, new=name == "a")
+    await asyncio.sleep(5)
+    cluster.submit("a", "pay", 40, "order")
+    assert await cluster.until(lambda: senders, 10)
+    cluster.network.cut({senders[0]}, set("abc") - {senders[0]})
+    cluster.kill(senders[0])
+    lost_at = cluster.loop.time()
+    await cluster.until(lambda: ended_at, 30)
+    return len(senders), ended_at[0] - lost_at if ended_at else None
+
+
+@pytest.mark.parametrize(
+    ("declaration", "requests", "took_s"),
+    [
+        ({"dedupe_window_s": "1d", "dedupe_concurrent": True}, 2, TAKEOVER_S),
+        ({"lookup": finds_it}, 1, TAKEOVER_S),
+        ({"lookup": finds_nothing}, 2, TAKEOVER_S + 5),
+        ({"dedupe_window_s": "1d"}, 2, TAKEOVER_S + 5),
+        ({}, 1, None),
+    ],
+)
+def test_failover_with_an_action_under_way(declaration, requests, took_s):
+    assert f"takes over its tasks in about {TAKEOVER_S} s" in TEXT
+    assert simulate(lambda: lose_sender(declaration)) == (requests, pytest.approx(took_s, abs=0.5))
+
+
+def test_the_timeouts_are_the_defaults():
+    http_s = HttpSink("http://127.0.0.1/posts").publish_timeout_s
+    function_s = CallableSink(lambda body, key: None).publish_timeout_s
+    assert f"{http_s:g} s for `HttpSink` and {function_s:g} s for a function" in TEXT
