@@ -14,7 +14,6 @@ from typing import Any
 import nats.errors
 from nats.aio.client import Client
 from nats.js.errors import APIError
-from nats.protocol.command import pub_cmd
 
 from .nats_credentials import read_credentials
 
@@ -53,7 +52,7 @@ class NatsClient(Client):
 
     def publish_now(self, subject: str, payload: bytes, *, reply: str = "") -> None:
         """Publish without waiting. The caller checks the subjects and the size, and bounds how much it sends."""
-        self._write(pub_cmd(subject, reply, payload))
+        self._write(f"PUB {subject} {reply} {len(payload)}\r\n".encode() + payload + b"\r\n")
 
     async def abort(self) -> None:
         """Close the connection and drop what has not left this process. Never raises, and takes a bounded time."""
@@ -76,8 +75,7 @@ class NatsClient(Client):
         self._write(cmd)
 
     def _connect_command(self) -> bytes:
-        server = self._current_server
-        if server is not None and server.uri.scheme == "tls" and not self._server_info.get("tls_required"):
+        if any(url.scheme == "tls" for url in self.servers) and not self._server_info.get("tls_required"):
             raise nats.errors.Error(WITHOUT_TLS)
         return super()._connect_command()
 

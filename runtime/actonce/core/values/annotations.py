@@ -57,9 +57,14 @@ def is_pydantic_model(annotation: Any) -> bool:
     """Whether this is a model class of pydantic 2."""
     return (
         isinstance(annotation, type)
-        and hasattr(annotation, "__pydantic_validator__")
         and hasattr(annotation, "model_validate")
+        and hasattr(annotation, "model_parametrized_name")  # libraries add the common methods to models of pydantic 1
     )
+
+
+def is_root_model(cls: type) -> bool:
+    """Return whether a class derives from pydantic's `RootModel`."""
+    return getattr(sys.modules.get("pydantic.root_model"), "RootModel", None) in cls.__mro__
 
 
 def is_model(annotation: Any) -> bool:

@@ -17,7 +17,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from pathlib import PurePath
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Literal, Protocol, get_args, get_origin
 from uuid import UUID
 
 import msgspec
@@ -29,6 +29,7 @@ from actonce.core.values.annotations import (
     is_model,
     is_named_tuple,
     is_pydantic_model,
+    is_root_model,
     is_typed_dict,
     is_union,
     signature,
@@ -147,7 +148,7 @@ def conforms(value: Any, annotation: Any) -> bool:
     if is_typed_dict(cls):
         types = field_types(annotation)
         return isinstance(value, dict) and all(conforms(item, types.get(key, Any)) for key, item in value.items())
-    if not isinstance(cls, type) or cls is Any or getattr(cls, "_is_protocol", False):
+    if not isinstance(cls, type) or cls is Any or Protocol in cls.__bases__:
         return True
     accepted = (int, float) if cls is float else _class_of_values(cls)
     return isinstance(value, accepted) and _items_conform(value, annotation)
@@ -426,7 +427,7 @@ def _takes_names(cls: Any) -> bool:
 def _prepare_pydantic(value: Any, cls: Any, path: str) -> Any:
     """Build the fields that pydantic would misread: it takes base64 for UTF-8, and ignores serialization aliases."""
     fields = _misread_fields(cls)
-    if fields and cls.__pydantic_root_model__:
+    if fields and is_root_model(cls):
         return build(value, fields["root"].annotation, path)
     if not fields or not isinstance(value, dict):
         return value

@@ -20,6 +20,7 @@ from typing import Any
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import var_child_runnable_config
+from langgraph.checkpoint.serde.types import RESUME
 from langgraph.types import interrupt
 
 from actonce import EffectInDoubt
@@ -31,7 +32,6 @@ from actonce.integrations.langgraph.values import digest
 SCRATCHPAD = "__pregel_scratchpad"
 RUNTIME = "__pregel_runtime"
 SEND = "__pregel_send"
-RESUME = "__resume__"
 _COUNTERS = ("interrupt_counter", "subgraph_counter", "call_counter")
 REPEATED = ("the question of a finished call",)
 """A skipped call passes this to `interrupt`, and takes its answers unchecked."""

@@ -18,16 +18,17 @@ from langgraph.checkpoint.base import (
     get_checkpoint_metadata,
 )
 from langgraph.checkpoint.base import Checkpoint as CheckpointData
+from langgraph.checkpoint.serde.types import ERROR, INTERRUPT
 
 from actonce import ConfigError
 from actonce.integrations.langgraph.failures import without_url_keys
 from actonce.integrations.langgraph.journal import left
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.records import Checkpoint, Drop, Leaf, Ref, ThreadRecord, Writes
-from actonce.integrations.langgraph.resuming import CALLERS, COMMAND_TASK, INTERRUPT, RETURN, prepare_graph
+from actonce.integrations.langgraph.resuming import CALLERS, COMMAND_TASK, RETURN, prepare_graph
 from actonce.integrations.langgraph.run import RUN_KEY, current_run
 from actonce.integrations.langgraph.session import Session, current_session
-from actonce.integrations.langgraph.thread import ERROR, Thread
+from actonce.integrations.langgraph.thread import Thread
 
 START_PATH = "~__pregel_pull, __start__"
 DELTA_COUNTERS: Final = "counters_since_delta_snapshot"

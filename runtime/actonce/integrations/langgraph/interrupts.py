@@ -15,14 +15,15 @@ from types import FunctionType
 from typing import Any, NamedTuple
 
 from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
 from langgraph.errors import GraphInterrupt
 from langgraph.types import Interrupt, interrupt
 from pydantic import TypeAdapter, ValidationError
 
 from actonce import ConfigError, NonRetryable
-from actonce.integrations.langgraph.calls import REPEATED, RESUME, current_node, number_call, tasks_in, unstored_graph
+from actonce.integrations.langgraph.calls import REPEATED, current_node, number_call, tasks_in, unstored_graph
 from actonce.integrations.langgraph.records import Writes
-from actonce.integrations.langgraph.resuming import COMMAND_TASK, INTERRUPT
+from actonce.integrations.langgraph.resuming import COMMAND_TASK
 from actonce.integrations.langgraph.run import Run, graphs_in
 from actonce.integrations.langgraph.shown import is_as_shown
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs, var_child_runnable_config
+from langgraph.checkpoint.serde.types import INTERRUPT
 from langgraph.constants import START
 from langgraph.types import Command
 
@@ -27,7 +28,6 @@ from actonce.integrations.langgraph.noted_calls import OwnToolNodes, open_log
 from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
-from actonce.integrations.langgraph.resuming import INTERRUPT
 from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
 from actonce.integrations.langgraph.session import current_session
 from actonce.integrations.langgraph.streams import EventTap, check_log_stream, event_handler

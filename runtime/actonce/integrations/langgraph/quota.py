@@ -9,7 +9,7 @@ from typing import Any
 from langchain_core.callbacks import BaseCallbackHandler
 
 from actonce import ConfigError
-from actonce.integrations.langgraph.playback import PLAYBACK
+from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.metering import Meter
 
@@ -31,8 +31,6 @@ class Charges:
 
     def watch(self, call: object, prompt_chars: int, parameters: dict[str, Any]) -> None:
         """A call begins in this context."""
-        if parameters.get("_type") == PLAYBACK:
-            return
         limit = parameters.get("max_completion_tokens") or parameters.get("max_tokens")
         meter = Meter(self._quota, prompt_chars=prompt_chars, max_output_tokens=limit if type(limit) is int else None)
         meter.watch()
@@ -76,6 +74,8 @@ class _Handler(BaseCallbackHandler):
 
 class _Watch(_Handler):
     def on_chat_model_start(self, serialized: Any, messages: Any, *, run_id: object, **options: Any) -> None:
+        if serialized and serialized.get("id") == Playback.lc_id():
+            return
         chars = sum(len(message.text) for prompt in messages for message in prompt)
         self._charges.watch(run_id, chars, options.get("invocation_params") or {})
 

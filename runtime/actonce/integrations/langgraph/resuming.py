@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple
+from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
 
-from actonce.integrations.langgraph.calls import RESUME, RUNTIME, enclosing_work
+from actonce.integrations.langgraph.calls import RUNTIME, enclosing_work
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.thread import Thread
 from actonce.integrations.langgraph.watched import GivenObject
 
 COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
 """The task id under which LangGraph stores the writes of a `Command` input."""
-INTERRUPT = "__interrupt__"
 UNTRACKED = "untracked"
 """The kind of note that holds a write to an `UntrackedValue`."""
 CALLERS = "callers"

@@ -8,6 +8,7 @@ from itertools import dropwhile
 
 import msgspec
 from langgraph.checkpoint.base import writes_sort_key
+from langgraph.checkpoint.serde.types import ERROR
 
 from actonce import Conversation
 from actonce.integrations.langgraph.history import (
@@ -31,7 +32,6 @@ from actonce.integrations.langgraph.records import (
 )
 from actonce.integrations.langgraph.values import Values, digest, needed_nodes
 
-ERROR = "__error__"
 THREADS = "langgraph/threads"
 """The map from the name of each thread's log to its id."""
 SUMMARY_BYTES_MAX = 31 * 1024 * 1024

@@ -18,7 +18,7 @@ _PARAMETERS = {
     "run_internal.tool_execution._invoke_function_tool_with_metadata": ("function_tool", "context", "arguments"),
     "tool.maybe_invoke_function_tool_failure_error_function": ("error",),
     "tool._FunctionToolInvocationResult": ("output", "is_sdk_generated_error"),
-    "tool.FunctionTool": ("_is_agent_tool", "_output_type_adapter"),
+    "tool.FunctionTool": ("_output_type_adapter",),
     "run.get_default_agent_runner": (),
     "run.set_default_agent_runner": ("runner",),
 }

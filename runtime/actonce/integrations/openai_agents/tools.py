@@ -14,6 +14,7 @@ import agents.tool
 import anyio
 from agents import ApplyPatchTool, ComputerTool, CustomTool, FunctionTool, ItemHelpers, LocalShellTool, ShellTool
 from agents.exceptions import ModelBehaviorError, UserError
+from agents.tool import ToolOriginType, get_function_tool_origin
 from agents.tool import _FunctionToolInvocationResult as Invocation
 
 from actonce import ConfigError, Effect, SinkUnknown, Step
@@ -105,9 +106,15 @@ def check_effects(scope: Scope, agent: Any, offered: list[Any]) -> None:
             warn_once(f"effects={unknown} protects nothing: the tools of agent {agent.name!r} are {sorted(tools)}")
 
 
+def _runs_agent(tool: Any) -> bool:
+    """Return whether `Agent.as_tool` has made this tool."""
+    origin = get_function_tool_origin(tool) if isinstance(tool, FunctionTool) else None
+    return origin is not None and origin.type is ToolOriginType.AGENT_AS_TOOL
+
+
 def _is_container(tool: Any) -> bool:
     """Whether this tool may run an agent that has effects."""
-    return bool(getattr(tool, "_is_agent_tool", False) or getattr(tool, _UNRECORDED, False))
+    return _runs_agent(tool) or bool(getattr(tool, _UNRECORDED, False))
 
 
 async def recorded_invocation(
@@ -165,7 +172,7 @@ async def _invocation(
     is_container = _is_container(tool)
     state = scope.state_of(tool_context.context)
     if scope.recording_tool is not None or (is_container and not is_listed):
-        inner = replace(scope, keys=keys, is_reserved=tool._is_agent_tool, keeps_events=True)
+        inner = replace(scope, keys=keys, is_reserved=_runs_agent(tool), keeps_events=True)
         watching = state.unrecorded(keys.key) if scope.recording_tool is None else state.watching_effects()
         with entered(inner), tool_call(keys.key), watching:
             return await (invoke() if is_container else _inner_invocation(scope, keys.key, invoke, tool, tool_context))

@@ -18,6 +18,7 @@ from actonce.core.values.annotations import (
     field_types,
     is_named_tuple,
     is_pydantic_model,
+    is_root_model,
     is_typed_dict,
     is_union,
 )
@@ -101,7 +102,7 @@ def _sample_pydantic(cls: Any, depth: int) -> Any:
         for name, field in cls.model_fields.items()
         if field.is_required() or get_origin(field.annotation) is Literal
     }
-    if cls.__pydantic_root_model__:
+    if is_root_model(cls):
         return fields.get("root")
     return {cls.model_fields[name].alias or name: value for name, value in fields.items()}
 

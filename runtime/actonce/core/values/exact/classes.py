@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 
 import msgspec
 
-from actonce.core.values.annotations import bare, field_types, is_model, is_pydantic_model, is_union
+from actonce.core.values.annotations import bare, field_types, is_model, is_pydantic_model, is_root_model, is_union
 from actonce.core.values.exact.notes import ROOT, Field, Outline
 from actonce.core.values.restoring import conforms
 
@@ -28,6 +28,7 @@ class ModelClass:
     def __init__(self, cls: Any) -> None:
         self.cls = cls
         self.is_pydantic = is_pydantic_model(cls)
+        self._is_root = is_root_model(cls)
         self.validates = hasattr(cls, "__pydantic_validator__")
         """Whether making an instance checks its fields, so that it may hold anything that its validators returned."""
         if self.is_pydantic:
@@ -54,7 +55,7 @@ class ModelClass:
         cls = self.cls
         if issubclass(cls, msgspec.Struct):
             yield from zip(cls.__struct_fields__, cls.__struct_encode_fields__, strict=True)
-        elif getattr(cls, "__pydantic_root_model__", False):
+        elif self._is_root:
             yield "root", ROOT
         else:
             for name in self._declared if self.is_pydantic else [field.name for field in dataclasses.fields(cls)]:
@@ -117,7 +118,7 @@ class ModelClass:
         made = object.__new__(cls)
         if self.is_pydantic:
             object.__setattr__(made, "__pydantic_fields_set__", set())
-            if not cls.__pydantic_root_model__:
+            if not self._is_root:
                 object.__setattr__(made, "__pydantic_extra__", {} if self.allows_extras else None)
                 object.__setattr__(made, "__pydantic_private__", None)
             if cls.__private_attributes__:
@@ -178,7 +179,7 @@ def _hooks(cls: Any) -> Iterator[Any]:
         hook = getattr(cls, name, None)
         if hook is not None and not str(getattr(hook, "__module__", "")).startswith("pydantic"):
             yield hook
-    if getattr(cls, "__pydantic_custom_init__", False) and not getattr(cls, "__pydantic_root_model__", False):
+    if getattr(cls, "__pydantic_custom_init__", False) and not is_root_model(cls):
         yield cls.__init__
     decorators = getattr(cls, "__pydantic_decorators__", None)
     for kind in _VALIDATORS:
