@@ -13,11 +13,12 @@ import dataclasses
 import functools
 import importlib
 import inspect
+import itertools
 import re
 import sys
 import textwrap
 import typing
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -25,9 +26,11 @@ import click
 import msgspec.json
 
 import actonce
+from actonce.channels import Channel
 from actonce.cli.groups import SectionedOptions
 from actonce.cli.main import commands
 from actonce.core.http_protocol import MSGPACK
+from actonce.features.memory.api import MemoryView
 from actonce.server.http.api import TABLE
 from actonce.server.http.bodies import object_schema
 from actonce.server.http.responses import Error, LimitReached
@@ -41,6 +44,7 @@ WIDTH = 120
 
 PUBLIC_MODULES = (
     "actonce",
+    "actonce.loop",
     "actonce.channels",
     "actonce.matrix",
     "actonce.jetstream",
@@ -78,14 +82,19 @@ ADAPTER_MEMBERS = (
     "quota_limits",
     "from_thread",
 )
-CONTEXTS = (actonce.Context, actonce.SyncContext)
-SHARES_METHODS_OF = {
-    "Client": "Replica",
-    "SyncClient": "Replica",
-    "ClientHandle": "Handle",
-    "SyncClientHandle": "Handle",
+SINKS = ("CallableSink", "Failover", "FileSink", "HttpSink", "JetStreamSink", "MatrixSink", "NostrSink")
+SHARES_METHODS_OF: dict[str, type] = {
+    "Client": actonce.Replica,
+    "SyncClient": actonce.Client,
+    "ClientHandle": actonce.Handle,
+    "SyncClientHandle": actonce.Handle,
+    "SyncContext": actonce.Context,
+    "Conversation": MemoryView,
+    "Matrix": Channel,
+    **dict.fromkeys(SINKS, actonce.Sink),
 }
-"""What these classes inherit is described once, under the other class."""
+"""What these classes have in common with the other class is described once, under that one."""
+ONLY_REFERS = re.compile(r"(As|See) `[\w.]+`(; blocks[^.]*)?\.")
 
 VALUES = {
     "actonce.Duration": 'Type alias for seconds as a number, a `timedelta`, or text such as `"1h30m"`: see '
@@ -93,6 +102,7 @@ VALUES = {
     "actonce.Json": "Type alias for `None`, `bool`, `int`, `float`, `str`, `bytes`, and lists, tuples and string-keyed "
     "dicts of these.",
     "actonce.__version__": "The installed version, as a string.",
+    "actonce.loop.Tool": "Type alias for an async function that takes `ctx`, and then the model's arguments.",
     "actonce.matrix.Message": "Type alias for a Matrix message payload, a `dict`.",
 }
 """Descriptions of the exported objects that cannot carry a docstring."""
@@ -115,7 +125,7 @@ CREATED_BY_RUNTIME = {
 SPECIAL_METHODS = {
     f"__{name}__" for name in ("aenter", "aexit", "contains", "delitem", "getitem", "iter", "len", "setitem", "str")
 }
-SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):")
+SECTION = re.compile(r"(Args|Attributes|Raises):")
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -156,6 +166,10 @@ def paragraph(text: str, first: str = "", rest: str = "") -> str:
 
 def bullet(text: str) -> str:
     return paragraph(text, first="- ", rest="  ")
+
+
+def names_in_code(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 def fence(code: str, language: str = "") -> str:
@@ -212,7 +226,11 @@ def methods(cls: type) -> dict[str, tuple[Function, str]]:
     """Return each method's definition and the module that holds it, inherited methods last."""
     found: dict[str, tuple[Function, str]] = {}
     for base in own_bases(cls):
-        declared = {node.name: (node, base.__module__) for node in definition(base).body if isinstance(node, Function)}
+        declared = {
+            node.name: (node, base.__module__)
+            for node in definition(base).body
+            if isinstance(node, Function) and f"{node.name}.setter" not in map(ast.unparse, node.decorator_list)
+        }
         found |= {name: method for name, method in declared.items() if name not in found}
     return found
 
@@ -227,6 +245,18 @@ def fields(cls: type) -> Iterator[tuple[str, ast.AnnAssign, str]]:
                     yield node.target.id, node, docstring
                 case _:
                     yield node.target.id, node, ""
+
+
+def attribute(node: ast.AnnAssign) -> str:
+    """Format an attribute with its default, in place of the `field(...)` call that declares that."""
+    declared = f"{ast.unparse(node.target)}: {ast.unparse(node.annotation)}"
+    match node.value:
+        case ast.Call(func=ast.Name(id="field"), keywords=keywords):
+            options = {one.arg: ast.unparse(one.value) for one in keywords}
+            if "default_factory" in options:
+                return f"{declared} = {options['default_factory']}()"
+            return f"{declared} = {options['default']}" if "default" in options else declared
+    return ast.unparse(node)
 
 
 def default_value(node: ast.expr, module: str) -> str:
@@ -263,13 +293,15 @@ def signature(node: Function, module: str, class_name: str = "") -> str:
     """Format a function, a property or, given `class_name`, a constructor."""
     returns = ast.unparse(node.returns).replace("TaskHandle", "Handle") if node.returns else "Any"
     if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
-        return fence(f"{node.name}: {returns}", "python")
+        return f"{node.name}: {returns}"
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
+    if awaited := re.fullmatch(r"Coroutine\[Any, Any, (.+)\]", returns):
+        keyword, returns = "async def", awaited[1]
     head = f"{class_name}(" if class_name else f"{keyword} {node.name}("
     tail = ")" if class_name else f") -> {returns}"
     shown = parameters(node.args, module)
     line = head + ", ".join(shown) + tail
-    return fence(line if len(line) <= WIDTH else "\n".join([head, *(f"    {one}," for one in shown), tail]), "python")
+    return line if len(line) <= WIDTH else "\n".join([head, *(f"    {one}," for one in shown), tail])
 
 
 def exports(module_name: str) -> dict[str, Any]:
@@ -330,10 +362,8 @@ def api_blocks() -> Iterator[str]:
         yield from class_blocks(cls, cls.__name__, constructor=False)
     yield "## For adapters"
     yield "These members of `ctx` serve code that connects an agent framework."
-    for cls in CONTEXTS:
-        yield f"### Adapter members of `{cls.__name__}`"
-        for member in ADAPTER_MEMBERS:
-            yield from member_blocks(cls.__name__, *methods(cls)[member])
+    members = methods(actonce.Context)
+    yield from member_blocks("Context", [members[member] for member in ADAPTER_MEMBERS])
 
 
 def memory_classes() -> dict[str, type]:
@@ -348,7 +378,7 @@ def memory_classes() -> dict[str, type]:
 def function_blocks(function: Any) -> Iterator[str]:
     node = definition(function)
     assert isinstance(node, Function)
-    yield signature(node, function.__module__)
+    yield fence(signature(node, function.__module__), "python")
     yield markdown(ast.get_docstring(node))
 
 
@@ -357,10 +387,10 @@ def class_blocks(cls: type, name: str, *, constructor: bool) -> Iterator[str]:
     yield markdown(ast.get_docstring(definition(cls)))
     if constructor and "__init__" in members:
         node, module = members["__init__"]
-        yield signature(node, module, class_name=name)
+        yield fence(signature(node, module, class_name=name), "python")
         yield markdown(ast.get_docstring(node))
     attributes = [
-        bullet(f"`{ast.unparse(node)}`" + (f": {docstring}" if docstring else ""))
+        bullet(f"`{attribute(node)}`" + (f": {docstring}" if docstring else ""))
         for base in reversed(own_bases(cls))
         for _, node, docstring in fields(base)
     ]
@@ -368,24 +398,46 @@ def class_blocks(cls: type, name: str, *, constructor: bool) -> Iterator[str]:
         generated = dataclasses.is_dataclass(cls) or issubclass(cls, tuple)
         yield "Constructor arguments and attributes:" if constructor and generated else "Attributes:"
         yield "\n".join(attributes)
+    public = [one for one in members if one in SPECIAL_METHODS or not one.startswith(("_", "test_"))]
     if other := SHARES_METHODS_OF.get(name):
-        shared = [
-            one for one in methods(getattr(actonce, other)) if one in members.keys() - vars(cls) and one[0] != "_"
-        ]
-        links = ", ".join(f"[`{one}`](#{other.lower()}{one})" for one in shared)
-        yield paragraph(f"As in `{other}`{', but blocking' if name.startswith('Sync') else ''}: {links}.")
-        members = {member: method for member, method in members.items() if member not in shared}
-    if cls in CONTEXTS:
-        members = {member: members[member] for member in (*BOT_MEMBERS, *members) if member not in ADAPTER_MEMBERS}
-    for member, (node, module) in members.items():
-        if member in SPECIAL_METHODS or not member.startswith(("_", "test_")):
-            yield from member_blocks(name, node, module)
+        originals = methods(other)
+        shared = [one for one in public if one in originals and repeats(members[one][0], originals[one][0])]
+        anchor = "ctxmemory" if other is MemoryView else other.__name__.lower()
+        blocking = ", but without `await`" if name.startswith("Sync") else ""
+        if shared:
+            yield paragraph(f"As in [`{other.__name__}`](#{anchor}){blocking}: {names_in_code(shared)}.")
+        public = [one for one in public if one not in shared]
+    if cls is actonce.Context:
+        public = [one for one in dict.fromkeys([*BOT_MEMBERS, *public]) if one not in ADAPTER_MEMBERS]
+    if operators := [one for one in public if one in SPECIAL_METHODS and not ast.get_docstring(members[one][0])]:
+        yield paragraph(f"It supports {names_in_code(operators)}.")
+    yield from member_blocks(name, [members[one] for one in public if one not in operators])
 
 
-def member_blocks(class_name: str, node: Function, module: str) -> Iterator[str]:
-    yield f"#### `{class_name}.{node.name}`"
-    yield signature(node, module)
-    yield markdown(ast.get_docstring(node))
+def argument_names(node: Function) -> list[str]:
+    return [one.arg for one in ast.walk(node.args) if isinstance(one, ast.arg)]
+
+
+def repeats(node: Function, original: Function) -> bool:
+    """Whether a method has the arguments of the original, and its docstring adds nothing."""
+    docstring = ast.get_docstring(node) or ""
+    adds_nothing = docstring in (ast.get_docstring(original) or "") or ONLY_REFERS.fullmatch(docstring) is not None
+    return adds_nothing and argument_names(node) == argument_names(original)
+
+
+def member_blocks(class_name: str, members: list[tuple[Function, str]]) -> Iterator[str]:
+    """List the members that one paragraph describes, and then give each of the others a section."""
+    items, sections = [], []
+    for node, module in members:
+        code, docstring = signature(node, module), ast.get_docstring(node) or ""
+        name = f"{class_name}.{node.name}"
+        if "\n" in code or "\n\n" in docstring or (class_name == "Context" and node.name in BOT_MEMBERS):
+            sections += [f"#### `{name}`", fence(code, "python"), markdown(docstring)]
+        else:
+            code = re.sub(rf"(def )?\b{node.name}\b", name, code, count=1)
+            items.append(bullet(f"`{code}`" + (f": {docstring}" if docstring else "")))
+    yield "\n".join(items)
+    yield from sections
 
 
 # errors.md
@@ -415,7 +467,7 @@ def error_blocks() -> Iterator[str]:
     for cls in errors:
         if "__init__" in vars(cls):
             node, module = methods(cls)["__init__"]
-            yield signature(node, module, class_name=cls.__name__)
+            yield fence(signature(node, module, class_name=cls.__name__), "python")
 
 
 # settings.md
@@ -458,6 +510,9 @@ def setting(preset: str, name: str) -> str:
 
 # cli.md
 
+CommandPath = tuple[str, ...]
+CONNECTION_OPTIONS = [one for one in commands.commands["report"].params if isinstance(one, click.Option)]
+
 
 def cli_blocks() -> Iterator[str]:
     yield markdown(commands.help)
@@ -467,48 +522,77 @@ def cli_blocks() -> Iterator[str]:
     )
     names = sorted(commands.commands)
     yield paragraph("Commands: " + ", ".join(f"[`{name}`](#actonce-{name})" for name in names) + ".")
-    shared = shared_options()
-    yield "## Shared options"
+    yield "## Connection options"
     yield "Commands that contact a running replica take these options."
-    yield "\n".join(shared)
-    for name in names:
-        yield from command_blocks(commands.commands[name], ("actonce", name), shared)
+    yield "\n".join(map(describe, CONNECTION_OPTIONS))
+    homes = option_homes()
+    for path, command in subcommands(commands, ("actonce",)):
+        yield from command_blocks(command, path, homes)
 
 
-def shared_options() -> dict[str, str]:
-    """Map the description of each option that most commands take to its flag."""
-    flags = ("--at", "--secret-file", "--token-file", "--json")
-    options = [option for option in commands.commands["status"].params if isinstance(option, click.Option)]
-    return {describe(option): option.opts[0] for option in options if option.opts[0] in flags}
+def subcommands(group: click.Group, path: CommandPath) -> Iterator[tuple[CommandPath, click.Command]]:
+    for name in sorted(group.commands):
+        command = group.commands[name]
+        yield (*path, name), command
+        if isinstance(command, click.Group):
+            yield from subcommands(command, (*path, name))
 
 
-def command_blocks(command: click.Command, path: tuple[str, ...], shared: dict[str, str]) -> Iterator[str]:
+def visible_options(command: click.Command) -> list[click.Option]:
+    return [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
+
+
+def option_homes() -> dict[str, CommandPath]:
+    """Map the description of each option to the one command under which it is printed."""
+    homes: dict[str, CommandPath] = {}
+    preferred = [(("actonce", name), commands.commands[name]) for name in ("run", "tasks", "pause")]
+    for path, command in itertools.chain(preferred, subcommands(commands, ("actonce",))):
+        for option in visible_options(command):
+            homes.setdefault(describe(option), path)
+    return homes
+
+
+def command_blocks(command: click.Command, path: CommandPath, homes: dict[str, CommandPath]) -> Iterator[str]:
     yield f"{'#' * len(path)} `{' '.join(path)}`"
     # click caches a command's help option, so it must be built with the names that the real CLI uses.
     context = click.Context(command, **commands.context_settings)
-    yield fence(" ".join([*path, *command.collect_usage_pieces(context)]))
+    if any(isinstance(one, click.Argument) for one in command.params):
+        yield fence(" ".join([*path, *command.collect_usage_pieces(context)]))
     yield markdown(command.help)
-    if isinstance(command, SectionedOptions):
-        for heading, options in command.option_sections(context).items():
+    options = visible_options(command)
+    connection = [one for one in options if describe(one) in map(describe, CONNECTION_OPTIONS)]
+    by_home: dict[CommandPath, list[click.Option]] = {path: []}
+    for option in options:
+        if option not in connection:
+            by_home.setdefault(homes[describe(option)], []).append(option)
+    own = by_home.pop(path)
+    references = list(option_references(by_home, connection))
+    if own and isinstance(command, SectionedOptions):
+        yield "The variable of `--max-open-tasks` is `ACTONCE_MAX_OPEN_TASKS`, and likewise for the other options."
+        yield "\n".join(references)
+        for heading, section in command.option_sections(context).items():
             yield f"{'#' * len(path)}# {heading} options"
-            yield option_list([option for option in options if option in command.params], shared)
+            yield "\n".join(describe(one, implies_variable=True) for one in section if one in own)
     else:
-        yield option_list(command.params, shared)
-    yield markdown(command.epilog)
-    if isinstance(command, click.Group):
-        for name in sorted(command.commands):
-            yield from command_blocks(command.commands[name], (*path, name), shared)
+        yield "\n".join([*map(describe, own), *references])
+    # The subcommands of a group have their own examples.
+    if not isinstance(command, click.Group) and command.epilog != f"Example: {' '.join(path)}":
+        yield markdown(command.epilog)
 
 
-def option_list(params: list[click.Parameter], shared: dict[str, str]) -> str:
-    options = [describe(option) for option in params if isinstance(option, click.Option) and not option.hidden]
-    lines = [option for option in options if option not in shared]
-    if flags := [f"`{shared[option]}`" for option in options if option in shared]:
-        lines.append(bullet(", ".join(flags) + ": see [shared options](#shared-options)."))
-    return "\n".join(lines)
+def option_references(by_home: dict[CommandPath, list[click.Option]], connection: list[click.Option]) -> Iterator[str]:
+    """Name the options of a command that are described elsewhere, with a link to that place."""
+    for home, options in by_home.items():
+        flags = names_in_code(one.opts[0] for one in options)
+        yield bullet(f"{flags}: as for [`{' '.join(home[1:])}`](#{'-'.join(home)}).")
+    if len(connection) == len(CONNECTION_OPTIONS):
+        yield "- All [connection options](#connection-options)."
+    elif connection:
+        flags = names_in_code(one.opts[0] for one in connection)
+        yield bullet(f"{flags}: see [connection options](#connection-options).")
 
 
-def describe(option: click.Option) -> str:
+def describe(option: click.Option, *, implies_variable: bool = False) -> str:
     usage = ", ".join([*option.opts, *option.secondary_opts])
     if isinstance(option.type, click.Choice) and not option.metavar:
         usage += " " + "|".join(map(str, option.type.choices))
@@ -521,7 +605,8 @@ def describe(option: click.Option) -> str:
         notes.append(f"Default: {option.show_default}.")
     elif option.show_default and isinstance(option.default, str | int | float):
         notes.append(f"Default: `{option.default}`.")
-    if option.envvar:
+    usual_variable = "ACTONCE_" + option.opts[0].removeprefix("--").replace("-", "_").upper()
+    if option.envvar and not (implies_variable and option.envvar == usual_variable):
         notes.append(f"Environment variable: `{option.envvar}`.")
     return bullet(f"`{usage}`: " + " ".join(notes))
 
@@ -530,12 +615,26 @@ def describe(option: click.Option) -> str:
 
 ANSWER_KEYS_MAX = 8
 """The keys of a larger answer are left to OpenAPI."""
+LISTED_UNDER = {
+    **dict.fromkeys(("Agui", "Ai_sdk", "Ai_sdk_messages", "Browser", "Completions"), "Chats"),
+    "Bulk": "Tasks",
+    "Cells": "Monitoring",
+    "User_chats": "Users",
+}
+"""The subjects whose few routes join the table of another."""
 
 
 def route_blocks() -> Iterator[str]:
-    yield "Required fields are bold. `/openapi.json` has the full schemas, for client generators and API browsers."
-    for subject in dict.fromkeys(route.subject for route in TABLE.routes if route.is_listed):
-        rows = [route_row(route) for route in TABLE.routes if route.subject == subject and route.is_listed]
+    yield paragraph(
+        "Any one of a route's scopes is enough. *Conversation* and *user* stand for an "
+        "[end user's token](../operations/tokens.md#tokens-for-end-users) that opens that conversation or that user's "
+        "chats. Required fields are bold. `/openapi.json` has the full schemas, for client generators and API browsers."
+    )
+    tables: dict[str, list[str]] = {}
+    for route in TABLE.routes:
+        if route.is_listed:
+            tables.setdefault(LISTED_UNDER.get(route.subject, route.subject), []).append(route_row(route))
+    for subject, rows in tables.items():
         yield f"### {subject}"
         yield "\n".join(["| Route | Scope | Purpose | Answer |", "|---|---|---|---|", *rows])
     users: dict[tuple[str, str], list[str]] = {}
@@ -550,9 +649,9 @@ def route_blocks() -> Iterator[str]:
 
 
 def route_row(route: Route) -> str:
-    scope = " or ".join(f"`{one}`" for one in route.scopes or ()) or "any token"
-    scope += ", or the conversation's token" if route.reach is not None else ""
-    scope += ", or the user's token" if route.managed_reach is not None else ""
+    scope = names_in_code(route.scopes or ()) or "any token"
+    scope += ", *conversation*" if route.reach is not None else ""
+    scope += ", *user*" if route.managed_reach is not None else ""
     purpose = f"{route.summary}." + (describe_body(route) if route.body not in (None, bytes) else "")
     cells = [f"`{route.method} {route.shown_path}`", scope if route.needs_token else "no token", purpose]
     return "| " + " | ".join([*cells, describe_answers(route)]) + " |"

@@ -22,6 +22,25 @@ def test_every_exported_name_is_documented() -> None:
     assert set(actonce.__all__) <= documented
 
 
+def section(page: str, heading: str, until: str) -> str:
+    return PAGES[page].partition(f"# `{heading}`\n")[2].partition(until)[0]
+
+
+def test_each_command_names_all_its_options() -> None:
+    connection = "".join(map(reference.describe, reference.CONNECTION_OPTIONS))
+    for path, command in reference.subcommands(reference.commands, ("actonce",)):
+        text = section("cli.md", " ".join(path), until="# `actonce").replace("All [connection options]", connection)
+        flags = {option.opts[0] for option in reference.visible_options(command)}
+        assert flags <= set(re.findall(r"`(-[\w-]+)", text)), path
+
+
+def test_a_class_names_the_members_that_it_shares_with_another() -> None:
+    exported = {name: thing for module in reference.PUBLIC_MODULES for name, thing in reference.exports(module).items()}
+    for name in reference.SHARES_METHODS_OF:
+        named = re.findall(r"[`.](\w+)", section("api.md", name, until="\n### "))
+        assert {one for one in reference.methods(exported[name]) if one[0] != "_"} <= set(named), name
+
+
 def test_the_pages_do_not_depend_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "40")
     assert reference.pages() == PAGES
