@@ -119,9 +119,12 @@ def blob_refs(record: Record) -> tuple[bytes, ...]:
 
 def all_blob_refs(records: Iterable[Record]) -> set[bytes]:
     """The digests of the blobs that any of these records refers to."""
-    values = [value_of(record) for record in records if (value_of := VALUE_FIELDS.get(type(record))) is not None]
-    refs = [parse_ref(value) for value in values if value[:1] == _MARKER]
-    return {digest for ref in refs if ref is not None for digest in ref.blobs}
+    found: set[bytes] = set()
+    for record in records:
+        value_of = VALUE_FIELDS.get(type(record))
+        if value_of is not None and value_of(record)[:1] == _MARKER:
+            found.update(blob_refs(record))
+    return found
 
 
 def same_value(one: bytes, other: bytes) -> bool:

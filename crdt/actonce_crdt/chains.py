@@ -14,7 +14,7 @@ from itertools import islice, repeat
 from msgspec import Struct
 
 from .buckets import Buckets, Table, width_for
-from .hashing import feed
+from .hashing import CHUNK_BYTES, feed
 from .indexes import EntryId
 from .updates import Delta
 from .wire import varint
@@ -73,7 +73,7 @@ class Chains:
                 hashes.popleft()
             self.count -= gone
         fresh = _entry_hashes(log, delta.entries)
-        added += [Entry((client, clock), log, data) for clock, data in enumerate(delta.entries, delta.first)]
+        added += map(Entry, zip(repeat(client), range(delta.first, delta.end)), repeat(log), delta.entries)
         self.sum = (self.sum + sum(fresh)) % _DIGEST_MODULUS
         self.count += len(fresh)
         self._file(client, log, hashes, fresh)
@@ -185,8 +185,12 @@ def _entry_hashes(log: str, entries: Iterable[bytes]) -> list[int]:
     # A log name holds no NUL, so that the pair is read in one way only.
     begun = blake2b(log.encode() + b"\0", digest_size=DIGEST_BYTES)
     found: list[int] = []
+    from_bytes = int.from_bytes
     for data in entries:
         hashed = begun.copy()
-        feed(hashed, data)
-        found.append(int.from_bytes(hashed.digest(), "big"))
+        if len(data) <= CHUNK_BYTES:
+            hashed.update(data)
+        else:
+            feed(hashed, data)
+        found.append(from_bytes(hashed.digest()))
     return found

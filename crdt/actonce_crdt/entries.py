@@ -410,24 +410,24 @@ def decode(data: bytes) -> Record:
     try:
         record: _Known = _read(data)
         if _write(record) == data and len(data) <= ENTRY_BYTES_MAX:
-            _check_left(record, len(data))
+            # The checks that msgspec cannot express.
+            if not check.short_name_is_valid(record.author):
+                check.name("author", record.author)
+            for field, checked in _LEFT[type(record)]:
+                checked(field, getattr(record, field))
+            if len(data) > check.KEY_BYTES_MAX:
+                _check_text_bytes(record)
             return record
     except _REFUSALS:
         pass
     return _decode_by_rules(data)
 
 
-def _check_left(record: _Known, size: int) -> None:
-    """Run the checks that msgspec cannot express, on a decoded record of `size` bytes."""
-    kind = type(record)
-    if not check.short_name_is_valid(record.author):
-        check.name("author", record.author)
-    for field, checked in _LEFT[kind]:
+def _check_text_bytes(record: _Known) -> None:
+    """Check the lengths of a record's texts in bytes. Msgspec has counted their characters."""
+    check.key("key", record.key)
+    for field, checked in _LEFT_OF_LONG[type(record)]:
         checked(field, getattr(record, field))
-    if size > check.KEY_BYTES_MAX:
-        check.key("key", record.key)
-        for field, checked in _LEFT_OF_LONG[kind]:
-            checked(field, getattr(record, field))
 
 
 def _decode_by_rules(data: bytes) -> Record:

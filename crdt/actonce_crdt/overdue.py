@@ -24,7 +24,7 @@ _NOTHING: Mapping[EntryId, Record] = {}
 class TaskIndex(Index[TaskState]):
     """The task index. It also tracks which tasks are late under the current floors."""
 
-    __slots__ = ("_below", "_flipped", "_late", "_unfinished", "floors", "late", "unfinished", "watcher")
+    __slots__ = ("_below", "_flipped", "_late", "_pending", "_unfinished", "floors", "late", "unfinished", "watcher")
 
     def __init__(self) -> None:
         super().__init__(task.lift, task.join, task.records, task.absorb)
@@ -39,16 +39,45 @@ class TaskIndex(Index[TaskState]):
         self._below: dict[str, None] = {}  # at least the tasks whose first `Task` entry is late and does not count
         self._flipped: dict[str, None] = {}  # tasks that became late, or are not any more, because of a floor
         self.watcher: Callable[[str], None] | None = None
+        self._pending: dict[str, None] | None = None  # during a batch, the tasks whose state has changed
 
     def add(self, entry_id: EntryId, record: Record) -> None:
-        if self.floors and (record.key in self._late or self._may_be_late(record)):
-            self.entries.setdefault(record.key, {})[entry_id] = record
-            self.fold(record.key)
-        else:
-            super().add(entry_id, record)
+        key = record.key
+        self.entries.setdefault(key, {})[entry_id] = record
+        if self.floors and (key in self._late or self._may_be_late(record)):
+            self.fold(key)
+            return
+        known = self._states.get(key, _NO_STATE)
+        after = self._absorb(known, record)
+        if after is not known:
+            self.put(key, after)
 
     def put(self, key: str, after: TaskState | None) -> None:
-        super().put(key, after)
+        if after is None:
+            self._states.pop(key, None)
+        else:
+            self._states[key] = after
+        if self._pending is None:
+            self._track(key, after)
+        else:
+            self._pending[key] = None
+
+    def __enter__(self) -> None:
+        """Begin a batch: see `State.batch`."""
+        self._pending = {}
+
+    def __exit__(self, *error: object) -> None:
+        self._track_pending()
+        self._pending = None
+
+    def _track_pending(self) -> None:
+        if self._pending:
+            for key in self._pending:
+                self._track(key, self._states.get(key))
+            self._pending.clear()
+
+    def _track(self, key: str, after: TaskState | None) -> None:
+        """Tell the watcher of a task's new state, and update `unfinished`."""
         if self.watcher is not None:
             self.watcher(key)
         if after is None or after.task is None or after.done is not None:
@@ -67,17 +96,15 @@ class TaskIndex(Index[TaskState]):
         """
         key = record.key
         known = self._states.get(key)
-        match record:
-            case Task() if key not in self._below:
-                at = known.reopen.stamp if known is not None and known.reopen is not None else 0
-                is_over = known is not None and known.done is not None
-                return not is_over and not horizon.passes(key, record.stamp, at, self.floors)
-            case Done() if key not in self._below:
-                return known is not None and known.reopen is not None  # which may void it
-            case Task() | Done() | Reopen():
-                return True
-            case _:
-                return False
+        if key in self._below:
+            return type(record) in (Task, Done, Reopen)
+        if type(record) is Task:
+            at = known.reopen.stamp if known is not None and known.reopen is not None else 0
+            is_over = known is not None and known.done is not None
+            return not is_over and not horizon.passes(key, record.stamp, at, self.floors)
+        if type(record) is Done:
+            return known is not None and known.reopen is not None  # which may void it
+        return type(record) is Reopen
 
     def fold(self, key: str) -> None:
         """Join the entries of a task anew. Of one without an outcome, what is late does not count."""
@@ -116,6 +143,7 @@ class TaskIndex(Index[TaskState]):
         if floors == self.floors:
             return
         self.floors = floors
+        self._track_pending()
         for key in dict.fromkeys([*self._below, *horizon.not_passing(self._unfinished.values(), floors)]):
             before = self._states.get(key)
             late = self._late.get(key)

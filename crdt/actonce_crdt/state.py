@@ -6,6 +6,7 @@ appear as *late*: see `overdue`. Entries that a seal leaves out are present, but
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any
@@ -154,6 +155,9 @@ class State:
         """Task id -> what was asked for below a floor, and has no other outcome: a live, read-only view."""
         self.unfinished: Mapping[str, Unfinished] = self._tasks.unfinished
         """Task id -> what the next floor must keep of it: a live, read-only view."""
+        self.batch: AbstractContextManager[None] = self._tasks
+        """Within `with state.batch`, `unfinished` and the watcher lag behind. They catch up at its end, once for each
+        task, so a task that arrives with its outcome is never listed as unfinished. Batches do not nest."""
         self.effects: Mapping[str, EffectState] = self._effects.states
         """Effect key -> state: a live, read-only view."""
         self.steps: Mapping[str, Step] = self._steps.states

@@ -162,26 +162,25 @@ def join(a: TaskState, b: TaskState) -> TaskState:
 
 def absorb(state: TaskState, record: TaskRecord) -> TaskState:
     """`join(state, lift(record))`, and `state` itself where that is equal to it: an entry changes one field."""
-    match record:
-        case Task():
-            task = least(state.task, record, _task_order)
-            return state if task is state.task else replace(state, task=task)
-        case Claim():
-            claim = greatest(state.claim, record, claim_order)
-            return state if claim is state.claim else replace(state, claim=claim)
-        case Done() if state.reopen is None:
-            done = greatest(state.done, record, done_order)
-            return state if done is state.done else replace(state, done=done)
-        case Waiting():
-            waiting = greatest(state.waiting, record, _waiting_order)
-            return state if waiting is state.waiting else replace(state, waiting=waiting)
-        case Grant():
-            if voter_of(record) not in map(voter_of, state.grants):
-                return replace(state, grants=tuple(sorted((*state.grants, record), key=voter_of)))
-            grants = each_greatest(state.grants, (record,), voter_of, _grant_order)
-            return state if grants == state.grants else replace(state, grants=grants)
-        case _:
-            return join(state, lift(record))
+    # No `match`: each class pattern that fails calls the structs' metaclass.
+    if type(record) is Task:
+        task = least(state.task, record, _task_order)
+        return state if task is state.task else replace(state, task=task)
+    if type(record) is Claim:
+        claim = greatest(state.claim, record, claim_order)
+        return state if claim is state.claim else replace(state, claim=claim)
+    if type(record) is Done and state.reopen is None:
+        done = greatest(state.done, record, done_order)
+        return state if done is state.done else replace(state, done=done)
+    if type(record) is Waiting:
+        waiting = greatest(state.waiting, record, _waiting_order)
+        return state if waiting is state.waiting else replace(state, waiting=waiting)
+    if type(record) is Grant:
+        if voter_of(record) not in map(voter_of, state.grants):
+            return replace(state, grants=tuple(sorted((*state.grants, record), key=voter_of)))
+        grants = each_greatest(state.grants, (record,), voter_of, _grant_order)
+        return state if grants == state.grants else replace(state, grants=grants)
+    return join(state, lift(record))
 
 
 def records(state: TaskState) -> list[TaskRecord]:

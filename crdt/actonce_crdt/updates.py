@@ -211,9 +211,13 @@ def _read_values(cursor: Cursor, count: int, entry_bytes_max: int) -> list[bytes
         size = data[pos + 1]
         pos += 2
         if size >= 0x80:
-            cursor.pos = pos - 1
-            size = cursor.varint(entry_bytes_max)
-            pos = cursor.pos
+            high = data[pos]
+            size = size & 0x7F | high << 7
+            pos += 1
+            if not 0 < high < 0x80 or size > entry_bytes_max:  # not a valid size of two bytes
+                cursor.pos = pos - 2
+                size = cursor.varint(entry_bytes_max)
+                pos = cursor.pos
         elif not size or size > entry_bytes_max:
             raise Malformed("an empty entry" if not size else f"an entry of more than {entry_bytes_max} bytes")
         end = pos + size

@@ -12,6 +12,8 @@ from actonce_crdt.step import READ_SUFFIX, READS
 
 from .entries import Proposal
 
+_MAY_BE_SPENT = frozenset({Proposal, Step})
+
 
 def as_published(part: Proposal) -> Proposal:
     """Return the entry that marks this part as published. Every replica derives the same bytes."""
@@ -27,6 +29,8 @@ def join_parts(a: Proposal, b: Proposal) -> Proposal:
 
 def spent_parts(records: Collection[Record]) -> set[Record]:
     """Find the proposals and recorded reads of a task that no run can need again, whatever arrives later."""
+    if _MAY_BE_SPENT.isdisjoint(map(type, records)):
+        return set()
     parts = {record for record in records if type(record) is Proposal}
     if [record for record in records if type(record) is Done and record.ok and not record.how]:
         reads = [one for one in records if type(one) is Step and one.name[: len(READS)] == READS]
