@@ -143,6 +143,10 @@ class ArchiveReader(Protocol):
         """The stored checksum of each of these keys that has a row."""
         ...
 
+    def small_rows(self, keys: Sequence[str], size_max: int) -> dict[str, tuple[bytes, bytes]]:
+        """The stored checksum and data of each of these keys whose row has at most `size_max` bytes of data."""
+        ...
+
     def changes(self, after: int, limit: int) -> list[RowChange]:
         """The rows whose change number is above `after`, in that order."""
         ...

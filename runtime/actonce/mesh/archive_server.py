@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from msgspec.msgpack import Encoder
 
+from actonce.core.archive import RowChange
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
 from actonce.mesh.session import PeerSession
@@ -28,10 +27,12 @@ class ArchiveServer:
         self._membership = membership
 
     def list_changes(self, session: PeerSession, request: ListChanges, *, catching_up: bool) -> None:
-        """Send a page of the change feed, once the rows behind every update that we have sent are on disk."""
+        """Send a page of the change feed. The last one waits until the rows behind all our updates are on disk."""
 
-        def send() -> None:
-            changes = self._archive.changes(request.after, request.limit)
+        def read() -> list[RowChange]:
+            return self._archive.changes(request.after, request.limit)
+
+        def send(changes: list[RowChange]) -> None:
             head = self._archive.head
             current = self._membership.vouches or (self._ledger.read_only and self._archive.exists and not catching_up)
             page = Changes(
@@ -42,33 +43,34 @@ class ArchiveServer:
                 complete=head.complete,
                 authoritative=head.complete and current,
             )
-            session.send(page)
+            _send_if_idle(session, page)
 
-        self._when_committed(session, send)
+        committed = read()
+        if len(committed) < request.limit and self._archive.has_uncommitted:
+            self._world.journal.append([], lambda: send(read()))
+        else:
+            send(committed)
 
     def fetch_rows(self, session: PeerSession, request: FetchRows) -> None:
         """Send rows, once they are on our disk: they may hold entries of ours that nobody may hear of before that."""
         rows: list[tuple[str, bytes]] = []
         room = min(request.budget, REPLY_BYTES_MAX)
         handled = 0
-        for key in request.keys:
+        for key, data in zip(request.keys, self._archive.data_of(request.keys), strict=True):
             handled += 1
-            row = self._archive.get(key)
-            if row is not None:
-                rows.append((key, row.data))
-                room -= len(row.data)
+            if data is not None:
+                rows.append((key, data))
+                room -= len(data)
             if room <= 0:
                 break
         reply = ArchiveRows(request.request, _pack(rows), handled, self._ledger.retention.horizon)
-        self._when_committed(session, lambda: session.send(reply))
-
-    def _when_committed(self, session: PeerSession, send: Callable[[], object]) -> None:
-        def send_if_idle() -> None:
-            busy = session.backlog or session.link.queued_bytes > REPLY_BYTES_MAX
-            if session.is_live(session) and not busy:  # else the peer asks again
-                send()
-
-        if self._archive.has_uncommitted:
-            self._world.journal.append([], send_if_idle)
+        if set(request.keys).isdisjoint(self._archive.uncommitted_keys()):
+            _send_if_idle(session, reply)
         else:
-            send_if_idle()
+            self._world.journal.append([], lambda: _send_if_idle(session, reply))
+
+
+def _send_if_idle(session: PeerSession, reply: Changes | ArchiveRows) -> None:
+    busy = session.backlog or session.link.queued_bytes > REPLY_BYTES_MAX
+    if session.is_live(session) and not busy:  # else the peer asks again
+        session.send(reply)

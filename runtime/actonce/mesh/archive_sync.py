@@ -11,6 +11,10 @@ journal. Until then we are behind that peer, and neither catch up on it nor coun
 
 One request is under way at a time, so no row is fetched from two peers. Its size follows the link's speed, so that
 heartbeats are never long behind it.
+
+**The next page is listed ahead**, beside that request, so each merge of rows is followed directly by a request for
+more. Two replicas that copy from each other then merge at the same time. With a listing in between, each would wait
+for the other's merge. The last page is never taken from such a listing, since it must be recent.
 """
 
 from __future__ import annotations
@@ -23,6 +27,7 @@ from itertools import islice
 
 from msgspec import MsgspecError
 from msgspec.msgpack import Decoder
+from msgspec.structs import replace
 
 from actonce.core.archive import ARCHIVE_VERSION, RowChange
 from actonce.core.settings import Settings
@@ -60,7 +65,9 @@ BUDGET_BYTES_MIN = 16 * 1024
 BUDGET_BYTES_FIRST = 64 * 1024
 BYTES_PER_CHANGE = 128
 """A generous guess at one line of the feed, to size a page by the same budget."""
-REQUEST_KEY_CHARS_MAX = 8 * 1024
+REQUEST_KEY_CHARS_MIN = 8 * 1024
+REPLY_BYTES_PER_KEY_CHAR = 16
+"""Above that minimum, the room for keys in a request grows with the budget. It stays well within one frame."""
 DRIFT_S = 60.0
 """Two idle archives that differ for this long have drifted apart, and the peer's feed is listed again."""
 RELIST_S = 6 * 3600.0
@@ -101,6 +108,14 @@ class _Feed:
     """Whether the page was requested after the held update arrived."""
     missing: deque[str] = field(default_factory=deque)
     listed: int = 0
+    ahead_request: int | None = None
+    """The number of the request for the page after `page`."""
+    ahead: Changes | None = None
+    """Its answer, unless that is the last page."""
+
+    @property
+    def page_limit(self) -> int:
+        return min(PAGE_KEYS_MAX, self.budget // BYTES_PER_CHANGE)
 
     @property
     def journal(self) -> str:
@@ -203,6 +218,13 @@ class ArchiveSync:
 
     # Time
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether rows are being fetched, or have yet to be."""
+        if self._request is not None or self._archive.incomplete:
+            return True
+        return any(feed.held is not None or self._is_due(feed) for feed in self._feeds.values())
+
     def tick(self) -> None:
         """Announce changes, give up a stalled request, and send the next one."""
         if not self._feeds:
@@ -302,12 +324,17 @@ class ArchiveSync:
         feed.page_releases = feed.held is not None
         feed.page_news = feed.news.number if feed.news is not None else 0
         after = self._archive.head.cursors.get(feed.journal, 0)
-        limit = min(PAGE_KEYS_MAX, feed.budget // BYTES_PER_CHANGE)
-        feed.session.send(ListChanges(self._begin(feed).number, after, limit))
+        feed.session.send(ListChanges(self._begin(feed).number, after, feed.page_limit))
+
+    def _list_ahead(self, feed: _Feed) -> None:
+        """Ask for the page after the current one. If the answer is late or lost, `_list` asks again."""
+        self._requests += 1
+        feed.ahead_request = self._requests
+        feed.session.send(ListChanges(self._requests, feed.page_last, feed.page_limit))
 
     def _fetch(self, feed: _Feed, keys: tuple[str, ...], *, repair: bool = False) -> None:
         request = self._begin(feed)
-        request.keys = _shorten(keys)
+        request.keys = _shorten(keys, max(REQUEST_KEY_CHARS_MIN, feed.budget // REPLY_BYTES_PER_KEY_CHAR))
         request.repair = repair
         feed.session.send(FetchRows(request.number, request.keys, feed.budget))
 
@@ -335,7 +362,10 @@ class ArchiveSync:
                     self._urgent_until = self._world.now() + self._urgent_s
                     self._server.fetch_rows(session, message)
                 case Changes() if (request := self._answered(feed, message.request)) and not request.keys:
+                    self._request = None
                     self._take_changes(feed, message)
+                case Changes() if message.request == feed.ahead_request and not message.end:
+                    feed.ahead = message
                 case ArchiveRows() if (request := self._answered(feed, message.request)) and request.keys:
                     self._take_rows(request, message)
                 case ArchiveRows() if feed.page is not None and message.request > feed.page.request:
@@ -355,13 +385,14 @@ class ArchiveSync:
 
     def _take_changes(self, feed: _Feed, page: Changes) -> None:
         changes = [RowChange(*change) for change in _read_changes(page.changes)]
-        self._request = None
         feed.page = page
         feed.page_last = changes[-1].number if changes else self._archive.head.cursors.get(feed.journal, 0)
         feed.missing = deque(self._archive.differing(changes))
         feed.listed += len(changes)
         if not feed.missing:
             self._finish_page(feed, page)
+        elif not page.end:
+            self._list_ahead(feed)
 
     def _take_rows(self, request: _Request, reply: ArchiveRows) -> None:
         feed = request.feed
@@ -417,6 +448,7 @@ class ArchiveSync:
         self._archive.move_cursor(feed.journal, feed.page_last)
         if not page.end:
             self._report_progress(feed, page)
+            self._take_page_ahead(feed)
             return
         feed.read_to = feed.page_news
         feed.read_to_end = True
@@ -431,6 +463,13 @@ class ArchiveSync:
             apply()
         elif not page.complete or not self._archive.head.complete:
             feed.retry_at = self._world.now() + self._stall_s
+
+    def _take_page_ahead(self, feed: _Feed) -> None:
+        ahead = feed.ahead
+        feed.ahead = feed.ahead_request = None
+        if ahead is not None:
+            # Renumbered, so that no late answer for the previous page passes for rows of this one.
+            self._take_changes(feed, replace(ahead, request=self._requests))
 
     def _complete_if_possible(self) -> None:
         feeds = self._feeds.values()
@@ -452,11 +491,11 @@ class ArchiveSync:
             self._note(f"copying the archive of {feed.session.name}: {checked}, {fetched / 1e6:,.0f} MB")
 
 
-def _shorten(keys: tuple[str, ...]) -> tuple[str, ...]:
-    """As many of the keys as fit into one small frame; at least one."""
+def _shorten(keys: tuple[str, ...], chars_max: int) -> tuple[str, ...]:
+    """As many of the keys as fit into so many characters; at least one."""
     size = 0
     for count, key in enumerate(keys):
         size += len(key)
-        if count and size > REQUEST_KEY_CHARS_MAX:
+        if count and size > chars_max:
             return keys[:count]
     return keys

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any, TypeVar
+
+from msgspec import Struct
 
 from actonce.core.archive import (
     ARCHIVE_VERSION,
@@ -37,6 +40,7 @@ from actonce.storage.archive_rows import (
     make_row,
     memory_key,
     read_contents,
+    row_checksum,
     subject,
 )
 from actonce.storage.open_tasks import task_digest
@@ -48,6 +52,9 @@ PAGE_ROWS = 64
 """Rows that a listing reads from the disk at a time."""
 FIRST_PAGE_ROWS = 2
 """Pages start with this size and grow, because many readers want only the first row."""
+
+SMALL_ROW_BYTES = 16 * 1024
+"""`data_of` reads larger rows one by one, so it holds at most 1 MiB that its caller may not want."""
 
 OPEN_PAGE_MAX = 512
 """As `PAGE_ROWS`, for the index of open rows."""
@@ -62,8 +69,7 @@ rolled back must not give out a number twice."""
 _Result = TypeVar("_Result")
 
 
-@dataclass(frozen=True, slots=True)
-class _Uncommitted:
+class _Uncommitted(Struct, frozen=True):
     """A write, or without a row a deletion, that has not reached the disk yet."""
 
     row: ArchiveRow | None
@@ -85,6 +91,8 @@ class Archive:
         self._on_disk = bool(head)
         self._uncommitted: dict[str, _Uncommitted] = {}
         self._batch: dict[str, _Uncommitted] = {}
+        self._not_on_disk: frozenset[str] = frozenset()
+        """Filled only within `expecting`."""
         self._links: list[ArchiveRow] = []
         self._open_tasks: tuple[OpenTask, ...] | None = None
         self._last_old_number = self.head.number
@@ -134,7 +142,7 @@ class Archive:
         pending = self._uncommitted.get(key)
         if pending is not None:
             return pending.row
-        row = self._read(self._world.archive.get, key) if self._on_disk else None
+        row = self._read(self._world.archive.get, key) if self._on_disk and key not in self._not_on_disk else None
         return self._verified(row) if row is not None else None
 
     def by_state(
@@ -309,6 +317,32 @@ class Archive:
             row = self._uncommitted[key].row
             ours[key] = row.checksum if row is not None else b""
         return [change.key for change in changes if ours.get(change.key) != change.checksum]
+
+    def data_of(self, keys: Sequence[str]) -> Iterator[bytes | None]:
+        """Yield the data of the row that `get` returns for each key, with few queries. Only the engine may call it."""
+        for start in range(0, len(keys), PAGE_ROWS):
+            page = keys[start : start + PAGE_ROWS]
+            small = self._read(self._world.archive.small_rows, page, SMALL_ROW_BYTES) if self._on_disk else {}
+            for key in page:
+                checksum, data = small.get(key, (b"", b""))
+                if key not in self._uncommitted and checksum == row_checksum(key, data):
+                    yield data
+                else:
+                    row = self.get(key)
+                    yield row.data if row is not None else None
+
+    @contextmanager
+    def expecting(self, keys: Sequence[str]) -> Iterator[None]:
+        """Find out at once which of these keys the disk lacks, so that `get` needs no query for them.
+
+        Only the engine may call it, within one turn: a row that is written meanwhile then stays uncommitted.
+        """
+        stored = self._read(self._world.archive.checksums, keys) if self._on_disk else {}
+        self._not_on_disk = frozenset(keys).difference(stored)
+        try:
+            yield
+        finally:
+            self._not_on_disk = frozenset()
 
     def _read(self, query: Callable[..., _Result], *arguments: Any) -> _Result:
         try:

@@ -93,14 +93,19 @@ class RowInvalid(ValueError):
     """The data is not what `make_row` writes."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Contents:
-    """The entries of one row."""
+    """The entries of one row. Treat it as immutable."""
 
     entries: Mapping[bytes, Record | None] = field(default_factory=dict)
     """Each encoded entry with its record; None where this version cannot read it."""
     damaged_at: int = 0
     """The stamp at which the row was found damaged; 0 if no entry is missing."""
+    records: list[Record] = field(init=False, compare=False, repr=False)
+    """The entries that this version can read."""
+
+    def __post_init__(self) -> None:
+        self.records = [record for record in self.entries.values() if record is not None]
 
     @property
     def incomplete(self) -> bool:
@@ -116,11 +121,6 @@ class Contents:
     def of(cls, records: Iterable[Record]) -> Contents:
         """The contents for these records."""
         return cls({encode(record): record for record in records})
-
-    @property
-    def records(self) -> list[Record]:
-        """The entries that this version can read."""
-        return [record for record in self.entries.values() if record is not None]
 
     @property
     def blobs(self) -> tuple[bytes, ...]:
@@ -199,18 +199,23 @@ def read_contents(data: bytes) -> Contents:
         damaged_at, *items = _unpack(data)
     except (MsgspecError, ValueError) as error:
         raise RowInvalid(f"not an archive row: {error}") from None
-    entries = {item: _decode(item) for item in items if isinstance(item, bytes)}
+    entries = _decode(items)
     if not isinstance(damaged_at, int) or not 0 <= damaged_at < 2**63 or len(entries) != len(items):
         raise RowInvalid("an archive row is a stamp followed by distinct entries")
     return Contents(entries, damaged_at)
 
 
-def _decode(data: bytes) -> Record | None:
-    try:
-        record = decode(data)
-    except EntryInvalid:
-        return None
-    return None if type(record) is Unknown else record
+def _decode(items: Iterable[int | bytes]) -> dict[bytes, Record | None]:
+    entries: dict[bytes, Record | None] = {}
+    for item in items:
+        if type(item) is bytes:
+            try:
+                record = decode(item)
+            except EntryInvalid:
+                entries[item] = None
+            else:
+                entries[item] = None if type(record) is Unknown else record
+    return entries
 
 
 def make_row(key: str, contents: Contents) -> ArchiveRow:
@@ -239,7 +244,7 @@ def _task_row(key: str, contents: Contents) -> ArchiveRow:
         state=label,
         stamp=task.task.stamp if task.task is not None else contents.newest,
         flags=int(flags),
-        effects=",".join(effect_label(effects[name]) for name in sorted(effects)),
+        effects=",".join([effect_label(effects[name]) for name in sorted(effects)]),
         checksum=row_checksum(key, data),
         data=data,
         link=link_of(task),
@@ -350,7 +355,7 @@ def check_belongs(key: str, contents: Contents) -> None:
     task = subject(key) if is_task_key(key) else None
     for record in contents.records:
         if task is not None:
-            belongs = _EMPTY.task_of(record) == task or isinstance(record, Receipt | Doubt)
+            belongs = type(record) in (Receipt, Doubt) or _EMPTY.task_of(record) == task
         else:
             belongs = isinstance(record, MemoryRecord) and memory_key(record.key) == key
         if not belongs:

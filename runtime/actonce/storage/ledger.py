@@ -22,7 +22,7 @@ from actonce.core.journal import Row
 from actonce.core.world import World, nothing
 from actonce.storage import gc_pause
 from actonce.storage.archive import Archive
-from actonce.storage.archive_rows import check_belongs, erasure_in, is_task_key, read_contents, subject
+from actonce.storage.archive_rows import Contents, check_belongs, erasure_in, is_task_key, read_contents, subject
 from actonce.storage.batching import Batch
 from actonce.storage.dormant import DormantTasks
 from actonce.storage.eraser import Eraser
@@ -45,6 +45,7 @@ from actonce_crdt import (
     Document,
     Done,
     Doubt,
+    Entry,
     EntryId,
     EntryInvalid,
     Erase,
@@ -598,15 +599,9 @@ class Ledger:
             check_belongs(key, contents)
         self.expiry.review_pins()
         keys: list[str] = []
-        for key, contents in parsed:
-            if not is_task_key(key) and (erasure := erasure_in(contents)) is not None:
-                self.eraser.learn(erasure)
-            if any(type(record) is Done and not record.ok for record in contents.entries.values()):
-                self.residency.load(subject(key))
-                self._failed.append(subject(key))
-            repairs = key in self.archive.incomplete
-            if repairs or not (is_task_key(key) and self.expiry.may_forget(subject(key), contents)):
-                keys += self.residency.merge(key, contents, horizon)
+        with self.archive.expecting([key for key, _ in parsed]):
+            for key, contents in parsed:
+                keys += self._merge_row(key, contents, horizon)
         keys += self.residency.drop_superseded()
         for key, contents in parsed:
             if is_task_key(key) and (self.archive.head.has_erasures or has_stub(contents.records)):
@@ -619,6 +614,19 @@ class Ledger:
         self.changed.emit(self._with_loaded(keys))
         if self.eraser.news:
             self.erasure_read.emit()
+
+    def _merge_row(self, key: str, contents: Contents, horizon: int) -> list[str]:
+        """Join one row with ours, unless it has expired here. Returns the entry keys that changed."""
+        if is_task_key(key):
+            task = subject(key)
+            if [record for record in contents.records if type(record) is Done and not record.ok]:
+                self.residency.load(task)
+                self._failed.append(task)
+            if key not in self.archive.incomplete and self.expiry.may_forget(task, contents):
+                return []
+        elif (erasure := erasure_in(contents)) is not None:
+            self.eraser.learn(erasure)
+        return self.residency.merge(key, contents, horizon)
 
     def integrate(self, update: bytes, beside: Sequence[Row] = (), *, may_skip: bool = False) -> None:
         """Take an update of a peer; what came `beside` it goes to the disk together with it.
@@ -665,38 +673,9 @@ class Ledger:
         """
         keys: dict[str, None] = {}
         progress: dict[str, None] = {}
-        wall = self._world.wall()
-        add = self.state.add
-        newest = 0
-        limit = self.clock.limit(wall)
         version = self.state.mesh_version
-        added: list[Record] = []
-        for entry in change.added:
-            try:
-                record = decode(entry.data)
-            except EntryInvalid:
-                self._unread[entry.id] = entry.data
-                keys.update(dict.fromkeys(self.unreadable.add(entry.id, entry.data)))
-                continue  # it stays in the document, so that digests agree; it means nothing to any replica
-            if type(record) is Unknown:
-                keys.update(dict.fromkeys(self.unreadable.add(entry.id, entry.data)))
-            stamp = record.stamp
-            if stamp > newest:
-                newest = stamp
-            if stamp > limit and not self._follows_a_turn(record):
-                self.drifted[record.author] = max(stamp, self.drifted.get(record.author, 0))
-            if not replayed:
-                self.residency.prepare(record)
-            is_progress = type(record) in _PROGRESS or (type(record) is Grant and self._is_expected(record))
-            add(entry.id, record)
-            added.append(record)
-            if type(record) is Done and not record.ok and not replayed:
-                self._failed.append(record.key)
-            if not is_progress:
-                keys[record.key] = None
-            elif record.key not in keys or type(record) is not Grant:
-                progress[record.key] = None
-        self.clock.observe(newest, wall)
+        with self.state.batch:
+            added = self._add_entries(change.added, keys, progress, replayed=replayed)
         for record in added:  # after the loop above, since its proposal may be in a later chain
             if type(record) is Cell and record.task and record.key.startswith("t:"):
                 self.edit_read.emit(record)
@@ -735,6 +714,44 @@ class Ledger:
         if flipped := self.state.take_flipped():
             keys.update(dict.fromkeys(flipped))
         return list(keys), list(progress)
+
+    def _add_entries(
+        self, entries: Iterable[Entry], keys: dict[str, None], progress: dict[str, None], *, replayed: bool
+    ) -> list[Record]:
+        """Add entries to the state, and their keys to `keys` or `progress`. Returns the records that were decoded."""
+        wall = self._world.wall()
+        add = self.state.add
+        newest = 0
+        limit = self.clock.limit(wall)
+        may_be_archived = not replayed and not self.archive.is_empty
+        added: list[Record] = []
+        for entry in entries:
+            try:
+                record = decode(entry.data)
+            except EntryInvalid:
+                self._unread[entry.id] = entry.data
+                keys.update(dict.fromkeys(self.unreadable.add(entry.id, entry.data)))
+                continue  # it stays in the document, so that digests agree; it means nothing to any replica
+            if type(record) is Unknown:
+                keys.update(dict.fromkeys(self.unreadable.add(entry.id, entry.data)))
+            stamp = record.stamp
+            if stamp > newest:
+                newest = stamp
+            if stamp > limit and not self._follows_a_turn(record):
+                self.drifted[record.author] = max(stamp, self.drifted.get(record.author, 0))
+            if may_be_archived:
+                self.residency.prepare(record)
+            is_progress = type(record) in _PROGRESS or (type(record) is Grant and self._is_expected(record))
+            add(entry.id, record)
+            added.append(record)
+            if type(record) is Done and not record.ok and not replayed:
+                self._failed.append(record.key)
+            if not is_progress:
+                keys[record.key] = None
+            elif record.key not in keys or type(record) is not Grant:
+                progress[record.key] = None
+        self.clock.observe(newest, wall)
+        return added
 
     @property
     def digest(self) -> bytes:

@@ -155,3 +155,8 @@ def test_the_index_of_open_rows_follows_writes_and_deletions(bench):
     assert [bench.reader.asked_of_open(skip) for skip in (0, 2, 3)] == [2, 3, None]
     bench.commit(row("ta"), open_row("c", stamp=7), deletes=("tü",))
     assert (tasks(OpenOrder.AGE, 0), bench.reader.asked_of_open(0)) == ("c", 7)
+
+
+def test_small_rows_leave_out_large_and_absent_ones(bench):
+    bench.commit(row("small"), row("other"), replace(row("large"), data=b"\0data!"))
+    assert bench.reader.small_rows(["large", "absent", "small"], 5) == {"small": (b"sum", b"\0data")}

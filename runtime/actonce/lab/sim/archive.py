@@ -72,6 +72,10 @@ class SimArchive:
     def checksums(self, keys: Sequence[str]) -> dict[str, bytes]:
         return {key: self.stored[key].row.checksum for key in keys if key in self.stored}
 
+    def small_rows(self, keys: Sequence[str], size_max: int) -> dict[str, tuple[bytes, bytes]]:
+        rows = (self.stored[key].row for key in keys if key in self.stored)
+        return {row.key: (row.checksum, row.data) for row in rows if len(row.data) <= size_max}
+
     def changes(self, after: int, limit: int) -> list[RowChange]:
         newer = [write for write in self.stored.values() if write.number > after]
         return [RowChange(number, row.key, row.checksum) for number, row, _ in newer[:limit]]

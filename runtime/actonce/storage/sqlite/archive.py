@@ -176,14 +176,21 @@ class SqliteArchive:
         return to_row(found[0]) if found else None
 
     def checksums(self, keys: Sequence[str]) -> dict[str, bytes]:
-        found: dict[str, bytes] = {}
+        found = self._by_keys("CAST(sum AS BLOB)", keys)
+        return {_text(key): stated or b"" for key, stated in found}
+
+    def small_rows(self, keys: Sequence[str], size_max: int) -> dict[str, tuple[bytes, bytes]]:
+        found = self._by_keys("CAST(sum AS BLOB), CAST(data AS BLOB)", keys, f"AND length(data) <= {size_max}")
+        return {_text(key): (stated or b"", data or b"") for key, stated, data in found}
+
+    def _by_keys(self, columns: str, keys: Sequence[str], condition: str = "") -> list[Any]:
+        """Select the key and these columns of the rows with these keys."""
+        found = []
         for start in range(0, len(keys), KEYS_PER_QUERY):
             chunk = [key.encode() for key in keys[start : start + KEYS_PER_QUERY]]
             marks = ",".join("?" * len(chunk))
-            rows = self._query(
-                f"SELECT CAST(key AS BLOB), CAST(sum AS BLOB) FROM archive WHERE key IN ({marks})", chunk
-            )
-            found.update((_text(key), stated or b"") for key, stated in rows)
+            sql = f"SELECT CAST(key AS BLOB), {columns} FROM archive WHERE key IN ({marks}) {condition}"
+            found += self._query(sql, chunk)
         return found
 
     def changes(self, after: int, limit: int) -> list[RowChange]:
