@@ -4,13 +4,18 @@ python -m benchmarks.archive_healing [--tasks 100000]
 
 Two real replicas start apart, each with an archive of its own tasks. The clock runs from the moment that their link
 works until both hold all tasks and have equal digests. Meanwhile both are given an empty task every tenth of a second.
+
+For comparison, the same run times an empty replica that joins one side, without Python's start-up. Afterwards every
+journal must hold exactly the rows that were written.
 """
 
 from __future__ import annotations
 
 import asyncio
+import shutil
 import tempfile
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +24,9 @@ import click
 from actonce.lab.bench.pool import WorkerPool, WorkerProcess
 from actonce.lab.bench.speed import spreads
 from actonce.lab.wire import Wire
-from benchmarks.large_archive import write_journal
+from actonce.storage.sqlite.connection import open_read_only
+from actonce.storage.sqlite.store import FILE_NAME
+from benchmarks.large_archive import KINDS, write_journal
 from benchmarks.tables import spread
 
 TASKS = 100_000
@@ -41,9 +48,29 @@ class Apart(WorkerPool):
 
 
 async def heal(folder: Path, tasks: int) -> dict[str, float]:
-    """The seconds to converge, the bytes of one side's tasks, and the longest that a new task took to start."""
+    """Time a heal, and a join of one side's tasks, and check the rows that each replica ends with."""
     for side, name in enumerate("ab"):
         write_journal(folder / name, agent="bench", replica=name, tasks=tasks, offset=side * tasks)
+    rows_of_a = _row_hashes(folder / "a")
+    rows_of_both = rows_of_a | _row_hashes(folder / "b")
+    shutil.copytree(folder / "a", folder / "join" / "a")
+
+    join_s = await _time_join(folder / "join")
+    _check_rows(folder / "join", rows_of_a)
+    found = await _time_heal(folder, tasks)
+    _check_rows(folder, rows_of_both)
+    return {**found, "join_s": join_s, "ratio": found["heal_s"] / join_s}
+
+
+async def _time_join(folder: Path) -> float:
+    """The seconds until an empty replica has caught up with the one in this folder."""
+    async with WorkerPool(folder, 1, module="actonce.lab.bench.growing") as pool:
+        fresh = await pool.add()
+        return float(await fresh.send("started"))
+
+
+async def _time_heal(folder: Path, tasks: int) -> dict[str, float]:
+    """The seconds to converge, the bytes of one side's tasks, and the longest that a new task took to start."""
     async with Apart(folder, 2, cuttable=True) as pool:
         addresses = list(pool.network.addresses.values())
         workers = pool.workers
@@ -69,8 +96,21 @@ async def _status(address: str) -> Any:
         wire.close()
 
 
+def _row_hashes(folder: Path) -> set[int]:
+    """Hash each row that `write_journal` made, with its index columns."""
+    with closing(open_read_only(folder / FILE_NAME)) as db:
+        rows = db.execute("SELECT kind, key, state, stamp, flags, effects, sum, data FROM archive")
+        return {hash(row) for row in rows if row[0] in KINDS}
+
+
+def _check_rows(folder: Path, expected: set[int]) -> None:
+    for name in "ab":
+        if wrong := _row_hashes(folder / name) ^ expected:
+            raise click.ClickException(f"{len(wrong):,} rows are missing or unexpected in {folder / name}")
+
+
 def measured(tasks: int = TASKS, runs: int = 1) -> str:
-    """The result, in two sentences."""
+    """The result, in three sentences."""
     samples = []
     for _ in range(runs):
         with tempfile.TemporaryDirectory() as folder:
@@ -79,7 +119,9 @@ def measured(tasks: int = TASKS, runs: int = 1) -> str:
     return (
         f"With {tasks:,} tasks ({found['side_bytes'] / 1e6:.0f} MB) on each side, the replicas converged in "
         f"{spread(found, 'heal_s', 1)} s.\n"
-        f"Meanwhile, the longest wait of a new task for its start was {spread(found, 'longest_wait_s', 2)} s."
+        f"That is {spread(found, 'ratio', 2)} times a join of one side's tasks, "
+        f"which took {spread(found, 'join_s', 1)} s.\n"
+        f"During the heal, the longest wait of a new task for its start was {spread(found, 'longest_wait_s', 2)} s."
     )
 
 
