@@ -195,7 +195,10 @@ class PostgresProxy(socketserver.BaseRequestHandler):
             database.connect(f"{self.server.folder}/.s.PGSQL.5432")
             peers = {self.request: database, database: self.request}
             while True:
-                source = select.select(list(peers), [], [])[0][0]
+                while not (readable := select.select(list(peers), [], [], 0.2)[0]):
+                    if self.server.query("SELECT 1 FROM pg_locks WHERE NOT granted"):
+                        self.server.catch_up(early=True)  # A repeat waits at a unique index for the late COMMIT.
+                source = readable[0]
                 data = source.recv(65536)
                 if not data:
                     return
