@@ -6,8 +6,9 @@ Each person has a user token and a chat, and sends `--turns` messages to the cha
 The bot calls the `openai` package, whose transport is the scripted model. Its orders go to a function, since the
 simulator has no files. It has no sockets either, so HTTP is counted from the parsed request on.
 
-Every figure is the sum over the replicas, divided by the number of turns. It includes archiving. The work of an idle
-mesh is measured first, and is subtracted. In the last variant the pages also follow their chats and list them.
+Every figure is the sum over the replicas, divided by the number of turns. It includes archiving. The ticks and
+heartbeats between two turns are measured first, and are subtracted. An idle second is measured last, once the replicas
+skip their reviews. In the last variant the pages also follow their chats and list them.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ SECRET = b"a secret of the mesh"
 MODEL_URL = "http://127.0.0.1/v1"
 FORMING_S = 5.0
 IDLE_S = 4.0
+WINDING_DOWN_S = 8.0
+"""With `IDLE_S`, long enough for the replicas to return their unused permits and become idle."""
 PAUSE_S = 1.0
 OURS, APP, CLIENT, BENCHMARK = "Actonce", "the app", "the model's client", "the benchmark"
 
@@ -214,6 +217,9 @@ async def _simulate(agent: Agent, folder: Path, variant: Variant, people: int, t
         await asyncio.gather(*(simulation.chat(page, turns) for page in pages))
         await asyncio.sleep(IDLE_S)  # for the archiving
     idle_periods = (asyncio.get_running_loop().time() - began) / IDLE_S
+    await asyncio.sleep(WINDING_DOWN_S)
+    with simulation.measuring() as long_idle:
+        await asyncio.sleep(IDLE_S)
     await simulation.check(reminders)
 
     def per_turn(in_all: dict[Any, float], when_idle: dict[Any, float]) -> dict[Any, float]:
@@ -227,7 +233,7 @@ async def _simulate(agent: Agent, folder: Path, variant: Variant, people: int, t
         "calls in the app and its libraries": _total(own, APP) + _total(libraries, APP),
         "calls in the model's client and its libraries": _total(own, CLIENT) + _total(libraries, CLIENT),
         **dict(sorted(per_turn(busy.figures, idle.figures).items())),
-        "calls in Actonce in an idle second": _total(idle.own_calls, OURS) / IDLE_S,
+        "calls in Actonce in an idle second": _total(long_idle.own_calls, OURS) / IDLE_S,
     }
     return Cost(figures, own, libraries)
 

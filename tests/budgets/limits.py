@@ -11,10 +11,12 @@ BUDGETS = {
     "guarded turn: Python calls": 5_850,
     "guarded turn: journal appends that are awaited": 3.3,
     "guarded turn: messages: Kept": 1.4,
-    # A turn of the generated app with its page open, summed over three replicas, beyond what they do when idle.
+    # A turn of the generated app with its page open, summed over three replicas, beyond their ticks and heartbeats.
     "generated app: calls in Actonce": 28_400,
     "generated app: bytes of journal rows": 24_400,
     "generated app: bytes of messages": 17_600,
+    # Its three guarded replicas, with nothing to do.
+    "generated app: calls in Actonce in an idle second": 9_750,
     # What each further piece of its answer adds, at 50 pieces a second, with the libraries that Actonce calls.
     "streamed piece: calls": 145,
     # The cost at ten times the size, over that at the size. Linear growth gives 10, and quadratic growth up to 100.

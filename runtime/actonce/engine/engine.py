@@ -3,6 +3,7 @@
 What comes in: frames (by `Gossip`), timers, rows that reached the disk, requests of handlers and callers. After each
 of them `wake` asks for one `_pump` in a later turn of the loop: look whether we may act, claim, release effects and
 submissions. Whatever a part needs to remember, it keeps itself; the engine keeps only the order in which they run.
+An idle replica skips the parts whose inputs have not changed: see `idleness`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from actonce.core.ownership import Member
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World
+from actonce.engine.idleness import Idleness
 from actonce.engine.services import HandlerServices
 from actonce.engine.wiring import Parts
 from actonce.features.cells.directory import Directory
@@ -91,7 +93,8 @@ class Engine(Parts):
         self._interrupt_at = math.inf
         self._wait_settled: list[Callable[[], None]] = []
         self._beats_at = world.now()
-        self.connect(perform=perform, wake=self.wake, fail=self.fail)
+        self.idleness = Idleness(self)
+        self.connect(perform=perform, wake=self.wake, end_idleness=self.idleness.end, fail=self.fail)
 
     def start(self, directory: Directory | None = None) -> None:
         """Recover from the journal and begin to tick. The transport is started by the caller, with `front`.
@@ -200,36 +203,48 @@ class Engine(Parts):
         self.dissemination.tick()
         self.isolation.tick()
         self.watchdog.tick()
-        self.membership.tick(now)
-        self.versions.tick(in_contact=now < self.membership.act_until())
-        self.admission.tick()
-        self.departed.tick()
+        self.idleness.tick(now, beats=now >= self._beats_at)
+        reviews = not self.idleness.is_idle
+        if reviews:
+            self.membership.tick(now)
+            self.versions.tick(in_contact=now < self.membership.act_until())
+            self.admission.tick()
+            self.departed.tick()
+        else:
+            self.membership.observe_clock(now)
         self.autopilot.tick()
         self.retirement.tick()
         self.electorate.tick()
-        self.voting.tick()
-        self.minority.tick()
+        if reviews:
+            self.voting.tick()
+            self.minority.tick()
         if now >= self._beats_at:
             self._beat(now)
-        self.archive_sync.tick()
+        if reviews:
+            self.archive_sync.tick()
         caught_up = self.dissemination.in_touch if self.follow else self.membership.settled is not None
         self.blobs.tick(caught_up=caught_up)
         if not self.follow:
             self.copies.tick()
-        self.quotas.tick()
-        self.stalls.tick()
-        self.outbox.tick()
+        if reviews:
+            self.quotas.tick()
+            self.stalls.tick()
+            self.outbox.tick()
         self.pauses.tick()
         self.streams.tick()
         self.stream_readers.tick()
         self.dormancy.tick()
         self.waits.tick()
-        self.passing.tick()
-        self.throughput.tick()
-        self.census.tick()
-        self._pump()
+        if reviews:
+            self.passing.tick()
+            self.throughput.tick()
+            self.census.tick()
+        if self.idleness.is_idle:
+            self._pump_idle(now)
+        else:
+            self._pump()
         self.executor.slots.tick(self.membership.member_peers)
-        self.shortage_log.tick()
+        self.shortage_log.tick(is_idle=not reviews)
         if now < self.gate.until and self.ledger.slots.owned:
             self.deletions.tick()
             self.expiry_notices.sample_once()
@@ -238,9 +253,10 @@ class Engine(Parts):
             self.deadlocks.tick()
             self.leftovers.tick(now)
             self.revoked_tokens.tick()
-        self.compactor.tick(
-            acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded
-        )
+        if reviews:
+            self.compactor.tick(
+                acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded
+            )
         self.ledger.sweep_memory()
         self.purge.tick(caught_up=caught_up)
         self.world.call_later(self.settings.tick_s, self._tick)
@@ -248,6 +264,10 @@ class Engine(Parts):
     def _beat(self, now: float) -> None:
         self._beats_at = now + self.settings.heartbeat_s - self.settings.tick_s / 2
         self.engine_stalls.beat()
+        if self.idleness.is_idle:
+            self.gossip.repeat_beat()
+            self.routes.beat()
+            return
         self.gossip.beat()
         self.routes.beat()
         self.bootstrap.beat()
@@ -261,9 +281,20 @@ class Engine(Parts):
 
     def wake(self) -> None:
         """Something changed that may let us act: look in a later turn, once for all of this turn."""
+        if not self.idleness.was_active:
+            self.idleness.end()
         if not self._awake:
             self._awake = True
             self.world.call_soon(self._pump)
+
+    def _pump_idle(self, now: float) -> None:
+        """Run the parts of `_pump` that time alone can give work to."""
+        self.gate.until = self.membership.act_until()
+        if self.ledger.slots.cell or self.fenced.session is not None:
+            self._pump()
+        elif now < self.gate.until:
+            self.scheduler.scan()
+            self.merges.scan()
 
     def _pump(self) -> None:
         self._awake = False

@@ -1001,6 +1001,7 @@ class Parts:
         *,
         perform: Callable[[HandlerServices, Run], Cancel],
         wake: Callable[[], None],
+        end_idleness: Callable[[], None],
         fail: Callable[[ActonceError], None],
     ) -> None:
         """Register every protocol provider and subscribe to every event.
@@ -1008,10 +1009,13 @@ class Parts:
         Args:
             perform: starts a handler on the handler loop.
             wake: asks the engine for one pump in a later turn.
+            end_idleness: makes the next ticks run every part.
             fail: stops the replica with this error.
         """
         self._register_providers(perform)
         self._subscribe(wake=wake, fail=fail)
+        self.claims.sleepers.moved.subscribe(lambda task: end_idleness())
+        self.ledger.archive.damage_found.subscribe(lambda key: end_idleness())
 
     def _register_providers(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
         self.ledger.tasks.scheduled.register(Scheduled(self.claims.open, self.claims.sleepers.kinds, self.turns.queued))

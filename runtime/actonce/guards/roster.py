@@ -41,7 +41,7 @@ class Version:
         """How many voters decide."""
         return len(self.voters) // 2 + 1
 
-    @property
+    @cached_property
     def names(self) -> tuple[str, ...]:
         """Names of the voters."""
         return tuple(name for name, _ in self.voters)

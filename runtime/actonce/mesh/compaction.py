@@ -218,6 +218,11 @@ class Compactor:
         floor_bytes = sum(len(floor.kept) for floor in floors) if floors else 0
         return max(self._settings.compact_after_entries, floor_bytes // FLOOR_BYTES_PER_ENTRY)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether the next tick has work to continue."""
+        return self._pass is not None or self._ledger.expiry.is_sweeping or self._pressure.needs_compaction
+
     def tick(self, *, acting: bool, crowded: bool) -> None:
         """Time passed. `acting`: we are in contact with all in play. `crowded`: many automatic slots are taken."""
         now = self._world.now()

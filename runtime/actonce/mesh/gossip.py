@@ -16,6 +16,8 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from actonce.core.errors import ActonceError, MessageInvalid, ReplicaFailed
 from actonce.core.events import Event, Port
 from actonce.core.ownership import Member
@@ -158,6 +160,8 @@ class Gossip:
         self.sessions: dict[str, PeerSession] = {}
         self.counts: Counter[str] = Counter()
         """Traffic since the start: frames and bytes sent, updates refused, gaps, asks, overflows."""
+        self.news_count = 0
+        """Grows when a link begins or ends, and with each message that is more than a periodic repetition."""
         self._acks: dict[str, None] = {}
         self.discovery = Discovery(world, membership, metadata.address)
         self.archive_needed: Event[[PeerSession]] = Event()
@@ -218,6 +222,7 @@ class Gossip:
             self.discovery.moved(before.address, session.metadata.address)
         self.discovery.named([session.metadata.address])
         self.sessions[link.peer.name] = session
+        self.news_count += 1
         self.linking.emit(session)
         self.archive_sync.link_up(session)
         self._announce(session, self._world.now())
@@ -239,9 +244,10 @@ class Gossip:
         if session is None or session.link is not link:
             return
         del self.sessions[name]
+        self.news_count += 1
         self.anti_entropy.link_down(session)
         self.text_sync.link_down(session)
-        self._membership.lost(name, ended=end is End.EOF)
+        self._membership.lost(name, ended=end is End.EOF and not session.held)
         if end in (End.EOF, End.LOST):  # the latter, too, when a relay has lost it: only a proof counts then
             # Not the address at which we see it: a router that refuses connections there proves nothing.
             self.link_ended.emit(PeerMetadata.decode(link.peer.about), name)
@@ -266,7 +272,10 @@ class Gossip:
         except MessageInvalid as error:
             self._refuse(session, str(error))
             return
-        if message is None:
+        if session.held is not None:
+            for held in session.hold(message, len(data), echoed=self._membership.peers[session.name].echoed):
+                self._take(session.name, session, held)
+        elif message is None:
             self._membership.hear(link.peer.name)
         else:
             self._take(link.peer.name, session, message)
@@ -274,6 +283,8 @@ class Gossip:
     def _take(self, name: str, session: PeerSession, message: Message) -> None:
         membership = self._membership
         now = self._world.now()
+        if not isinstance(message, (Heartbeat, Want)):
+            self.news_count += 1
         match message:  # the most frequent first
             case Push(update):
                 membership.hear(name)
@@ -292,7 +303,11 @@ class Gossip:
                 peer = membership.hear(name)
                 first = peer.their_sent == -math.inf
                 answered = peer.echoed
-                peer.summary_pending = self.anti_entropy.heard(session, message.basis, message.first)
+                content = replace(message, sent=0.0, echo=0.0, wall_s=0.0, held_ms=0, round_trip_ms=0)
+                if content != session.last_heard or peer.summary_pending:
+                    session.last_heard = content
+                    self.news_count += 1
+                    peer.summary_pending = self.anti_entropy.heard(session, message.basis, message.first)
                 if peer.summary_pending and not message.basis and not session.missed:
                     session.missed = True
                     session.asked_at = -math.inf  # at once: nobody may act meanwhile
@@ -341,6 +356,9 @@ class Gossip:
                 self.contacted.emit()
             case Want():
                 membership.hear(name)
+                if message != session.last_want:
+                    session.last_want = message
+                    self.news_count += 1
                 self.want_received.emit(name, message)
             case Stalled():
                 membership.hear(name)
@@ -512,6 +530,25 @@ class Gossip:
             if lags and not session.receiving:
                 self.ask(name)
 
+    def repeat_beat(self) -> None:
+        """Send the last heartbeats again with new timings. Call it only if nothing has changed since `beat`."""
+        now = self._world.now()
+        for name, session in list(self.sessions.items()):
+            session.unanswered += 1
+            if session.repeatable is None:
+                self._send_heartbeat(session)
+                continue
+            peer = self._membership.peers[name]
+            beat = replace(
+                session.repeatable,
+                sent=now,
+                echo=peer.their_sent,
+                wall_s=max(0.0, self._world.host_wall()),
+                held_ms=round(1000 * (now - peer.beat_at)),
+                round_trip_ms=max(1, round(1000 * self._membership.round_trip_s)),
+            )
+            session.send(beat)
+
     def _report_silent_peers(self) -> None:
         """Seek a relay to unresponsive members. Silence is counted in heartbeats sent, so our own pauses do not
         count.
@@ -567,6 +604,7 @@ class Gossip:
         )
 
     def _send_heartbeat(self, session: PeerSession) -> None:
+        session.repeatable = None
         if session.announced_at == -math.inf and not self._announce(session, self._world.now()):
             return  # the queue is full: nothing may count under what we said before
         news, basis, first = self.anti_entropy.news(session)
@@ -592,6 +630,8 @@ class Gossip:
         )
         if session.send(beat):
             self.anti_entropy.told(session, news)
+            if not news and not first and beat.echo > -math.inf:
+                session.repeatable = beat
 
     def _refuse(self, session: PeerSession, reason: str) -> None:
         """Bytes that no correct replica sends: count, say so, and drop the link. Anti-entropy starts over."""

@@ -12,7 +12,7 @@ Not promised: that views agree. `ownership` makes disagreeing views safe.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Protocol
 
 from actonce.core.events import Event, Port
@@ -62,8 +62,8 @@ class Membership:
         self.settings = settings
         self.kinds = kinds
         self.archive_state: Port[ArchiveState] = Port()
-        self.suffice: Port[Callable[[Iterable[Peer]], bool]] = Port()
-        """See `try_settle`."""
+        self.suffice: Port[Callable[[Collection[Peer]], bool]] = Port()
+        """Tells whether a guard lets us go on with only these peers, whatever the other replicas may have done."""
         self.peers: dict[str, Peer] = {}
         self.settled: Settled | None = None
         self.vouches = False
@@ -478,10 +478,15 @@ class Membership:
         members = (self.view.members | heirs) - gone
         since = self._active - self.settings.start_alone_after_s
         lags = self._distant_until > -math.inf
-        if any(may_have_acted_alone(self.me, one, self.peers, members - self._dead, since, lags) for one in gone):
+        remaining = members - self._dead
+        may_lack = any(may_have_acted_alone(self.me, one, self.peers, remaining, since, lags) for one in gone)
+        if may_lack and not self._suffice([peer for peer in self.peers.values() if peer.member in remaining]):
             self._unsettle(f"{min(gone).name} may have acted without us")
             return
         self._change(members, lingering)
+
+    def _suffice(self, peers: Collection[Peer]) -> bool:
+        return self.suffice.provider is not None and self.suffice.provider(peers)
 
     def _know(self, member: Member) -> bool:
         """Start to count its silence, if we never heard of it. False if we know a later incarnation."""
@@ -510,8 +515,7 @@ class Membership:
             # Whoever said goodbye before it admitted us has no view with us on its disk: it could come back alone.
             alive = [peer for peer in self.peers.values() if peer.member not in self._dead]
             is_new = self._new and self.may_found
-            suffice = self.suffice.provider
-            self.settled = try_settle(self.me.name, self._last, is_new, alive, self._started, waited, suffice)
+            self.settled = try_settle(self.me.name, self._last, is_new, alive, self._started, waited, self._suffice)
             if self.settled is None:
                 return
             self._note(f"settled: {self.settled.value}")
@@ -649,10 +653,14 @@ class Membership:
         if self.settled is None or self.isolated or self.durable != self.view.number:
             return -math.inf
         if self._oldest is None or self._oldest[0].contact != self._oldest[1]:
-            promised = [(self.peers.get(member.name), member) for member in self.required()]
-            if any(not (p and p.member == member and p.promises(self.me)) for p, member in promised):
-                return -math.inf
-            self._oldest = min(((p, p.contact) for p, _ in promised if p), key=lambda one: one[1], default=None)
+            oldest: tuple[Peer, float] | None = None
+            for member in self.required():
+                peer = self.peers.get(member.name)
+                if peer is None or peer.member != member or not peer.promises(self.me):
+                    return -math.inf
+                if oldest is None or peer.contact < oldest[1]:
+                    oldest = (peer, peer.contact)
+            self._oldest = oldest
         return self._oldest[1] + self.settings.contact_window_s if self._oldest is not None else math.inf
 
     def able(self, kind: str) -> Callable[[Member], bool]:

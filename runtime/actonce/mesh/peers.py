@@ -76,9 +76,6 @@ class Peer:
     """Our active time since which its answers have been late: see `suspicion`."""
     unanswered_s: float = 0.0
     """For how long its heartbeats have kept coming on this link without an answer to a newer one of ours."""
-    disconnections: int = 0
-    """How often we have lately closed its link for that reason, most recently at `disconnected_at`."""
-    disconnected_at: float = -math.inf
     admitted: float = -math.inf
     """Our active time when it became a member."""
     gone_at: float = -math.inf

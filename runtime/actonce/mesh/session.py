@@ -13,7 +13,19 @@ from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.anti_entropy_messages import Rows
 from actonce.mesh.wire.archive_messages import ArchiveRows, Changes
 from actonce.mesh.wire.compatibility import encode_for_version_1
-from actonce.mesh.wire.messages import Append, Chunk, Edit, GuardedAppend, Message, Push, decode, encode, is_unknown
+from actonce.mesh.wire.messages import (
+    Append,
+    Chunk,
+    Edit,
+    GuardedAppend,
+    Heartbeat,
+    Message,
+    Push,
+    Want,
+    decode,
+    encode,
+    is_unknown,
+)
 from actonce.mesh.wire.transfer_messages import MESSAGE_BYTES_MAX
 from actonce_crdt import FIRST_VERSION, UpdateInvalid
 from actonce_crdt.appends import lengthen, shorten
@@ -24,6 +36,9 @@ CHUNK_BYTES = FRAME_BYTES_MAX - 1024
 
 DRAIN_AGAIN_S = 0.02
 """Interval between checks whether a link has room for more of a large message."""
+
+HELD_BYTES_MAX = QUEUE_BYTES_MAX
+"""A link is closed when more than this is held back. A new link needs both directions, and syncs anew."""
 
 LARGE_HEADS = tuple(
     encode(message)[:2]
@@ -63,8 +78,16 @@ class PeerSession:
     """We have requested what the peer sent on this link before we resumed using it: see `anti_entropy`."""
     kept: int = 0
     """What we told of the peer's entries on our disk."""
+    repeatable: Heartbeat | None = None
+    """Our last heartbeat, if an idle replica may send it again with new timestamps."""
+    last_heard: Heartbeat | None = None
+    """The peer's last heartbeat, without its timings."""
+    last_want: Want | None = None
     backlog: deque[bytes] = field(default_factory=deque)
     """Parts of large messages that wait for room in the link's queue."""
+    held: list[Message] | None = None
+    """Messages that wait until the peer answers a heartbeat again: see `guards/availability.py`."""
+    _held_bytes: int = 0
     _parts: list[bytes] = field(default_factory=list)
     _parts_bytes: int = 0
 
@@ -139,6 +162,21 @@ class PeerSession:
         if whole is None or self._skips(whole):
             return None
         return decode_large(whole)
+
+    def hold(self, message: Message | None, size: int, *, echoed: float) -> list[Message]:
+        """Add what `receive` has returned to `held`. If it answers a heartbeat after `echoed`, release them all."""
+        held = self.held
+        assert held is not None
+        self._held_bytes += size
+        if message is not None:
+            held.append(message)
+        if isinstance(message, Heartbeat) and message.echo > echoed:
+            self.held = None
+            self._held_bytes = 0
+            return held
+        if self._held_bytes > HELD_BYTES_MAX:
+            self.link.close(goodbye=False)
+        return []
 
     def _skips(self, data: bytes) -> bool:
         """Count a message of a later release, which is ignored unread."""

@@ -112,7 +112,7 @@ class TextSync:
     def lacks(self, session: PeerSession) -> bool:
         """Whether the peer may have edits from before this link came up that we have not read."""
         peer = self._peer(session)
-        return not peer.is_read and peer.digest not in (b"", self.texts.document.digest)
+        return not peer.is_read and bool(peer.digest) and peer.digest != self.texts.document.digest
 
     def answer(self, session: PeerSession, state_vector: bytes) -> None:
         """A peer asks."""

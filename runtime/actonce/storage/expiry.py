@@ -39,6 +39,11 @@ class Expiry:
         self.expired = 0
         """Tasks deleted since the start."""
 
+    @property
+    def is_sweeping(self) -> bool:
+        """Whether a sweep has begun and not ended."""
+        return self._sweep is not None
+
     def step(self) -> None:
         """Continue the sweep. A new one starts when the horizon has moved, which is also when pins are reviewed."""
         self.review_pins()

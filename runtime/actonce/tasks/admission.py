@@ -122,6 +122,8 @@ class Admission:
         self._refusing: Limit | None = None
         self._running_room = Gauge()
         """As the disk's gauge, for the part of the reserve that is left to the tasks that already run."""
+        self._ticked_level = DiskLevel.ENOUGH
+        self._ticked_free_bytes = 0
         self._pause = ""
         self.pause_changed: Event[[str]] = Event()
         """Why no task may start for lack of disk space; empty when they may again."""
@@ -129,6 +131,8 @@ class Admission:
     def tick(self) -> None:
         """Take a reading, and note when refusals or a pause begin or end."""
         limit = self.reached()
+        self._ticked_level = self.disk_level
+        self._ticked_free_bytes = self.gauges[Limit.DISK].allowed
         if limit is not self._refusing:
             self._refusing = limit
             self._note(f"refuses new tasks: {self.fact(limit)}" if limit is not None else "accepts new tasks again")
@@ -138,6 +142,15 @@ class Admission:
             self._pause = pause
             self._note(f"starts no tasks until there is room: {pause}" if pause else "starts tasks again")
             self.pause_changed.emit(pause)
+
+    def has_disk_news(self) -> bool:
+        """Whether the disk has reached another level since the last tick. Cheap while its free space stays the same."""
+        free_bytes = self._world.disk_free_bytes() or 0
+        if free_bytes == self._ticked_free_bytes:
+            return False
+        self._ticked_free_bytes = free_bytes
+        self._measure()
+        return self.disk_level is not self._ticked_level
 
     def is_exempt(self, task: str) -> bool:
         """Whether accepted work waits for this task, so that no limit applies to it."""

@@ -36,6 +36,8 @@ class Confirmations:
         self._numbers = count()
         self._exchanges: dict[Callable[[], None], tuple[Mapping[int, int], float]] = {}
         """Reply -> the clocks that all must have read, and the time after which all must have answered."""
+        self.command_steps = 0
+        """Grows when a command joins any `CommandQueue`, and with each pump of a queue that is not empty."""
 
     def pending_count(self) -> int:
         """The number of replies that wait."""
@@ -129,12 +131,14 @@ class CommandQueue:
 
         After `limit_s` it is dropped without a reply, so that it cannot undo what its caller does next.
         """
+        self._confirmations.command_steps += 1
         self._queued.append(_Queued(command, fail, self._confirmations.now() + limit_s))
 
     def pump(self, refusal: Callable[[], ActonceError | None] = lambda: None) -> None:
         """Advance the first commands by one step. While we may not act they wait, or fail if there is a refusal."""
         if not self._queued:
             return
+        self._confirmations.command_steps += 1
         for _ in range(min(len(self._queued), self._per_pump)):
             if self._queued[0].until <= self._confirmations.now():
                 self._queued.popleft()

@@ -153,11 +153,11 @@ class ShortageLog:
         self._waiting = waiting
         self._due_at = dict.fromkeys(slots.pools, world.now() + SHORTAGE_S)
 
-    def tick(self) -> None:
-        """Write a line for each pool whose shortage has lasted."""
+    def tick(self, *, is_idle: bool = False) -> None:
+        """Write a line for each pool whose shortage has lasted. An idle replica has none."""
         now = self._world.now()
         for pool, due_at in self._due_at.items():
-            if not (count := self._waiting(pool)):
+            if is_idle or not (count := self._waiting(pool)):
                 self._due_at[pool] = max(due_at, now + SHORTAGE_S)
             elif now >= due_at:
                 self._due_at[pool] = now + SHORTAGE_AGAIN_S
