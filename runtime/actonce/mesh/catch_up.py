@@ -8,7 +8,7 @@ The same applies if A was only suspended, long enough for B to give it up: a sus
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import Enum
 
 from actonce.core.ownership import Member, View
@@ -53,7 +53,7 @@ def try_settle(
     peers: Iterable[Peer],
     since: float,
     waited: Waited,
-    suffice: Callable[[Iterable[Peer]], bool] | None = None,
+    suffice: Callable[[Collection[Peer]], bool] = lambda peers: False,
 ) -> Settled | None:
     """How the replica `me`, whose last view on disk is `last`, has caught up; None if it has not yet.
 
@@ -81,7 +81,7 @@ def try_settle(
             reunion |= {member.name for member in peer.view.members | peer.view.lingering}
     if reunion - {me} <= synced.keys() and (synced or waited is not Waited.NOT):
         return Settled.REUNION
-    if synced and waited is not Waited.NOT and suffice is not None and suffice(synced.values()):
+    if waited is not Waited.NOT and suffice(synced.values()):
         return Settled.MAJORITY
     return Settled.ALONE if waited is Waited.ENOUGH else None
 

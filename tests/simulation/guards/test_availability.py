@@ -8,10 +8,10 @@ import pytest
 from tests.runtime.harness import Lab, dice, run
 
 from actonce import Agent
-from actonce.guards import availability
 from actonce.guards.availability import Availability
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.network import SimLink
+from actonce.mesh import session
 
 WAIT_S_MAX = 3.0
 ORDERS = 8
@@ -63,7 +63,7 @@ class Shop(Lab):
         assert await self.whole(), self.story()
         assert await self.done(), self.story()
 
-    def closed_links(self):
+    def held_links(self):
         return sum("does not receive" in text for engine in self.live() for _, text in engine.notes)
 
 
@@ -153,7 +153,26 @@ def test_it_goes_on_without_those_that_do_not_receive(cuts, names):
     assert run(is_served_in_a_cut, cuts.split(), names)
 
 
-def test_a_link_that_stays_open_is_caught(bug_patch):
+@pytest.mark.parametrize("cut_s", [0.6, 1.3])
+def test_it_goes_on_when_a_cut_heals_in_one_direction(cut_s):
+    """The majority then learns that c has given it up, which costs one more grace."""
+
+    async def scenario():
+        shop = await Shop().open()
+        shop.isolate("c")
+        shop.order()
+        await shop.lapse(cut_s)
+        shop.uncut("c", "a")
+        shop.uncut("c", "b")
+        await shop.lapse(shop.settings.grace_s)
+        assert await shop.is_served_in_time()
+        await shop.reunite()
+        assert shop.posted() == shop.ordered
+
+    run(scenario)
+
+
+def test_a_member_that_counts_without_receiving_is_caught(bug_patch):
     bug_patch.setattr(Availability, "unanswered", lambda *arguments: None)
     assert not run(is_served_in_a_cut, ["ac", "bc"])
 
@@ -166,19 +185,19 @@ def test_an_unguarded_mesh_does_not_turn_a_one_way_cut_into_a_partition():
         shop.cut("a", "c")
         shop.cut("b", "c")
         await shop.lapse(5)
-        return shop.closed_links()
+        return shop.held_links()
 
     assert run(scenario) == 0
 
 
-def test_the_heal_of_an_ordinary_cut_closes_no_link():
+def test_the_heal_of_an_ordinary_cut_holds_nothing_back():
     async def scenario():
         shop = await Shop().open()
         for seconds in (0.7, 1.3, 3):
             shop.isolate("c")
             await shop.lapse(seconds)
             await shop.reunite()
-        return shop.closed_links()
+        return shop.held_links()
 
     assert run(scenario) == 0
 
@@ -195,13 +214,22 @@ async def does_a_large_frame_arrive():
     with mock.patch.object(SimLink, "_carry", slowly):
         for number in range(10):
             shop.put("majority", dice(number, "payload").randbytes(1_500).hex(), str(number))
-        return await shop.until(lambda: len(shop.feed.posts) == 10 and shop.converged() and shop.all_act(), 25)
+        return await shop.until(lambda: len(shop.feed.posts) == 10 and shop.converged() and shop.all_act(), 10)
 
 
 def test_a_slow_link_gets_the_time_for_a_large_frame():
     assert run(does_a_large_frame_arrive)
 
 
-def test_a_limit_that_never_grows_is_caught(bug_patch):
-    bug_patch.setattr(availability, "BACKOFF_FACTOR", 1)
-    assert not run(does_a_large_frame_arrive)
+def test_a_link_is_closed_when_too_much_is_held_back(monkeypatch):
+    async def scenario():
+        shop = await Shop().open()
+        shop.cut("a", "c")
+        shop.cut("b", "c")
+        shop.order()
+        await shop.sure(lambda: "c" not in shop.engine("a").gossip.sessions, 10)
+        await shop.reunite()
+        assert shop.posted() == shop.ordered
+
+    monkeypatch.setattr(session, "HELD_BYTES_MAX", 1_000)
+    run(scenario)
