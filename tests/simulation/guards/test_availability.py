@@ -214,7 +214,8 @@ async def does_a_large_frame_arrive():
     with mock.patch.object(SimLink, "_carry", slowly):
         for number in range(10):
             shop.put("majority", dice(number, "payload").randbytes(1_500).hex(), str(number))
-        return await shop.until(lambda: len(shop.feed.posts) == 10 and shop.converged() and shop.all_act(), 10)
+        await shop.sure(lambda: len(shop.feed.posts) == 10, 6)
+        return await shop.until(lambda: shop.converged() and shop.all_act(), 20)
 
 
 def test_a_slow_link_gets_the_time_for_a_large_frame():
