@@ -350,6 +350,15 @@ class ArchiveSync:
         feed = self._feeds.get(session)
         if feed is None:
             refuse(session, "an archive message from a version that has no archive")
+        elif isinstance(message, ArchiveRows):
+            # A link holds back our answers until the end of the turn in which it reads. The peer needs them now.
+            self._world.call_soon(lambda: self._take(feed, message, refuse))
+        else:
+            self._take(feed, message, refuse)
+
+    def _take(self, feed: _Feed, message: ArchiveMessage, refuse: Callable[[PeerSession, str], None]) -> None:
+        session = feed.session
+        if not session.is_live(session):
             return
         try:
             match message:

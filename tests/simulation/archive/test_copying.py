@@ -50,6 +50,27 @@ def test_a_copy_needs_no_query_for_a_row_and_waits_only_for_the_first_and_last_l
     run(scenario)
 
 
+def test_rows_are_not_merged_in_the_turn_that_reads_them():
+    async def scenario():
+        mesh = await met("ab")
+        a, b = mesh.live()
+        merges = spy(b.ledger, "merge_rows")
+        take = b.archive_sync.take
+        merged_at_once = []
+
+        def watched(*arguments):
+            before = merges.call_count
+            take(*arguments)
+            merged_at_once.append(merges.call_count > before)
+
+        b.archive_sync.take = watched
+        a.ledger.merge_rows([finished(a.ledger, "one")], 0)
+        await mesh.happens(lambda: merges.called, "the merge")
+        assert set(merged_at_once) == {False}
+
+    run(scenario)
+
+
 def test_rows_that_are_read_together_equal_those_read_alone():
     async def scenario():
         engine = (await met("a")).engine("a")
