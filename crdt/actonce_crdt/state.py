@@ -46,6 +46,7 @@ from .entries import (
     Turn,
     Unknown,
     encode,
+    reencode,
 )
 from .erasure.entries import Erase, Origin
 from .history.entries import Proposal, Seal
@@ -565,4 +566,4 @@ def _sorted_by_stamp(records: Iterable[Record]) -> list[Record]:
 
 
 def _by_stamp(record: Record) -> tuple[int, str, bytes]:
-    return record.stamp, record.author, encode(record)
+    return record.stamp, record.author, reencode(record)
