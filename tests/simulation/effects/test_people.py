@@ -13,7 +13,9 @@ import anyio
 import pytest
 from tests.simulation.planted import only
 
+from actonce import CallableSink
 from actonce.engine.context import Context
+from actonce.lab.sim.adopt import Adopted
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import Outcome, Scenario, Work, run_seed
@@ -65,3 +67,24 @@ def test_what_is_refused_again_is_sent_again(seeds: range) -> None:
         assert (found.violations, found.doubled) == ([], 0), f"seed {seed}"
         sometimes.update(found.sometimes)
     assert sometimes["doubts resent"], sometimes
+
+
+@pytest.mark.parametrize("is_channel", [False, True])
+def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_channel: bool) -> None:
+    sink = CallableSink(print)
+    vars(sink)["never_pauses"] = is_channel
+    agent = Agent("kevin", replay="exact", on_doubt="pause")
+    agent.sink("room", sink)
+
+    @agent.task("reply")
+    async def reply(ctx: Context, number: int) -> None:
+        await ctx.post("room", number)
+
+    def make_agent(world: SimWorld, feed: Feed) -> Agent:
+        feed.delay_s = (0.01, 0.08)
+        return Adopted(agent)(world, feed)
+
+    found = run_seed(1, Scenario(seconds=2.0, tasks=30, mix=CRASHES, work=(Work("reply", payload),)), make_agent)
+    assert (found.violations, found.doubled) == ([], 0)
+    assert found.doubts
+    assert any(branch.startswith("a person said") for branch in found.sometimes) != is_channel

@@ -49,7 +49,9 @@ class Adopted:
             replay=self.agent.replay,
         )
         for name, sink in self.agent.sinks.items():
-            agent.sinks[name] = FeedSink(feed, world, can_lookup=sink.can_lookup, dedupe_window_s=sink.dedupe_window_s)
+            stand_in = FeedSink(feed, world, can_lookup=sink.can_lookup, dedupe_window_s=sink.dedupe_window_s)
+            stand_in.never_pauses = getattr(sink, "never_pauses", False)
+            agent.sinks[name] = stand_in
         return agent
 
     def _of(self, process: int) -> Agent:

@@ -54,6 +54,7 @@ class FeedSink:
     """One process's sink for the feed. A request that was sent is performed, whatever happens to its sender."""
 
     publish_timeout_s = 0.1
+    never_pauses = False
 
     def __init__(self, feed: Feed, world: SimWorld, *, can_lookup: bool = True, dedupe_window_s: float = 0.0) -> None:
         self._feed = feed

@@ -116,6 +116,12 @@ def begin(seed: int, scenario: Scenario) -> tuple[random.Random, str]:
     return rng, "abcdefghijklmnopqrstuvwxyz"[: rng.randint(*scenario.replicas)]
 
 
+def _needs_operator(agent: Agent) -> bool:
+    """Return whether a post in doubt can wait for a person. Elsewhere an operator would hide a failing lookup."""
+    sinks_settle = all(sink.can_lookup or sink.dedupe_window_s for sink in agent.sinks.values())
+    return any(spec.on_doubt == "ask" or (spec.pauses and not sinks_settle) for spec in agent.tasks.values())
+
+
 @contextmanager
 def quiet_handlers() -> Iterator[None]:
     """Keep the failures of simulated handlers out of the log. A real replica in this process logs them afterwards."""
@@ -173,7 +179,7 @@ class Run:
         formed = await self._form()
         if any(engine.quotas.slots for engine in cluster.live()):
             self._spawn(PermitMonitor(cluster).run())
-        if any(spec.on_doubt == "ask" for engine in cluster.live() for spec in engine.agent.tasks.values()):
+        if any(_needs_operator(engine.agent) for engine in cluster.live()):
             self._spawn(Operator(cluster).run())
         self._spawn(self._submit_all())
         began = cluster.loop.time()
