@@ -1,6 +1,6 @@
 """Measure everything, and write the tables of `benchmarks/README.md`.
 
-python -m benchmarks [--only NAME]... [--runs 5] [--rivals KEY,KEY] [--systems KEY,KEY] [--print]
+python -m benchmarks [--only NAME]... [--runs 3] [--rivals KEY,KEY] [--systems KEY,KEY] [--print]
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SYSTEM_KEYS = list(dict.fromkeys(system.key for system in (*turns.SYSTEMS, *clus
 
 @click.command()
 @click.option("--only", multiple=True, type=click.Choice(list(PARTS)), help="Only this; may be given several times.")
-@click.option("--runs", type=click.IntRange(1, 100), default=5, show_default=True, help="Of what is repeated.")
+@click.option("--runs", type=click.IntRange(1, 100), default=3, show_default=True, help="Of what is repeated.")
 @click.option("--rivals", metavar="KEY,KEY", help=f"Only these job queues: {', '.join(rival.key for rival in RIVALS)}.")
 @click.option("--systems", metavar="KEY,KEY", help=f"Only these in chats and turns: {', '.join(SYSTEM_KEYS)}.")
 @click.option("--tasks", type=click.IntRange(120), metavar="N", help="Of growth: 100,000 need about 5 GB of disk.")
@@ -39,13 +39,13 @@ def main(
     people: tuple[int, ...],
     only_print: bool,
 ) -> None:
-    """Measure everything on this machine, in about two hours, and write the tables of benchmarks/README.md.
+    """Measure everything on this machine, and write the tables of benchmarks/README.md.
 
     A rival that is not installed is named in its row: pip install '.[rivals]'; apt-get install redis-server
     postgresql etcd-server. What a part says depends on whatever else the machine does: leave it alone meanwhile.
     """
     keys = _parse_keys(rivals, [rival.key for rival in RIVALS], "rival")
-    system_keys = _parse_keys(systems, SYSTEM_KEYS, "system")
+    system_keys = None if systems is None else _parse_keys(systems, SYSTEM_KEYS, "system")
     began = time.monotonic()
     chosen = [rival for rival in RIVALS if rival.key in keys]
     growth = () if tasks is None else ("--tasks", str(tasks))

@@ -1,6 +1,6 @@
-"""LangGraph: turns a second on Actonce and on Postgres, and the cost of a turn late in a long thread.
+"""LangGraph: the cost of a turn late in a long thread.
 
-python -m benchmarks.graphs [--runs 1] [--turns 400] [--length 2000]
+python -m benchmarks.graphs [--length 2000]
 """
 
 from __future__ import annotations
@@ -19,10 +19,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 
 from actonce import Agent, Context, Replica
 from actonce.integrations.langgraph import durable
-from benchmarks.loopback import isolate
 from benchmarks.tables import table
-from benchmarks.turns.compare import compare
-from benchmarks.turns.systems import SYSTEMS
 
 RESULT_BYTES = 100_000
 KEPT_MESSAGES = 8
@@ -58,15 +55,9 @@ async def _turn_costs(turns: int) -> list[float]:
 
 
 @click.command()
-@click.option("--runs", type=click.IntRange(0), default=1, show_default=True, help="Of the comparison; 0 skips it.")
-@click.option("--turns", type=click.IntRange(1), default=400, show_default=True, help="Of each run.")
 @click.option("--length", type=click.IntRange(EARLY_TURN), default=2000, show_default=True, help="Of the long thread.")
-def main(runs: int, turns: int, length: int) -> None:
-    """Print both tables, in about two minutes."""
-    if runs:
-        systems = [system for system in SYSTEMS if system.key.startswith("langgraph")]
-        lines = compare(systems, runs=runs, turns=turns, say=lambda text: click.echo(text, err=True))
-        click.echo("\n".join((*lines, "")))
+def main(length: int) -> None:
+    """Print the CPU time of an early and a late turn."""
     costs = asyncio.run(_turn_costs(length + WINDOW))
     rows = []
     for turn in (EARLY_TURN, length):
@@ -76,5 +67,4 @@ def main(runs: int, turns: int, length: int) -> None:
 
 
 if __name__ == "__main__":
-    isolate()
     main()

@@ -19,8 +19,8 @@ from actonce.lab.bench import growth_report
 from actonce.lab.bench.figures import machine
 from actonce.lab.bench.speed import spreads
 from benchmarks import archive_healing, document, document_size
-from benchmarks import incarnations as often
 from benchmarks.chats import compare as chat_comparison
+from benchmarks.failover import measure as failing_over
 from benchmarks.long import compare as long_comparison
 from benchmarks.rivals.catalog import OURS, RIVALS, Rival
 from benchmarks.rivals.measure import measure_speed, measure_takeover
@@ -28,7 +28,7 @@ from benchmarks.rivals.servers import Missing, Nats
 from benchmarks.rivals.stage import TROUBLE, versions
 from benchmarks.starter import crowd
 from benchmarks.tables import commit, conditions, ratios, seconds, spread, table
-from benchmarks.turns import compare, counts
+from benchmarks.turns import compare
 from benchmarks.turns.cells import Size, by_cells
 from benchmarks.turns.cluster import faults
 from benchmarks.turns.cluster import systems as clusters
@@ -41,11 +41,26 @@ SPEED_FIGURES = {
     "submit to start, p50": "start_p50_ms",
     "p99": "start_p99_ms",
 }
+SCALE_FIGURES = {
+    "replicas": "replicas",
+    "links of a follower, mean": "neighbours",
+    "links to a member, at most": "hops_max",
+    "idle messages/s per follower": "idle_messages_per_s",
+    "idle bytes/s, without transport headers": "idle_bytes_per_s",
+    "extra messages per follower and task": "messages_per_task",
+    "extra bytes per follower and task": "bytes_per_task",
+    "copies of an update forwarded per replica (ideal: 1)": "pushes_per_update",
+    "redundant copies received": "doubles_per_update",
+    "messages from a member to followers per task": "member_messages_per_task",
+    "time to reach a follower, p50, s": "spread_p50_s",
+    "time to reach the last follower, s": "formed_max_s",
+    "time to reach the last follower while the tree forms (first five tasks), s": "spread_max_s",
+    "time to converge after the crashes, s": "heal_s",
+}
 TAKEOVER_LIMIT_S = 65.0
 AT_ONCE = 6
 """Takeovers that are waited for at once: they take seconds, and hardly any CPU."""
 PLOT = "convergence.png"
-PROCESS_RUNS, RESTARTS = 10_000, 15
 
 Say = Callable[[str], None]
 
@@ -75,53 +90,50 @@ class NotMeasured(Exception):
 
 
 def chats(options: Options) -> list[str]:
-    """Many people who chat at once, on Actonce, DBOS and a bare server."""
+    """Many people who chat at once, on Actonce and DBOS, and on a bare server if it is asked for."""
     where = conditions(options.runs)
-    systems = options.choose(chat_comparison.SYSTEMS)
+    systems = [chat_comparison.OURS, chat_comparison.DBOS]
+    if options.systems is not None:
+        systems = options.choose(chat_comparison.SYSTEMS)
     lines = chat_comparison.compare(systems, people=options.people, runs=options.runs, say=options.say)
     return [_repeat("python -m benchmarks --only chats", where), "", *lines]
 
 
 def starter(options: Options) -> list[str]:
     """Many people on the generated app."""
-    where = conditions(options.runs)
+    where = conditions(1)
     people = [count for count in options.people if count <= crowd.PEOPLE] or options.people
-    lines = crowd.measured(people, runs=options.runs, say=options.say)
+    lines = crowd.measured(people, runs=1, say=options.say)
     return [_repeat("python -m benchmarks --only starter", where), "", *lines]
 
 
-def starter_turn_counts(options: Options) -> list[str]:
-    """The calls, messages and bytes of one turn of the generated app."""
-    options.say("starter-counts")
-    try:
-        from benchmarks.starter.counts import VARIANTS, compared, count
-    except ModuleNotFoundError as error:
-        raise NotMeasured(f"pip install {error.name}") from None
-    where = f"Simulated, so the same on any machine. {commit()}"
-    lines = compared({name: count(variant) for name, variant in VARIANTS.items()})
-    return [_repeat("python -m benchmarks --only starter-counts", where), "", *lines]
-
-
 def turns(options: Options) -> list[str]:
-    """Agent turns, on Actonce and on durable execution engines."""
+    """Agent turns, on Actonce and on durable execution engines. Restate is compared in `cluster`."""
     where = conditions(options.runs)
-    lines = compare.compare(options.choose(SYSTEMS), runs=options.runs, turns=compare.TURNS, say=options.say)
+    systems = [system for system in options.choose(SYSTEMS) if system.key != "restate"]
+    lines = compare.compare(systems, runs=options.runs, turns=compare.TURNS, say=options.say)
     return [_repeat("python -m benchmarks --only turns", where), "", *lines]
 
 
 def cluster(options: Options) -> list[str]:
-    """Agent turns over HTTP, on guarded replicas and on Restate's cluster."""
+    """Agent turns over HTTP: guarded against Restate's cluster, and unguarded against one server."""
+    return _against_restate(options, "cluster", clusters.GUARDED_PAIR, clusters.UNGUARDED_PAIR)
+
+
+def cluster_without_pgo(options: Options) -> list[str]:
+    """Guarded turns against Restate's cluster, on a Python without profile-guided optimisation."""
+    if machine()["python_pgo"]:
+        raise NotMeasured("this Python is built with PGO")
+    return _against_restate(options, "without-pgo", clusters.GUARDED_PAIR)
+
+
+def _against_restate(options: Options, name: str, *pairs: Sequence[str]) -> list[str]:
     where = conditions(options.runs)
-    systems = options.choose(clusters.SYSTEMS)
+    systems = [system for system in options.choose(clusters.SYSTEMS) if any(system.key in pair for pair in pairs)]
     lines = compare.compare(
-        systems,
-        runs=options.runs,
-        turns=compare.TURNS,
-        say=options.say,
-        deploy=clusters.deployed,
-        pair=("actonce", "restate"),
+        systems, runs=options.runs, turns=compare.TURNS, say=options.say, deploy=clusters.deployed, pairs=pairs
     )
-    return [_repeat("python -m benchmarks --only cluster", where), "", *lines]
+    return [_repeat(f"python -m benchmarks --only {name}", where), "", *lines]
 
 
 def cluster_faults(options: Options) -> list[str]:
@@ -129,16 +141,6 @@ def cluster_faults(options: Options) -> list[str]:
     where = conditions(options.runs)
     lines = faults.compare(options.choose(clusters.SYSTEMS), runs=options.runs, say=options.say)
     return [_repeat("python -m benchmarks --only cluster-faults", where), "", *lines]
-
-
-def turns_without_pgo(options: Options) -> list[str]:
-    """The turns of Actonce, its first release and Restate, on a Python without profile-guided optimisation."""
-    if machine()["python_pgo"]:
-        raise NotMeasured("this Python is built with PGO")
-    where = conditions(options.runs)
-    systems = [system for system in options.choose(SYSTEMS) if system.key in ("actonce", "release", "restate")]
-    lines = compare.compare(systems, runs=options.runs, turns=compare.TURNS, say=options.say)
-    return [_repeat("python -m benchmarks --only without-pgo", where), "", *lines]
 
 
 def long_chat(options: Options) -> list[str]:
@@ -181,19 +183,9 @@ def cells(options: Options) -> list[str]:
         Nats.find()
     except Missing as error:
         raise NotMeasured(str(error)) from None
-    where = conditions(options.runs)
-    lines = by_cells(runs=options.runs, say=options.say, size=Size())
+    where = conditions(1)
+    lines = by_cells(runs=1, say=options.say, size=Size())
     return [_repeat("python -m benchmarks --only cells", where), "", *lines]
-
-
-def turn_counts(options: Options) -> list[str]:
-    """The entries, commits, messages and calls of one turn."""
-    options.say("counts")
-    return [
-        _repeat("python -m benchmarks --only counts", f"Simulated, so the same on any machine. {commit()}"),
-        "",
-        *counts.counted(),
-    ]
 
 
 def archives(options: Options) -> list[str]:
@@ -306,52 +298,44 @@ async def _takeovers(options: Options) -> list[str]:
     return [*table(("", *heads), rows), *(ratios(rounds, {head: head for head in heads}) if ours else ())]
 
 
-def own_speed(options: Options) -> list[str]:
-    """`actonce bench throughput` and `latency`."""
-    where = conditions(options.runs)
-    flow, wait = ("throughput", "--runs", str(options.runs)), ("latency", "--runs", str(options.runs))
-    fast, soon = _actonce(options, *flow), _actonce(options, *wait)
-    rows = [
-        ("tasks/s", spread(fast, "tasks_per_s")),
-        ("CPU s per 1,000 tasks, all processes", spread(fast, "cpu_s_per_1000", 3)),
-        *(
-            (f"{what}, p50 / p99, ms", " / ".join(spread(soon, f"{name}_{part}_ms", 2) for part in ("p50", "p99")))
-            for what, name in (
-                ("submit to start at 50/s", "started"),
-                ("submit returns", "returned"),
-                ("heard by all replicas, to start at 50/s", "heard"),
-            )
-        ),
-    ]
-    commands = " and ".join(f"actonce bench {' '.join(one)}" for one in (flow, wait))
-    return [_repeat(commands, where), "", *table(("three replicas", "value"), rows)]
-
-
 def failover(options: Options) -> list[str]:
-    """`actonce bench failover`."""
-    where, command = conditions(1), ("failover", "--seed", "7")
-    found = _actonce(options, *command)
-    rows = []
-    again = ("again", "killed, not for the first time with this task")
-    kinds = (("certain", "killed"), again, ("stopped", "stopped"), ("vanished", "vanished with its machine"))
-    for name, what in kinds:
-        if not found[f"{name}_n"]:
-            continue
-        times = [f"{found[f'{name}_{part}_s']:.3f} s" for part in ("p50", "p99", "max")]
-        rows.append((f"{what}, until a survivor's handler begins ({found[f'{name}_n']} tasks)", *times))
-    counts = ", ".join(f"{found[name]} {name}" for name in ("messages", "lost", "doubled", "doubts"))
-    made = table(("", "p50", "p99", "largest"), rows)
-    return [_repeat(f"actonce bench {' '.join(command)}", where), "", *made, "", f"Counts: {counts}."]
+    """From a fault to a task's result, by what was under way."""
+    where = conditions(options.runs)
+    lines = failing_over.measured(runs=options.runs, say=options.say)
+    return [_repeat("python -m benchmarks --only failover", where), "", *lines]
+
+
+def regions(options: Options) -> list[str]:
+    """The loss of one of two regions."""
+    options.say("regions")
+    lines = _output([sys.executable, "-m", "benchmarks.regions"])
+    return [_repeat("python -m benchmarks.regions", f"Simulated. {commit()}"), "", *lines]
+
+
+def kept_chats(options: Options) -> list[str]:
+    """The disk space of kept chats, and the time to open, list and delete them."""
+    options.say("kept-chats")
+    where = conditions(1)
+    rows = [line.split(": ", 1) for line in _output([sys.executable, "-m", "benchmarks.kept_chats"])]
+    return [_repeat("python -m benchmarks.kept_chats", where), "", *table(("Measure", "Result"), rows)]
+
+
+def scale(options: Options) -> list[str]:
+    """`actonce bench scale`: three members and many followers."""
+    command = ["scale", "--replicas", "10,100,1000"]
+    plot, picture = _picture(options, "scale.png", "messages per follower and propagation time, by number of replicas")
+    found = _actonce(options, *command, *plot)["scales"]
+    heads, *rows = ([head, *(str(one[name]) for one in found)] for head, name in SCALE_FIGURES.items())
+    return [_repeat(f"actonce bench {' '.join(command)}", f"Simulated. {commit()}"), "", *table(heads, rows), *picture]
 
 
 def partition(options: Options) -> list[str]:
     """`actonce bench convergence`: what dropped packets cost real processes, with and without a guard."""
     where = conditions(1)
-    command = ["convergence", "--real", "--cut", "drop", "--partition", "5s"]
-    to_all, to_one = [*command, "--seeds", "5"], [*command, "--seeds", "3", "--deliver", "one"]
-    plot, picture = _picture(options, PLOT, "tasks doubled, tasks delayed and the time to converge, for each guard")
+    command = ["convergence", "--real", "--cut", "drop", "--partition", "5s", "--load", "20/s"]
+    to_all, to_one = [*command, "--seeds", "3"], [*command, "--seeds", "3", "--deliver", "one"]
     rows = []
-    for sent_to, found in (("all replicas", _actonce(options, *to_all, *plot)), ("one", _actonce(options, *to_one))):
+    for sent_to, found in (("all replicas", _actonce(options, *to_all)), ("one", _actonce(options, *to_one))):
         for guard, [row] in found["guards"].items():
             delayed = f"{row['delayed']:,} ({row['delayed_everywhere']:,})"
             heal = f"{row['heal_p50_s']:.2f} / {row['heal_max_s']:.2f}"
@@ -368,38 +352,40 @@ def partition(options: Options) -> list[str]:
         "time to converge, median / largest s",
     )
     commands = "; ".join(f"actonce bench {' '.join(command)}" for command in (to_all, to_one))
-    return [_repeat(commands, where), "", *table(heads, rows), *picture]
+    return [_repeat(commands, where), "", *table(heads, rows)]
 
 
 def convergence(options: Options) -> list[str]:
-    """`actonce bench convergence` with cuts that hold bytes: simulated, large, real."""
+    """`actonce bench convergence`: simulated heals, by the length of the cut, the replicas and the entries."""
     where = conditions(1)
+    plot, picture = _picture(options, PLOT, "entries missing over time, through three cuts and their heals")
     commands = [
-        ["convergence", "--guard", "available", *more]
-        for more in (
-            ["--replicas", "2,3,5,10", "--partition", "4s", "--seeds", "3"],
-            ["--entries", "100000", "--seeds", "1"],
-            ["--real", "--partition", "4s", "--seeds", "2"],
-        )
+        ["convergence"],
+        ["convergence", "--guard", "available", "--replicas", "5,10"],
+        ["convergence", "--entries", "100000"],
     ]
     rows = []
     for command in commands:
-        sort = "real" if "--real" in command else "simulated"
-        for row in _actonce(options, *command)["sweep"]:
-            heal = f"{row['heal_p50_s'] * 1000:.1f} / {row['heal_p99_s'] * 1000:.1f}"
-            limit = f"{row['limit_s'] * 1000:.2f} ({row['ratio_p50']:.1f} x)"
-            wire = f"{row['idle_bytes_per_s_per_link']:,}", f"{row['bytes_per_task']:,} ({row['facts_per_task']:,})"
-            rows.append((f"{row['replicas']}, {sort}", f"{row['missing_entries']:,}", heal, limit, *wire, _counts(row)))
+        for row in _actonce(options, *command, *(plot if command is commands[0] else ()))["cases"]:
+            case = str(row["replicas"]), row["guard"], f"{row['partition_s']:g}", f"{row['missing_entries']:,}"
+            ours = f"{row['network_p50_s'] * 1000:.1f} + {row['cpu_p50_s'] * 1000:.1f}"
+            plain = f"{row['pycrdt_network_s'] * 1000:.1f} + {row['pycrdt_cpu_s'] * 1000:.2f}"
+            least, largest = row["ratio_range"]
+            ratio = f"{row['ratio_p50']:.1f} ({least:.1f} to {largest:.1f})"
+            rows.append((*case, ours, plain, f"{row['limit_s'] * 1000:.1f}", ratio, _counts(row)))
     heads = (
         "replicas",
-        "entries missing on a side",
-        "heal to equal digests, p50 / p99 ms",
-        "limit ms (heal / limit)",
-        "a link, idle, bytes/s",
-        "a task, bytes to each other replica (its facts)",
+        "guard",
+        "cut, s",
+        "entries missing",
+        "heal: network + CPU, median ms",
+        "plain pycrdt: network + CPU, ms",
+        "limit, ms",
+        "heal / limit",
         "lost, doubled (allowed)",
     )
-    return [_repeat("; ".join(f"actonce bench {' '.join(one)}" for one in commands), where), "", *table(heads, rows)]
+    repeat = _repeat("; ".join(f"actonce bench {' '.join(one)}" for one in commands), where)
+    return [repeat, "", *table(heads, rows), *picture]
 
 
 def _counts(row: Mapping[str, Any]) -> str:
@@ -426,14 +412,6 @@ def _picture(options: Options, name: str, what: str) -> tuple[list[str], list[st
     return ["--plot", str(options.folder / name)], ["", f"![{what}]({name})"]
 
 
-def incarnations(options: Options) -> list[str]:
-    """`python -m benchmarks.incarnations`."""
-    where = conditions(RESTARTS)
-    found = often.compare(PROCESS_RUNS, RESTARTS, vectors=True, say=options.say)
-    command = f"python -m benchmarks.incarnations --incarnations {PROCESS_RUNS} --rounds {RESTARTS} --vectors"
-    return [_repeat(command, where), "", *often.rows_of(found["rows"])]
-
-
 def quota(options: Options) -> list[str]:
     """`python -m benchmarks.quota`."""
     options.say("quota")
@@ -449,17 +427,21 @@ def _actonce(options: Options, *arguments: str) -> dict[str, Any]:
 
 
 def _run(command: Sequence[str]) -> list[dict[str, Any]]:
-    """The lines of JSON that it prints.
+    """Run a command, and return the lines of JSON that it prints."""
+    return [json.loads(line) for line in _output(command) if line.startswith("{")]
+
+
+def _output(command: Sequence[str]) -> list[str]:
+    """Run a command, and return the lines that it prints.
 
     Raises:
-        NotMeasured: it failed; its last words.
+        NotMeasured: it failed, or printed nothing.
     """
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    lines = [line for line in done.stdout.splitlines() if line.startswith("{")]
-    if done.returncode or not lines:
+    if done.returncode or not done.stdout:
         said = (done.stderr.strip().splitlines() or [f"status {done.returncode}"])[-1]
         raise NotMeasured(f"{' '.join(command[2:])}: {said}")
-    return [json.loads(line) for line in lines]
+    return done.stdout.splitlines()
 
 
 def _versioned(rival: Rival) -> str:
@@ -474,26 +456,25 @@ def _repeat(command: str, where: str) -> str:
 PARTS: dict[str, Callable[[Options], list[str]]] = {
     "chats": chats,
     "starter": starter,
-    "starter-counts": starter_turn_counts,
+    "kept-chats": kept_chats,
     "turns": turns,
     "cluster": cluster,
     "cluster-faults": cluster_faults,
-    "without-pgo": turns_without_pgo,
+    "without-pgo": cluster_without_pgo,
     "long-chat": long_chat,
     "long-loop": long_loop,
     "resume": resume,
     "replicas": replicas,
     "cells": cells,
-    "counts": turn_counts,
     "speed": speed,
     "takeover": takeover,
-    "own": own_speed,
     "failover": failover,
+    "regions": regions,
     "partition": partition,
     "convergence": convergence,
     "archives": archives,
     "growth": growth,
-    "incarnations": incarnations,
+    "scale": scale,
     "quota": quota,
     "document": document_operations,
     "size": document_sizes,

@@ -23,7 +23,7 @@ from benchmarks.tables import ratios, spread, table
 from benchmarks.turns.compare import Say, find_installed
 from benchmarks.turns.systems import WORKERS, System, deployed
 
-PEOPLE = (100, 500, 1_000)
+PEOPLE = (100, 500)
 SATURATED_S = 10.0
 """A system that adds so much to the median answer gets no further run, and no more people."""
 OURS = System(key="actonce", name="Actonce", module="actonce.lab.bench.chats.worker")

@@ -6,7 +6,7 @@ import asyncio
 import math
 import os
 import tempfile
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
@@ -46,11 +46,17 @@ Deploy = Callable[[System], AbstractAsyncContextManager[Deployment]]
 
 
 def compare(
-    systems: Sequence[System], *, runs: int, turns: int, say: Say, deploy: Deploy = deployed, pair: Collection[str] = ()
+    systems: Sequence[System],
+    *,
+    runs: int,
+    turns: int,
+    say: Say,
+    deploy: Deploy = deployed,
+    pairs: Sequence[Sequence[str]] = (),
 ) -> list[str]:
     """The systems alternate, and every other run reverses their order, so that no slow minute falls on one alone.
 
-    Ratios compare the first system with all others, and the systems whose keys are in `pair` with each other.
+    Ratios compare the first system with all others, unless `pairs` has the keys of those to compare.
     """
     installed, notes = find_installed(systems)
     found: dict[str, list[dict[str, float]]] = {system.name: [] for system in installed}
@@ -65,8 +71,10 @@ def compare(
     floor = spreads(floors)
     parts = f"{floor['fsync_ms']:.2f} ms for an fsync and {floor['round_trip_ms']:.2f} ms for a round trip"
     facts = [f"- Floor: {spread(floor, 'floor_ms', 2)} ms, with {parts}.", *notes]
-    paired = {system.name: found[system.name] for system in installed if system.key in pair}
-    return [*table(("", *HEADS), rows), *ratios(found, RATIOS), *ratios(paired, RATIOS), "", *facts]
+    lines = table(("", *HEADS), rows)
+    for keys in pairs or [[system.key for system in installed]]:
+        lines += ratios({system.name: found[system.name] for system in installed if system.key in keys}, RATIOS)
+    return [*lines, "", *facts]
 
 
 def compare_resuming(systems: Sequence[System], *, runs: int, say: Say) -> list[str]:

@@ -12,13 +12,11 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 from actonce.lab.bench.turns.deployment import Deployment
-from actonce.lab.bench.turns.over_http import HttpDeployment
 from benchmarks.rivals.servers import Missing, Postgres, Server, cpu_s, require_loopback, tree
 from benchmarks.turns.servers import Restate, Temporal
 
 ROOT = Path(__file__).resolve().parents[2]
 WORKERS = 3
-RELEASE_VARIABLE = "ACTONCE_RELEASE_SOURCE"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,8 +29,6 @@ class System:
     """What its workers run."""
     packages: tuple[str, ...] = ()
     server: type[Server] | None = None
-    over_http: bool = False
-    is_release: bool = False
     resumes: bool = True
     """Whether its time to resume a turn is measured."""
     share: float = 1.0
@@ -51,18 +47,12 @@ class System:
         if self.server is not None:
             require_loopback(self.name)
             found.append(f"{self.server.program} {self.server.version()}")
-        if self.is_release:
-            _release_paths()
         return ", ".join(found)
 
 
 OURS = "actonce.lab.bench.turns.worker"
 SYSTEMS = (
     System(key="actonce", name="Actonce", module=OURS),
-    System(
-        key="release", name="Actonce 0.1.0", module="benchmarks.turns.release_worker", is_release=True, resumes=False
-    ),
-    System(key="http", name="Actonce, over HTTP", module=OURS, over_http=True, resumes=False),
     System(key="dbos", name="DBOS", module="benchmarks.turns.dbos_worker", packages=("dbos",), server=Postgres),
     System(
         key="temporal",
@@ -119,13 +109,12 @@ class ServerDeployment(Deployment):
 @asynccontextmanager
 async def deployed(system: System) -> AsyncIterator[Deployment]:
     """The running system, with empty data."""
-    environment = worker_environment(*(_release_paths() if system.is_release else ()))
+    environment = worker_environment()
     command = (sys.executable, "-m", system.module)
     with tempfile.TemporaryDirectory(prefix=f"turns-{system.key}-") as name:
         folder = Path(name)
         if system.server is None:
-            deploy = HttpDeployment if system.over_http else Deployment
-            async with deploy(folder, WORKERS, command=command, environment=environment) as deployment:
+            async with Deployment(folder, WORKERS, command=command, environment=environment) as deployment:
                 yield deployment
             return
         server = system.server(folder / "data", durable=True)
@@ -139,9 +128,9 @@ async def deployed(system: System) -> AsyncIterator[Deployment]:
             server.stop()
 
 
-def worker_environment(*first_paths: str) -> dict[str, str]:
+def worker_environment() -> dict[str, str]:
     """Lets a worker import `benchmarks`."""
-    paths = [*first_paths, str(ROOT), os.environ.get("PYTHONPATH")]
+    paths = [str(ROOT), os.environ.get("PYTHONPATH")]
     return {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
 
 
@@ -149,13 +138,6 @@ def _start(server: Server) -> None:
     server.folder.parent.chmod(0o755)  # it may run as another user
     server.folder.mkdir(mode=0o755)
     server.start()
-
-
-def _release_paths() -> list[str]:
-    source = Path(os.environ.get(RELEASE_VARIABLE, ROOT))
-    if not (source / "runtime/actonce/replica.py").exists():
-        raise Missing(f"set {RELEASE_VARIABLE} to a checkout of commit 82a3306")
-    return [str(source / folder) for folder in ("crdt", "transports", "runtime")]
 
 
 def proportional_bytes(pid: int) -> int:

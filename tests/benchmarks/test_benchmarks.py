@@ -18,6 +18,7 @@ from actonce.lab.bench.healing import Healed, summary
 from actonce.lab.bench.lasting import Checked, Performance
 from actonce.lab.bench.naive import Size
 from actonce.lab.bench.recovery import Recovery
+from actonce.lab.bench.scale import Scale
 from benchmarks import __main__ as command
 from benchmarks import parts
 
@@ -106,25 +107,15 @@ def test_only_what_is_asked_for_is_measured_and_written(monkeypatch: pytest.Monk
     assert click.testing.CliRunner().invoke(command.main, ["--rivals", "nobody"]).exit_code == 2
 
 
-WAITS = ("started", "returned", "heard")
-SPREAD = {"runs": 2, **{f"{name}_{part}_ms": 1.0 for name in WAITS for part in ("p50", "p99")}}
-FELL = ("certain", "again", "stopped", "vanished")
-FAILED_OVER = {f"{name}_{part}_s": 1.0 for name in FELL for part in ("p50", "p99", "max")}
-
-
 def found_by(command: Sequence[str]) -> list[dict[str, Any]]:
     """What each measurement prints, made up."""
-    made = dict.fromkeys([*SPREAD, "tasks_per_s", "cpu_s_per_1000"], 1.0) | {"runs": 2}
     match command[4] if "bench" in command else "quota":
-        case "throughput" | "latency":
-            return [{**made, "spread": {name: [0.5, 1.5] for name in made}}]
-        case "failover":
-            counts = dict.fromkeys(("messages", "lost", "doubled", "doubts"), 1)
-            return [{**FAILED_OVER, **counts, **{f"{name}_n": 4 for name in FELL}}]
+        case "scale":
+            return [{"scales": [{field.name: 1 for field in fields(Scale)}]}]
         case "convergence":
             ones: dict[str, Any] = {field.name: 1 for field in fields(Healed)} | {"problems": ()}
-            row = {"replicas": 3, **summary([Healed(**ones)])}
-            return [{**row, "sweep": [row, row], "guards": {"available": [row], "majority": [row]}}]
+            row = {"replicas": 3, "guard": "available", "partition_s": 8.0, **summary([Healed(**ones)])}
+            return [{**row, "cases": [row, row], "guards": {"available": [row], "majority": [row]}}]
         case "growth":
             weights = [Footprint(n, 10, 10, 1, 1, 10, n / 10) for n in range(1, 9)]
             real = {field.name: 1 for kind in (Checked, Performance, Recovery) for field in fields(kind)}
@@ -133,7 +124,7 @@ def found_by(command: Sequence[str]) -> list[dict[str, Any]]:
             return [{"run": "with", "taken": 5}, {"run": "without", "taken": 9}]
 
 
-@pytest.mark.parametrize("name", ["own", "failover", "partition", "convergence", "growth", "quota"])
+@pytest.mark.parametrize("name", ["scale", "partition", "convergence", "growth", "quota"])
 def test_what_a_measurement_prints_becomes_a_table(name: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(parts, "_run", found_by)
     lines = PARTS[name](Options(2, tmp_path, lambda sentence: None))

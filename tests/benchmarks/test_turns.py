@@ -6,8 +6,7 @@ from dataclasses import replace
 
 import pytest
 from benchmarks.turns import compare
-from benchmarks.turns.systems import RELEASE_VARIABLE, SYSTEMS
-from tests.release.old_release import old_release
+from benchmarks.turns.systems import SYSTEMS
 from tests.release.program import CURRENT
 
 from actonce.lab.bench.pool import WorkerFailed
@@ -39,9 +38,8 @@ async def test_a_duplicate_post_fails_the_run(tmp_path):
 
 
 @pytest.mark.soak
-def test_the_release_gets_a_row_and_a_missing_system_a_note(monkeypatch):
-    monkeypatch.setenv(RELEASE_VARIABLE, str(old_release().source))
+def test_a_system_gets_a_row_and_a_missing_one_a_note():
     missing = replace(BY_KEY["dbos"], packages=("no-such-engine",))
-    lines = compare.compare([BY_KEY["release"], missing], runs=1, turns=3, say=print)
-    assert [line.split(" | ")[0] for line in lines[2:4]] == ["| Actonce 0.1.0", ""]
+    lines = compare.compare([BY_KEY["actonce"], missing], runs=1, turns=3, say=print)
+    assert [line.split(" | ")[0] for line in lines[2:4]] == ["| Actonce", ""]
     assert lines[-1].startswith("- DBOS was not measured: no-such-engine is not installed")

@@ -14,16 +14,11 @@ from actonce.lab.bench.turns.workload import STEPS, Payload, Start
 from actonce.model.agent import GuardName
 from benchmarks.turns.cluster.workload import DEDUPLICATING, PLAIN, SEED_LENGTH, LoggedWorkload
 
-PUBLISH_TIMEOUT_S = 2.0
-"""A post in doubt is sent again only after this time. The default, 60 s, is for a service of unknown speed."""
-
 
 def make_agent(workload: LoggedWorkload, guard: GuardName) -> Agent:
     agent = Agent("bench", guard=guard)
     agent.sink(PLAIN, CallableSink(workload.post_plainly))
-    agent.sink(
-        DEDUPLICATING, CallableSink(workload.post_with_key, dedupe_window_s="24h", publish_timeout_s=PUBLISH_TIMEOUT_S)
-    )
+    agent.sink(DEDUPLICATING, CallableSink(workload.post_with_key, dedupe_window_s="24h", dedupe_concurrent=True))
 
     @agent.task(KIND)
     async def turn(ctx: Context, payload: Payload) -> str:

@@ -57,6 +57,7 @@ class Turn:
 def compare(systems: Sequence[System], *, runs: int, say: Say) -> list[str]:
     """The systems that have three nodes alternate, and each run takes another node. Counts are sums over all runs."""
     installed, notes = find_installed([one for one in systems if isinstance(one, ClusterSystem) and one.nodes > 1])
+    notes.append("- All timeouts are the defaults. Actonce's deduplicating sink declares `dedupe_concurrent=True`.")
     rows: list[Sequence[str]] = []
     compared: list[str] = []
     for fault in FAULTS:

@@ -52,6 +52,8 @@ SYSTEMS = (
     ClusterSystem(key="actonce", name="Actonce, unguarded", module=OURS),
     ClusterSystem(key="restate", name="Restate, one server", nodes=1, **RESTATE),
 )
+GUARDED_PAIR = ("guarded", "restate-cluster")
+UNGUARDED_PAIR = ("actonce", "restate")
 
 
 class Cluster(Deployment):

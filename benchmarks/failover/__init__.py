@@ -1,0 +1,1 @@
+"""How long users wait after a fault, also with an action under way."""
