@@ -1,9 +1,8 @@
 """Runs the code and the commands of the README, on free ports, and checks its figures.
 
-`.ci/run` runs its demo and its sample of tests. The pages that it links to have tests of their own.
+`.ci/run` runs its demo and its sample of tests. `simulation/effects/test_failover_times.py` checks its failover times.
 """
 
-import asyncio
 import json
 import os
 import re
@@ -11,7 +10,6 @@ import runpy
 import shlex
 import signal
 import sys
-import time
 from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
@@ -22,15 +20,13 @@ from click.testing import CliRunner
 from tests.docs.pages import blocks, commands
 from tests.processes import WAIT_S, Process, Terminal
 
-from actonce import Agent, CallableSink, HttpSink
+from actonce import CallableSink, HttpSink
 from actonce.cli.main import commands as command_line
 from actonce.lab.processes import free_port
-from actonce.lab.sim.cluster import Cluster, simulate
 
 ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.md"
 TEXT = " ".join(README.read_text(encoding="utf-8").split())
-TAKEOVER_S = 2
 
 
 def block_with(text):
@@ -89,18 +85,19 @@ def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
         room.until("an answer", lambda: answers() != before, WAIT_S)
 
     def is_safe():
-        time.sleep(0.5)  # A status is too costly for the usual rate of polling.
         return safe_status in CliRunner().invoke(command_line, status).output
 
     with httpx.Client(timeout=WAIT_S) as http, ExitStack() as stack:
         room = stack.enter_context(Process(tmp_path, *feed))
         room.line("http://")
-        a, _, c = (stack.enter_context(Process(tmp_path, *run)) for run in runs)
+        a, b, c = (stack.enter_context(Process(tmp_path, *run, "--json")) for run in runs)
+        for replica in (a, b, c):
+            replica.settled()
         say(message)
         room.until(safe_status, is_safe, WAIT_S)
         a.kill()
         say(message.replace("milk", "tea"))
-        stack.enter_context(Process(tmp_path, *runs[0]))
+        stack.enter_context(Process(tmp_path, *runs[0], "--json")).settled()
         room.until(safe_status, is_safe, WAIT_S)
         c.stop(WAIT_S)
         for _ in range(2):
@@ -146,65 +143,6 @@ def test_the_terminal_chat_survives_a_kill(tmp_path, monkeypatch):
             terminal.expect(second_answer)
             terminal.enter("bye")
             assert terminal.expect(rf"Process (\d+){second_answer}, then bye")[1] != owner
-
-
-async def finds_it(key):
-    return "receipt"
-
-
-async def finds_nothing(key):
-    return None
-
-
-async def lose_sender(declaration):
-    """Let a replica vanish in mid-post. Returns the number of requests, and the virtual time until the task ends."""
-    senders = []
-
-    def make_agent(world, feed):
-        async def publish(body, key):
-            senders.append(world.name)
-            await asyncio.sleep(0.2)
-            await world.alive()
-            return "receipt"
-
-        agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
-        agent.sink("bank", CallableSink(publish, publish_timeout_s=5, **declaration))
-
-        @agent.task("pay")
-        async def pay(ctx, euros):
-            await ctx.post("bank", euros)
-            ended_at.append(cluster.loop.time())
-
-        return agent
-
-    ended_at = []
-    cluster = Cluster(1, "abc", make_agent, roster=tuple("abc"))
-    cluster.one_host = False
-    for name in cluster.nodes:
-        cluster.start(name, new=name == "a")
-    await asyncio.sleep(5)
-    cluster.submit("a", "pay", 40, "order")
-    assert await cluster.until(lambda: senders, 10)
-    cluster.network.cut({senders[0]}, set("abc") - {senders[0]})
-    cluster.kill(senders[0])
-    lost_at = cluster.loop.time()
-    await cluster.until(lambda: ended_at, 30)
-    return len(senders), ended_at[0] - lost_at if ended_at else None
-
-
-@pytest.mark.parametrize(
-    ("declaration", "requests", "took_s"),
-    [
-        ({"dedupe_window_s": "1d", "dedupe_concurrent": True}, 2, TAKEOVER_S),
-        ({"lookup": finds_it}, 1, TAKEOVER_S),
-        ({"lookup": finds_nothing}, 2, TAKEOVER_S + 5),
-        ({"dedupe_window_s": "1d"}, 2, TAKEOVER_S + 5),
-        ({}, 1, None),
-    ],
-)
-def test_failover_with_an_action_under_way(declaration, requests, took_s):
-    assert f"takes over its tasks in about {TAKEOVER_S} s" in TEXT
-    assert simulate(lambda: lose_sender(declaration)) == (requests, pytest.approx(took_s, abs=0.5))
 
 
 def test_the_timeouts_are_the_defaults():
