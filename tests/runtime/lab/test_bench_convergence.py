@@ -9,12 +9,15 @@ import pytest
 
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
+from actonce.features.memory.corrector import Corrector
 from actonce.lab import dropping
 from actonce.lab.bench import convergence, plot
 from actonce.lab.bench.convergence import Setup, run_trial
 from actonce.lab.bench.floor import measure_missing
 from actonce.lab.bench.healing import count_delayed, rows, summary
+from actonce.lab.bench.plain_sync import measure_plain_sync
 from actonce.lab.bench.shapes import SHAPES, make_cut
+from actonce.lab.bench.workload import check_memory
 from actonce.lab.sim.feed import FeedSink
 from actonce.mesh.gossip import Gossip
 from actonce_crdt import Document, Json
@@ -71,6 +74,57 @@ def test_a_heal_loses_and_doubles_nothing_and_repeats_with_its_seed() -> None:
     made = summary([one, again])
     assert made.keys() >= KEYS
     assert dict(rows(made))["lost"] == "0"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("options", "least_s"),
+    [
+        ("--replicas 2 --partition 1s,4s --delay 100ms --guard available", 0.15),
+        ("--replicas 2 --partition 4s --delay 100ms --guard available --cut hold", 0.05),
+        ("--replicas 3 --partition 1s --delay 20ms --guard majority --shape islands", 0.03),
+        ("--replicas 3 --partition 1s --delay 200ms --guard majority --shape one-way --cut hold", 0.1),
+    ],
+)
+def test_a_heal_pays_the_delay_and_the_bytes_of_what_was_missing(options: str, least_s: float) -> None:
+    done = run(*options.split(), "--seeds", "1", "--json")
+    assert done.exit_code == 0, done.output
+    found = json.loads(done.stdout)
+    assert len(found["cases"]) == options.count(",") + 1
+    assert found["sweep"][0].items() <= found["cases"][-1].items()
+    for case in found["cases"]:
+        links = case["replicas"] * (case["replicas"] - 1) / 2
+        assert case["network_p50_s"] > case["limit_trips_s"] == least_s
+        assert case["heal_bytes_per_link"] * links >= case["missing_bytes"] > 0
+        assert [lacking for at, lacking in case["divergence"] if at <= 0][-1] == case["missing_entries"]
+        assert case["divergence"][-1] == [case["network_p50_s"], 0]
+
+
+@pytest.mark.slow
+def test_a_heal_below_its_lower_bound_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(convergence.Trial, "_release", lambda trial, *pair: trial.cluster.uncut(*pair))
+    [problem] = run_trial(1, Setup(replicas=2, partition_s=4.0, delay_s=(0.05, 0.1), rate=2.0, to_all=False)).problems
+    assert "below its lower bound" in problem
+
+
+@pytest.mark.slow
+def test_a_task_that_counts_on_both_sides_is_found(bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Corrector, "changed", lambda corrector, keys: None)
+    [problem] = run_trial(1, Setup(replicas=2, partition_s=3.0, rate=2.0)).problems
+    assert "the counter in memory" in problem
+
+
+@pytest.mark.parametrize("wrong", [{"count": 3}, {"answered": ["a"]}, {"answered": ["a", "b", "c"]}, {"last": "a"}])
+def test_memory_is_checked_at_every_replica(wrong: dict[str, Json]) -> None:
+    right = {"count": 2, "answered": ["a", "b"], "last": "b"}
+    assert not check_memory([right, right], {"a", "b"})
+    assert check_memory([right, {**right, **wrong}], {"a", "b"})
+
+
+def test_plain_pycrdt_sends_only_what_the_other_side_lacks() -> None:
+    shared = b"s" * 9_000
+    found = measure_plain_sync([{shared, b"a" * 1_000}, {shared, b"b" * 2_000, b"c" * 3_000}])
+    assert found.sent == pytest.approx((1_000, 5_000), abs=50)
 
 
 def lose_what_was_held(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,6 +282,8 @@ def test_a_system_that_ignores_the_option_to_drop_packets_is_refused(monkeypatch
         (("--delay", "2s"), "--delay is above 0 and at most 1s"),
         (("--payload", "reply={}"), "--payload is for --agent"),
         (("--entries", "9", "--guard", "both"), "leave out --entries"),
+        (("--partition", "1s,2h"), "durations above 0 and at most 1h"),
+        (("--real", "--cut", "break"), "--cut break is for the simulation"),
         (("--cut", "drop"), "--cut drop needs --real"),
         (("--replicas", "65", "--guard", "majority"), "a roster has at most 64 voters"),
         (("--agent", "actonce.lab.demo.agent:agent", "--guard", "majority"), "--agent runs with its own guards"),

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import asdict, replace
 from functools import partial
-from itertools import product
+from itertools import groupby, product
+from operator import itemgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import anyio
 import click
@@ -21,9 +22,9 @@ from actonce.core.errors import ConfigError
 from actonce.core.naming import parse_duration_s
 from actonce.lab.bench.convergence import Setup, own_agent, run_trial
 from actonce.lab.bench.figures import machine
-from actonce.lab.bench.healing import Healed, rows, summary
+from actonce.lab.bench.healing import Healed, median_curve, rows, summary
 from actonce.lab.bench.partition import Real, run_real
-from actonce.lab.bench.plot import check_plot, plot_convergence
+from actonce.lab.bench.plot import check_plot, plot_convergence, plot_divergence
 from actonce.lab.bench.shapes import SHAPES, make_cut
 from actonce.lab.dropping import check_dropping
 from actonce.lab.sim.adopt import Adopted, work_of
@@ -40,16 +41,32 @@ SIMULATED_ONLY = ("shape", "delay", "loss", "first", "target", "payloads")
 GUARDS = ("available", "majority")
 DECLARED = "declared"
 """Stands for the guards of --agent."""
+SWEPT_LENGTHS = "1s,3s,8s"
+ONE_LENGTH = "8s"
+CUTS = {"break": "break links", "hold": "hold bytes", "drop": "drop packets"}
 
 Sweeps = dict[str, list[dict[str, Any]]]
 """For each guard, a summary for each number of replicas."""
 
 
-@click.command(epilog="Example: actonce bench convergence --real --cut drop --seeds 3 --plot heal.png")
+class Case(NamedTuple):
+    """One point of the sweep, which is measured with every seed."""
+
+    replicas: int
+    partition_s: float
+    guard: str
+
+
+@click.command(epilog="Example: actonce bench convergence --partition 2s,10s,30s --delay 40ms --plot heal.png")
 @click.option(
     "--replicas", default="3", show_default=True, metavar="N[,N...]", help="From 2 to 100; several to compare."
 )
-@click.option("--partition", default="8s", show_default=True, metavar="DURATION", help="Duration of the partition.")
+@click.option(
+    "--partition",
+    metavar="DURATION[,...]",
+    help=f"Duration of the partition; several to compare. Default: {SWEPT_LENGTHS}; with --real, --entries or several "
+    f"--replicas, {ONE_LENGTH}.",
+)
 @click.option(
     "--shape",
     type=click.Choice(SHAPES),
@@ -67,7 +84,7 @@ Sweeps = dict[str, list[dict[str, Any]]]
 )
 @click.option("--loss", type=NumberRange(0, 0.5), default=0.0, help="Share of packets that are lost and retransmitted.")
 @click.option(
-    "--load", default="20/s", show_default=True, metavar="N/s", help="Tasks a second, before and during the partition."
+    "--load", default="4/s", show_default=True, metavar="N/s", help="Tasks a second, before and during the partition."
 )
 @click.option(
     "--deliver",
@@ -82,9 +99,7 @@ Sweeps = dict[str, list[dict[str, Any]]]
     default=0,
     help="Extra entries that each side writes during the partition.",
 )
-@click.option(
-    "--seeds", type=click.IntRange(1, 10_000), default=12, show_default=True, help="Heals for each number of replicas."
-)
+@click.option("--seeds", type=click.IntRange(1, 10_000), default=3, show_default=True, help="Heals for each case.")
 @click.option("--first", type=int, default=1, show_default=True, help="The first seed.")
 @click.option("--agent", "target", metavar="MODULE:AGENT", help="Use your own handlers; their sinks only record.")
 @click.option(
@@ -93,10 +108,10 @@ Sweeps = dict[str, list[dict[str, Any]]]
 @click.option("--real", is_flag=True, help="Real processes; the last one is cut off. --seeds is how many heals.")
 @click.option(
     "--cut",
-    type=click.Choice(["hold", "drop"]),
-    default="hold",
-    show_default=True,
-    help="Hold bytes until the heal, or drop packets as a broken network does. `drop` needs --real and Linux.",
+    type=click.Choice(list(CUTS)),
+    help="`break` loses all frames and replaces the links; it is the simulation's default. `hold` keeps the links, "
+    "which send their bytes after the heal; it is the default of --real. `drop` drops packets as a broken network "
+    "does, and needs --real and Linux.",
 )
 @click.option(
     "--guard",
@@ -118,7 +133,8 @@ def convergence(
     plot: Path | None,
     as_json: bool,
     real: bool,
-    cut: str,
+    partition: str | None,
+    cut: str | None,
     guard: str | None,
     seeds: int,
     first: int,
@@ -127,9 +143,14 @@ def convergence(
     """Measure what a partition costs, with and without a guard.
 
     It partitions a mesh, lets the sides work alone, heals it, and measures the time until all replicas hold the same
-    document. The unchanged runtime runs in virtual time on simulated links, and the measured CPU time of the busiest
-    replica is added. The limit shown beside it is the least it could take: one and a half round trips, the missing
-    bytes at 1 Gbit/s, and pycrdt's bare apply of them. A task's bytes are those beyond the idle traffic.
+    document. Each task posts once and writes memory, and every run checks both. The unchanged runtime runs in virtual
+    time on simulated links. The heal is that network time plus the measured CPU time of the busiest replica. Beside it
+    stand plain pycrdt's sync of the same entries, and the limit, which is the least it could take: a round trip for a
+    new link, one delay, the missing bytes at 1 Gbit/s, and pycrdt's bare apply of them. A task's bytes are those
+    beyond the idle traffic.
+
+    --plot draws how far the replicas differ over time. With --real or several --replicas, it draws the totals of the
+    longest partition instead. In JSON, "cases" has every result, and the other keys describe the longest partition.
 
     A partition longer than the takeover grace (1.6 s, or 1.36 s after the safety margin) lets each side act once,
     unless a guard forbids it. "doubled" counts the posts beyond the first, and the bound is how many that allows.
@@ -142,10 +163,13 @@ def convergence(
     20 s. Only --cut drop includes the time that TCP needs to notice the heal. It needs no root, and makes each
     partition up to 1 s longer, at random.
 
-    Exit status 1 if something was lost, duplicated beyond the bound, or never healed.
+    Exit status 1 if something was lost, duplicated beyond the bound, wrong in memory, or never healed.
     """
     sizes = parse_sizes(replicas)
     guards = choose_guards(guard, target, sizes, options["entries"])
+    if partition is None:
+        partition = ONE_LENGTH if real or options["entries"] or len(sizes) > 1 else SWEPT_LENGTHS
+    lengths = parse_lengths(partition)
     setup, make_agent = make_setup(target, payloads, options)
     for size in sizes:
         make_cut(setup.shape, replace(setup, replicas=size).names)
@@ -153,37 +177,57 @@ def convergence(
         check_plot(plot)
     if real:
         check_real(context, sizes)
+    cut = choose_cut(cut, real)
+    setup = replace(setup, partition_s=lengths[-1], keeps_links=cut == "hold")
+
+    def heal(case: Case, seed: int) -> Healed:
+        guarded = case.guard == "majority"
+        if real:
+            shared = (case.replicas, case.partition_s, setup.rate, setup.entries, setup.to_all)
+            return anyio.run(run_real, seed, Real(*shared, drop=cut == "drop", guarded=guarded))
+        varied = replace(setup, replicas=case.replicas, partition_s=case.partition_s)
+        if guarded:
+            return run_trial(seed, replace(varied, voting=True), partial(own_agent, guard="majority"))
+        return run_trial(seed, varied, make_agent)
+
+    settings = {**described(setup, real), "cut": cut, "seeds": seeds, "first": first, "machine": machine()}
+    trials = {Case(*case): list[Healed]() for case in product(sizes, lengths, guards)}
+    with make_narrator(as_json, "heals") as narrator:
+        for done, (seed, case) in enumerate(product(range(first, first + seeds), trials)):
+            narrator.progress(done, len(trials) * seeds)
+            trials[case].append(heal(case, seed))
+    found = {case: {**case._asdict(), **summary(heals)} for case, heals in trials.items()}
+    sweeps = {guard: [found[Case(size, lengths[-1], guard)] for size in sizes] for guard in guards}
+    cases = [row if real else {**row, **median_curve(trials[case])} for case, row in found.items()]
+    if as_json:
+        sweep = sweeps[guards[0]]
+        print_json({**sweep[-1], "sweep": sweep, "guards": sweeps, **settings, "cases": cases})
+    else:
+        _print(cases, real)
+    if plot is not None:
+        where = "real processes" if real else f"simulated, {setup.shape}, up to {setup.delay_s[1] * 1000:g} ms one way"
+        load = f"{setup.rate:g} tasks/s, each sent to {'all replicas' if setup.to_all else 'one replica'}"
+        how = f"that {CUTS[cut]} ({where}); {load}"
+        if real or len(sizes) > 1:
+            plot_convergence(plot, sweeps, f"Cuts of {setup.partition_s:g} s {how}")
+        else:
+            plot_divergence(plot, cases, f"{sizes[0]} replicas, cuts {how}")
+    _judge(trials)
+
+
+def choose_cut(cut: str | None, real: bool) -> str:
+    """The kind of cut to make.
+
+    Raises:
+        ConfigError: this mode or this system cannot make it.
+    """
+    if cut == "break" and real:
+        raise ConfigError("--cut break is for the simulation: with --real, use --cut drop")
     if cut == "drop":
         if not real:
-            raise ConfigError("--cut drop needs --real: the simulation has no TCP that could retransmit")
+            raise ConfigError("--cut drop needs --real: the simulation has no TCP. It loses frames with --cut break")
         check_dropping()
-
-    def heal(guard: str, size: int, seed: int) -> Healed:
-        guarded = guard == "majority"
-        if real:
-            shared = (setup.partition_s, setup.rate, setup.entries, setup.to_all)
-            return anyio.run(run_real, seed, Real(size, *shared, drop=cut == "drop", guarded=guarded))
-        if guarded:
-            return run_trial(seed, replace(setup, replicas=size, voting=True), partial(own_agent, guard="majority"))
-        return run_trial(seed, replace(setup, replicas=size), make_agent)
-
-    before = machine()
-    trials = {case: list[Healed]() for case in product(guards, sizes)}
-    with make_narrator(as_json, "heals") as narrator:
-        for done, (size, seed, guard) in enumerate(product(sizes, range(first, first + seeds), guards)):
-            narrator.progress(done, len(trials) * seeds)
-            trials[guard, size].append(heal(guard, size, seed))
-    sweeps = {
-        guard: [{"replicas": size, "guard": guard, **summary(trials[guard, size])} for size in sizes]
-        for guard in guards
-    }
-    _print(sweeps, {**described(setup, real), "cut": cut, "seeds": seeds, "first": first, "machine": before}, as_json)
-    if plot is not None:
-        where = "real processes" if real else f"simulated, {setup.shape}, {setup.delay_s[1] * 1000:g} ms one way"
-        how = "drop packets" if cut == "drop" else "hold bytes"
-        load = f"{setup.rate:g} tasks/s, each sent to {'all replicas' if setup.to_all else 'one replica'}"
-        plot_convergence(plot, sweeps, f"Cuts of {setup.partition_s:g} s that {how} ({where}); {load}")
-    _judge(trials)
+    return cut or ("hold" if real else "break")
 
 
 def choose_guards(guard: str | None, target: str | None, sizes: list[int], entries: int) -> tuple[str, ...]:
@@ -205,31 +249,26 @@ def choose_guards(guard: str | None, target: str | None, sizes: list[int], entri
     return GUARDS if guard == "both" else (guard,)
 
 
-def _print(sweeps: Sweeps, settings: dict[str, Any], as_json: bool) -> None:
-    if as_json:
-        sweep = next(iter(sweeps.values()))
-        print_json({**sweep[-1], "sweep": sweep, "guards": sweeps, **settings})
-        return
-    for number, summaries in enumerate(zip(*sweeps.values(), strict=True)):
-        heads = ["guard", *(name for name, _ in rows(summaries[0]))]
-        columns = [[found["guard"], *(value for _, value in rows(found))] for found in summaries]
-        replicas = summaries[0]["replicas"]
+def _print(cases: list[dict[str, Any]], real: bool) -> None:
+    for number, ((replicas, length_s), group) in enumerate(groupby(cases, itemgetter("replicas", "partition_s"))):
+        columns = {found["guard"]: {"partition": f"{length_s:g} s", **dict(rows(found, real=real))} for found in group}
         if on_terminal():
-            _, *lines = zip(heads, *columns, strict=True)
+            heads = next(iter(columns.values()))
+            lines = [(head, *(column[head] for column in columns.values())) for head in heads]
             print_lines([""] if number else [])
-            print_rendered(table((f"{replicas} replicas", *(f"guard: {guard}" for guard in sweeps)), lines))
+            print_rendered(table((f"{replicas} replicas", *(f"guard: {guard}" for guard in columns)), lines))
             continue
-        for column in columns:
-            print_lines([f"replicas: {replicas}", *(f"{a}: {b}" for a, b in zip(heads, column, strict=True))])
+        for guard, column in columns.items():
+            print_lines([f"replicas: {replicas}", f"guard: {guard}", *(f"{a}: {b}" for a, b in column.items())])
 
 
-def _judge(trials: dict[tuple[str, int], list[Healed]]) -> None:
-    wrong = [(*case, trial) for case, found in trials.items() for trial in found if not trial.ok]
-    for guard, size, trial in wrong[:SHOWN_MAX]:
+def _judge(trials: dict[Case, list[Healed]]) -> None:
+    wrong = [(case, trial) for case, found in trials.items() for trial in found if not trial.ok]
+    for (size, length_s, guard), trial in wrong[:SHOWN_MAX]:
         counts = f"{trial.lost} lost, {trial.doubled} doubled of {trial.doubled_bound} allowed"
         what = "; ".join((*trial.problems, counts))
         flag = "" if guard == DECLARED else f" --guard {guard}"
-        click.echo(f"{size} replicas,{flag} --first {trial.seed} --seeds 1: {what}", err=True)
+        click.echo(f"{size} replicas,{flag} --partition {length_s:g}s --first {trial.seed} --seeds 1: {what}", err=True)
     if wrong:
         raise Failure(f"{len(wrong)} of {sum(map(len, trials.values()))} heals went wrong; see above")
 
@@ -241,12 +280,10 @@ def make_setup(target: str | None, payloads: tuple[str, ...], options: dict[str,
         ConfigError: one of them makes no sense; the message says which.
     """
     delay_s = parse_duration_s(options["delay"])
-    partition_s = parse_duration_s(options["partition"])
-    if not 0 < delay_s <= 1 or not 0 < partition_s <= 3_600:
-        raise ConfigError("--delay is above 0 and at most 1s, --partition above 0 and at most 1h")
+    if not 0 < delay_s <= 1:
+        raise ConfigError("--delay is above 0 and at most 1s")
     setup = Setup(
         shape=options["shape"],
-        partition_s=partition_s,
         delay_s=(delay_s / 2, delay_s),
         loss=options["loss"],
         rate=read_rate(options["load"]),
@@ -262,7 +299,7 @@ def make_setup(target: str | None, payloads: tuple[str, ...], options: dict[str,
     if not work:
         raise ConfigError(f"agent {agent.name!r} has no task to submit: give one with --payload KIND=JSON")
     voting = any(spec.guard == "majority" for spec in agent.tasks.values())
-    return replace(setup, work=work, voting=voting), Adopted(agent, target)
+    return replace(setup, work=work, voting=voting, is_own_agent=False), Adopted(agent, target)
 
 
 def check_real(context: click.Context, sizes: list[int]) -> None:
@@ -285,6 +322,18 @@ def described(setup: Setup, real: bool) -> dict[str, Any]:
         return {"real": True, **{name: fields[name] for name in ("partition_s", "rate", "to_all", "entries")}}
     names = ("shape", "partition_s", "loss", "rate", "to_all", "entries")
     return {"real": False, **{name: fields[name] for name in names}, "delay_s": setup.delay_s[1]}
+
+
+def parse_lengths(text: str) -> list[float]:
+    """Parse durations such as "500ms,8s" into sorted seconds.
+
+    Raises:
+        ConfigError: a part is not a duration, or is out of range.
+    """
+    lengths = sorted({parse_duration_s(part.strip()) for part in text.split(",")})
+    if not all(0 < length_s <= 3_600 for length_s in lengths):
+        raise ConfigError(f"--partition {text}: durations above 0 and at most 1h, as 8s or 1s,3s,8s")
+    return lengths
 
 
 def parse_sizes(text: str) -> list[int]:

@@ -1,12 +1,15 @@
 """How long a simulated mesh needs, once a partition ends, until all replicas hold the same document.
 
 The unchanged engine runs in virtual time: delays, losses and cuts are exact and repeat with the seed. Virtual time does
-not pass while a replica computes, so the CPU seconds of the busiest replica are measured on this machine and added: as
-if nothing were computed while something is on its way, which is the worst case.
+not pass while a replica computes, so the CPU seconds of the busiest replica are measured on this machine, and
+reported beside the network time.
 
 In one trial the mesh forms, idles, works, is partitioned, works on each side, goes quiet, and heals. The quiet phase
 makes sure that the heal is measured, not tasks still running; if a partition is too short for it, the figures show
-that. A partition holds frames back as sockets do, and they arrive at least one delay after the heal.
+that.
+
+Every frame that meets the cut is lost. At the heal, each link is either replaced, so that the replicas have to find out
+what they lack, or it retransmits those frames. Both begin at once: the time to notice a heal is not simulated.
 """
 
 from __future__ import annotations
@@ -18,14 +21,15 @@ from dataclasses import dataclass, field
 from itertools import count
 
 from actonce.core.settings import LAN, Settings
-from actonce.engine.context import Context
 from actonce.engine.engine import Engine
 from actonce.engine.status.reporting import task_state
-from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
+from actonce.lab.bench.floor import Missing, measure_missing
 from actonce.lab.bench.healing import Healed, count_delayed
-from actonce.lab.bench.holdings import entry_bytes, known_tasks, tasks_through
+from actonce.lab.bench.holdings import distinct_entries, entry_bytes, known_tasks, most_bytes_lacking, tasks_through
 from actonce.lab.bench.meter import Meter, Traffic
+from actonce.lab.bench.plain_sync import measure_plain_sync
 from actonce.lab.bench.shapes import Cut, make_cut, outlasts
+from actonce.lab.bench.workload import check_memory, post_and_remember, read_memory, task_of
 from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import effect_tasks
 from actonce.lab.sim.cluster import Cluster, simulate
@@ -34,7 +38,7 @@ from actonce.lab.sim.run import MakeAgent, Work
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
 from actonce.tasks.inbox import task_id
-from actonce_crdt import Claim, Done, Json, Task, pack_value
+from actonce_crdt import Claim, Done, Task, pack_value
 
 FORM_S = 60.0
 QUIET_S = 10.0
@@ -69,6 +73,10 @@ class Setup:
     voting: bool = False
     """Some kind of task needs a majority: then all replicas vote."""
     work: tuple[Work, ...] = (Work("reply", lambda number: {"n": number}),)
+    is_own_agent: bool = True
+    """The agent is `own_agent`, so the right posts and memory are known."""
+    keeps_links: bool = False
+    """Links outlive the cut and retransmit what it lost. Otherwise they are replaced."""
 
     @property
     def names(self) -> list[str]:
@@ -76,14 +84,24 @@ class Setup:
         return [f"r{number:0{width}}" for number in range(self.replicas)]
 
     @property
+    def crossings(self) -> int:
+        """How many one-way delays pass before the first frame arrives. A new link first takes a round trip."""
+        return 1 if self.keeps_links else 3
+
+    @property
     def trips_s(self) -> float:
-        """The round trips of the limit, all of the longest delay."""
-        return ROUND_TRIPS * 2 * self.delay_s[1]
+        """The least time from the heal until a frame arrives."""
+        return self.crossings * self.delay_s[0]
+
+    @property
+    def exchange_s(self) -> float:
+        """The mean time from the heal until a first frame has been answered, without packet loss."""
+        return (self.crossings + 1) * sum(self.delay_s) / 2
 
     @property
     def doubles(self) -> bool:
         """Whether the partition is long enough for a takeover. If not, no duplicate is allowed."""
-        slack_s = 2 * self.delay_s[1] + 0.4 * bool(self.loss)
+        slack_s = (self.crossings + 1) * self.delay_s[1] + self.crossings * 0.4 * bool(self.loss)
         return outlasts(self.settings, self.partition_s + slack_s)
 
 
@@ -91,11 +109,7 @@ def own_agent(world: SimWorld, feed: Feed, guard: GuardName = "available") -> Ag
     """Posts once for each message, to a feed that takes everything and can be asked."""
     agent = Agent("bench", guard=guard)
     agent.sink("room", FeedSink(feed, world))
-
-    @agent.task("reply")
-    async def reply(ctx: Context, payload: Json) -> None:
-        await ctx.post("room", payload)
-
+    agent.task("reply")(post_and_remember)
     return agent
 
 
@@ -142,6 +156,7 @@ class Trial:
         self.cut: Cut = make_cut(setup.shape, setup.names)
         roster = tuple(setup.names) if setup.voting else ()
         self.cluster = Cluster(seed, setup.names, make_agent, setup.settings, roster)
+        self.cluster.traces_entries = False
         network = self.cluster.network
         network.delay_s = setup.delay_s
         network.loss = setup.loss
@@ -168,15 +183,21 @@ class Trial:
         tasks = await self._work_whole()
         whole = self.meter.traffic()
         facts = self._facts() - known
-        await self._work_apart()
+        self.meter.watch(self.engines)
+        cut_at = await self._work_apart()
         missing = self._missing()
+        trips_s, transfer_s = self._network_bound(missing)
+        holdings = [distinct_entries(engine) for engine in self.engines.values()]
+        plain = measure_plain_sync(holdings)
         healing = self.meter.traffic()
         self._count_sides()
         at_heal = [tasks_through(engine) for engine in self.engines.values()]
         heal_s, cpu_s, healed = await self._heal()
+        if heal_s < trips_s + transfer_s:
+            self.problems.append(f"the heal took {heal_s:g} s, below its lower bound: the benchmark is at fault")
         if not await self.cluster.until(self._finished, HEAL_S):
             self.problems.append(f"not everything was done {HEAL_S:g} s after the heal")
-        self.problems += self.cluster.failures
+        self.problems += self.cluster.failures + self._wrong_answers()
         delayed, delayed_everywhere = count_delayed(at_heal, tasks_through(self.cluster.live()[0]))
         links = len(self.setup.names) * (len(self.setup.names) - 1) / 2
         seconds_idle = idle.at - before.at
@@ -185,11 +206,11 @@ class Trial:
             seed=self.seed,
             network_s=heal_s,
             cpu_s=cpu_s,
-            trips_s=self.setup.trips_s,
-            transfer_s=missing.size / self.setup.bytes_per_s,
+            trips_s=trips_s,
+            transfer_s=transfer_s,
             apply_s=missing.apply_s,
             missing_entries=missing.entries,
-            missing_bytes=missing.size,
+            missing_bytes=max(missing.size, most_bytes_lacking(holdings)),
             idle_bytes_per_s=(idle.size - before.size) / seconds_idle / links,
             idle_messages_per_s=(idle.messages - before.messages) / seconds_idle / links,
             bytes_per_task=max(0.0, whole.size - idle.size - beats) / (len(self.setup.names) - 1) / max(1, tasks),
@@ -205,6 +226,11 @@ class Trial:
             refused=self.cluster.refused,
             waiting=len(self._waiting()),
             problems=tuple(self.problems),
+            pycrdt_network_s=self.setup.exchange_s + max(plain.sent) / self.setup.bytes_per_s,
+            pycrdt_cpu_s=plain.cpu_s,
+            pycrdt_bytes=sum(plain.sent),
+            cut_s=healing.at - cut_at,
+            divergence=tuple((round(at - healing.at, 6), lacking) for at, lacking in self.meter.divergence),
         )
 
     async def _form(self) -> None:
@@ -230,8 +256,8 @@ class Trial:
         await self.cluster.until(self._finished, QUIET_S)
         return self.load.submitted
 
-    async def _work_apart(self) -> None:
-        """Half a second of load, then the cut with load and rest: just as long as it is to be."""
+    async def _work_apart(self) -> float:
+        """Half a second of load, then the cut with load and rest. Returns the time of the cut."""
         setup = self.setup
         loop = self.cluster.loop
         loading = loop.create_task(self.load.run())
@@ -239,7 +265,8 @@ class Trial:
         self._over = set.intersection(*(self._done(engine) for engine in self.engines.values()))
         for source, target in self.cut.pairs:
             self.cluster.cut(source, target)
-        ends = loop.time() + setup.partition_s
+        cut_at = loop.time()
+        ends = cut_at + setup.partition_s
         await asyncio.sleep(max(setup.partition_s - REST_S, setup.partition_s / 2))
         await self._end(loading)
         for number, side in enumerate(self.cut.sides if setup.entries else ()):
@@ -248,6 +275,7 @@ class Trial:
             ends = max(ends, loop.time() + REST_S)
             await self.cluster.until(self._sides_agree, QUIET_S)
         await asyncio.sleep(max(0.0, ends - loop.time()))
+        return cut_at
 
     async def _end(self, loading: asyncio.Task[None]) -> None:
         self.load.stop = True
@@ -284,34 +312,59 @@ class Trial:
         found = {engine.ledger.document.digest: engine.ledger.document for engine in self.engines.values()}
         return measure_missing([found[digest] for digest in sorted(found)])
 
+    def _network_bound(self, missing: Missing) -> tuple[float, float]:
+        """The least delay and the least transfer time of any heal, in seconds.
+
+        They are zero unless a whole side lacks an entry of a replica that cannot reach it. Across a bridge, for
+        example, the last entry may be about to arrive.
+        """
+        documents = {name: engine.ledger.document for name, engine in self.engines.items()}
+        side_of = {name: side for side in self.cut.sides for name in side}
+
+        def must_cross(source: str, target: str) -> bool:
+            author = documents[source]
+            return all(documents[name].clock_of(author.client_id) < author.next_clock for name in side_of[target])
+
+        if not any(must_cross(source, target) for source, target in self.cut.pairs):
+            return 0.0, 0.0
+        links = len(documents) - 1  # a replica can receive on all its links at once
+        return self.setup.trips_s, missing.size / (links * self.setup.bytes_per_s)
+
     async def _heal(self) -> tuple[float, float, Traffic]:
         """(virtual seconds, CPU seconds of the busiest replica, traffic by then) until all digests are equal."""
-        loop = self.cluster.loop
         meter = self.meter
-        healed_at = loop.time()
-        meter.watch(self.engines)
+        healed_at = self.cluster.loop.time()
+        meter.begin_heal()
         for source, target in self.cut.pairs:
             self._release(source, target)
-        if not await self.cluster.until(lambda: meter.equal_at is not None, HEAL_S):
+        if not await self.cluster.until(lambda: meter.at_agreement is not None, HEAL_S):
             self.problems.append(f"the replicas do not agree {HEAL_S:g} s after the heal")
-        equal_at = meter.equal_at if meter.equal_at is not None else loop.time()
         meter.stop()
-        return equal_at - healed_at, max(meter.cpu_s.values(), default=0.0), meter.traffic()
+        end = meter.at_agreement or meter.traffic()
+        return end.at - healed_at, max(meter.cpu_s.values(), default=0.0), end
 
     def _release(self, source: str, target: str) -> None:
-        """What the cut held sets out now, behind each other, and needs its time."""
-        cluster = self.cluster
+        """End the cut in one direction. Nothing that was sent before arrives, unless it is sent again."""
         network = self.cluster.network
-        held = network.held.pop((source, target), [])
-        cluster.uncut(source, target)
-        host = network.hosts.get(source)
-        link = host.links.get(target) if host is not None else None
-        queued = link.queued_bytes if link is not None else 0
-        at = cluster.loop.time() + network.delay(source, target) + queued / network.bytes_per_s
-        for arrive in held:  # together, as from a socket that was full; a link keeps their order itself
-            cluster.loop.call_at(at, arrive)
+        network.held.pop((source, target), None)
+        self.cluster.uncut(source, target)
+        link = network.hosts[source].links.get(target)
+        if self.setup.keeps_links and link is not None:
+            self.meter.count_resent(link.retransmit())
+        elif (target, source) not in network.cuts:
+            network.reconnect(source, target)
 
     # What came of it
+
+    def _wrong_answers(self) -> list[str]:
+        """Check the posts and the memory of the benchmark's own agent."""
+        if not self.setup.is_own_agent:
+            return []
+        posted = {task_of(key) for key in self._posted}
+        problems = check_memory([read_memory(engine) for engine in self.engines.values()], posted)
+        if silent := set(self.cluster.acknowledged) - posted:
+            problems.append(f"{len(silent)} acknowledged tasks never posted")
+        return problems
 
     def _finished(self) -> bool:
         if not self.cluster.converged():

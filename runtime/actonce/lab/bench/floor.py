@@ -1,4 +1,4 @@
-"""The lower bound on a heal: round trips, the missing bytes on the wire, and the library's time to apply them."""
+"""What a heal cannot avoid: the missing bytes, and the library's time to apply them."""
 
 from __future__ import annotations
 
@@ -10,9 +10,6 @@ from typing import Any
 from pycrdt import Doc
 
 from actonce_crdt import Document
-
-ROUND_TRIPS = 1.5
-"""One side learns what the other has, asks for what it lacks, is sent it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,6 +49,14 @@ class Healed:
     problems: tuple[str, ...] = ()
     refused: int = 0
     """Submissions that a cut-off replica did not acknowledge. The benchmark does not repeat them."""
+    pycrdt_network_s: float = 0.0
+    """The network time of plain pycrdt's sync of the same entries. It is calculated from the delay and the bytes."""
+    pycrdt_cpu_s: float = 0.0
+    pycrdt_bytes: int = 0
+    cut_s: float = 0.0
+    """How long a simulated cut lasted. Writing many extra entries prolongs it."""
+    divergence: tuple[tuple[float, int], ...] = ()
+    """Seconds since the heal, and how many entries the replica furthest behind lacked from then on. Simulated only."""
 
     @property
     def heal_s(self) -> float:
@@ -56,7 +64,7 @@ class Healed:
 
     @property
     def limit_s(self) -> float:
-        """1.5 round trips, the transfer of the missing bytes, the library's bare apply of them."""
+        """The least delay, the transfer of the missing bytes, the library's bare apply of them."""
         return self.trips_s + self.transfer_s + self.apply_s
 
     @property
@@ -80,6 +88,10 @@ def summary(trials: Sequence[Healed]) -> dict[str, Any]:
     def median(of: Callable[[Healed], float]) -> float:
         return rank([of(trial) for trial in trials], 0.5)
 
+    def span(of: Callable[[Healed], float]) -> list[float]:
+        return [round(pick(map(of, trials)), 6) for pick in (min, max)]
+
+    ratios = [trial.heal_s / trial.limit_s for trial in trials if trial.limit_s]
     heals = [trial.heal_s for trial in trials]
     return {
         "trials": len(trials),
@@ -88,11 +100,17 @@ def summary(trials: Sequence[Healed]) -> dict[str, Any]:
         "heal_max_s": round(max(heals), 6),
         "network_p50_s": round(median(lambda trial: trial.network_s), 6),
         "cpu_p50_s": round(median(lambda trial: trial.cpu_s), 6),
+        "network_range_s": span(lambda trial: trial.network_s),
+        "cpu_range_s": span(lambda trial: trial.cpu_s),
+        "pycrdt_network_s": round(median(lambda trial: trial.pycrdt_network_s), 6),
+        "pycrdt_cpu_s": round(median(lambda trial: trial.pycrdt_cpu_s), 6),
+        "pycrdt_bytes": int(median(lambda trial: trial.pycrdt_bytes)),
         "limit_s": round(median(lambda trial: trial.limit_s), 6),
         "limit_trips_s": round(median(lambda trial: trial.trips_s), 6),
         "limit_transfer_s": round(median(lambda trial: trial.transfer_s), 6),
         "limit_apply_s": round(median(lambda trial: trial.apply_s), 6),
-        "ratio_p50": round(median(lambda trial: trial.heal_s / trial.limit_s), 2),
+        "ratio_p50": round(rank(ratios, 0.5), 2) if ratios else 1.0,  # nothing to heal takes no time
+        "ratio_range": [round(pick(ratios, default=1.0), 2) for pick in (min, max)],
         "missing_entries": int(median(lambda trial: trial.missing_entries)),
         "missing_bytes": int(median(lambda trial: trial.missing_bytes)),
         "heal_bytes_per_link": round(median(lambda trial: trial.heal_bytes)),
@@ -113,10 +131,22 @@ def summary(trials: Sequence[Healed]) -> dict[str, Any]:
     }
 
 
-def rows(found: dict[str, Any]) -> list[tuple[str, str]]:
-    """A summary as rows of the printed table."""
+def median_curve(trials: Sequence[Healed]) -> dict[str, Any]:
+    """The divergence over time in the trial that has the median network time, for JSON."""
+    median_s = rank([trial.network_s for trial in trials], 0.5)
+    trial = next(trial for trial in trials if trial.network_s == median_s)
+    return {"cut_s": round(trial.cut_s, 6), "divergence": trial.divergence}
+
+
+def rows(found: dict[str, Any], *, real: bool = False) -> list[tuple[str, str]]:
+    """A summary as rows of the printed table. Real time cannot be split into network time and CPU time."""
     trips, transfer, apply = (found[f"limit_{part}_s"] * 1000 for part in ("trips", "transfer", "apply"))
     cpu = f", of which CPU {ms(found['cpu_p50_s'])}" if found["cpu_p50_s"] else ""
+    parts = [
+        (name, f"{ms(found[f'{key}_p50_s'])} ({' to '.join(map(ms, found[f'{key}_range_s']))})")
+        for name, key in (("... network time", "network"), ("... CPU time", "cpu"))
+    ]
+    plain = f"network {ms(found['pycrdt_network_s'])}, CPU {found['pycrdt_cpu_s'] * 1000:.2f} ms"
     return [
         ("tasks", f"{found['tasks']:,}"),
         ("doubled", f"{found['doubled']:,} (allowed: {found['doubled_bound']:,})"),
@@ -126,8 +156,11 @@ def rows(found: dict[str, Any]) -> list[tuple[str, str]]:
         ("lost", f"{found['lost']:,}"),
         ("heal to equal digests, p50", f"{ms(found['heal_p50_s'])}{cpu}"),
         ("... p99, largest", f"{ms(found['heal_p99_s'])}, {ms(found['heal_max_s'])} ({found['trials']} heals)"),
+        *([] if real else parts),
+        ("plain pycrdt", f"{plain}, {found['pycrdt_bytes']:,} bytes"),
         ("limit", f"{ms(found['limit_s'])}: round trips {trips:.1f}, transfer {transfer:.1f}, bare apply {apply:.1f}"),
         ("heal / limit", f"{found['ratio_p50']:.2f}"),
+        ("... least, largest", ", ".join(f"{ratio:.2f}" for ratio in found["ratio_range"])),
         ("missing on a side", f"{found['missing_entries']:,} entries, {found['missing_bytes']:,} bytes"),
         (
             "a link, while healing",

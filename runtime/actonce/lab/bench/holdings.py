@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from actonce.engine.engine import Engine
 from actonce.lab.sim.archive_checkers import all_records, whole_state
 from actonce_crdt import encode
@@ -18,9 +20,20 @@ def tasks_through(engine: Engine) -> dict[str, bool]:
     return {task: state.done is not None or state.current_wait is not None for task, state in states}
 
 
+def distinct_entries(engine: Engine) -> set[bytes]:
+    """All distinct entries as msgpack. Reads the whole archive."""
+    return {encode(record) for record in all_records(engine)}
+
+
 def entry_bytes(engine: Engine) -> int:
     """The size of all distinct entries as msgpack. Reads the whole archive."""
-    return sum(map(len, {encode(record) for record in all_records(engine)}))
+    return sum(map(len, distinct_entries(engine)))
+
+
+def most_bytes_lacking(holdings: Sequence[set[bytes]]) -> int:
+    """The most bytes of entries that any one replica lacks. Unlike a document's update, this includes archived ones."""
+    everything = set[bytes]().union(*holdings)
+    return max(sum(map(len, everything - held)) for held in holdings)
 
 
 def sizes(engine: Engine) -> dict[str, int]:

@@ -1,8 +1,8 @@
 """Healing on real processes: the last replica is reached only through proxies, which hold bytes or drop packets.
 
 Two sides, then: the last replica and the others. The time runs from the moment when the proxies let go to the first
-moment when the same digest stands at all replicas; each looks every 2 ms, on one clock. The round trip of the limit is
-a bare one through such a proxy; the transfer is charged as if it took no time on loopback.
+moment when the same digest stands at all replicas; each looks every 2 ms, on one clock. The limit counts half of a bare
+round trip through such a proxy; the transfer is charged as if it took no time on loopback.
 """
 
 from __future__ import annotations
@@ -19,11 +19,14 @@ from typing import Any
 
 from actonce.core.settings import LAN
 from actonce.lab.bench.figures import rank
-from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
+from actonce.lab.bench.floor import Missing, measure_missing
 from actonce.lab.bench.healing import Healed, count_delayed
+from actonce.lab.bench.holdings import most_bytes_lacking
 from actonce.lab.bench.meter import Traffic
+from actonce.lab.bench.plain_sync import measure_plain_sync
 from actonce.lab.bench.pool import WorkerFailed, WorkerPool
 from actonce.lab.bench.shapes import outlasts
+from actonce.lab.bench.workload import check_memory, task_of
 from actonce.lab.processes import Proxy
 from actonce_crdt import Document
 
@@ -92,6 +95,7 @@ class Partition:
         facts = await pool.workers[0].send("size") - known
         at_heal = await self._work_apart(number)
         missing = await self._missing()
+        holdings = await self._holdings()
         round_trip_s = await measure_round_trip()
         healing = await self._traffic()
         heal_s, healed = await self._heal()
@@ -104,15 +108,16 @@ class Partition:
         others = len(pool.workers) - 1
         idle_s = idle.at - before.at
         beats = (idle.size - before.size) / idle_s
+        plain = measure_plain_sync(holdings)
         return Healed(
             seed=number,
             network_s=heal_s,
             cpu_s=0.0,
-            trips_s=ROUND_TRIPS * round_trip_s,
+            trips_s=round_trip_s / 2,
             transfer_s=0.0,
             apply_s=missing.apply_s,
             missing_entries=missing.entries,
-            missing_bytes=missing.size,
+            missing_bytes=max(missing.size, most_bytes_lacking(holdings)),
             idle_bytes_per_s=beats / links,
             idle_messages_per_s=(idle.messages - before.messages) / idle_s / links,
             bytes_per_task=max(0.0, whole.size - idle.size - beats * (whole.at - idle.at)) / others / max(1, tasks),
@@ -126,6 +131,10 @@ class Partition:
             delayed=delayed,
             delayed_everywhere=delayed_everywhere,
             refused=sum(one["refused"] for one in await pool.all("facts")),
+            problems=tuple(check_memory(await pool.all("memory"), {task_of(key) for key in posted})),
+            pycrdt_network_s=round_trip_s,
+            pycrdt_cpu_s=plain.cpu_s,
+            pycrdt_bytes=sum(plain.sent),
         )
 
     async def _traffic(self) -> Traffic:
@@ -199,6 +208,15 @@ class Partition:
             documents[-1].integrate(file.read_bytes())
         return measure_missing(documents)
 
+    async def _holdings(self) -> list[set[bytes]]:
+        """The entries of one replica on each side."""
+        holdings = []
+        for worker in (self._crew.workers[0], self._crew.workers[-1]):
+            file = self._crew.folder / f"entries-{worker.name}"
+            await worker.send("entries", file=str(file))
+            holdings.append({bytes.fromhex(line) for line in file.read_text().split()})
+        return holdings
+
     async def _heal(self) -> tuple[float, Traffic]:
         """(seconds from the heal to equal digests, traffic by then)."""
         pool = self._crew
@@ -218,11 +236,6 @@ class Partition:
             return 0
         tasks = map(task_of, posted)
         return sum(max(0, self._knowing[task] - 1) for task in tasks if task not in self._over)
-
-
-def task_of(key: str) -> str:
-    """The task of an effect's key."""
-    return key.rpartition("/")[0]
 
 
 def equal_from(seen: Sequence[Sequence[tuple[float, str]]], since: float) -> float:

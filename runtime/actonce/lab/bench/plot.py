@@ -74,6 +74,60 @@ def plot_convergence(path: Path, sweeps: Mapping[str, Sequence[Mapping[str, Any]
     _save(figure, path, title)
 
 
+def plot_divergence(path: Path, rows: Sequence[Mapping[str, Any]], title: str) -> None:
+    """Draw a row of panels for each guard: how far the replicas differ over time, the heal enlarged, and its CPU time.
+
+    Raises:
+        ConfigError: see `check_plot`; or the file could not be written.
+    """
+    check_plot(path)
+    from matplotlib.figure import Figure
+    from matplotlib.patches import Patch
+
+    guards = list(dict.fromkeys(row["guard"] for row in rows))
+    figure = Figure(figsize=(SIZE_INCHES[0], 1.2 + 2.5 * len(guards)), layout="constrained")
+    panels = figure.subplots(len(guards), 3, sharex="col", sharey="col", squeeze=False, width_ratios=(5, 4, 3))
+    end_ms = max(1.0, 1150 * max(max(row["network_p50_s"], row["pycrdt_network_s"]) for row in rows))
+    for guard, (whole, heal, cpu) in zip(guards, panels, strict=True):
+        sweep = [row for row in rows if row["guard"] == guard]
+        _draw_divergence(whole, heal, sweep, end_ms)
+        _draw_cpu(cpu, sweep)
+        whole.set(ylabel=f"guard: {guard}\nentries missing")
+    titles = ("The replica furthest behind", "The heal, enlarged: network time", "The heal: CPU time")
+    labels = ("seconds since the cut", "ms since the heal", "length of the cut")
+    for top, bottom, name, label in zip(panels[0], panels[-1], titles, labels, strict=True):
+        top.set(title=name)
+        bottom.set(xlabel=label)
+    handles, _ = panels[0][1].get_legend_handles_labels()
+    handles.append(Patch(color="k", label="plain pycrdt, measured"))
+    figure.legend(handles=handles, loc="outside lower center", ncols=min(len(handles), 6), frameon=False)
+    _save(figure, path, title)
+
+
+def _draw_divergence(whole: Any, heal: Any, sweep: Sequence[Mapping[str, Any]], end_ms: float) -> None:
+    for number, row in enumerate(sweep):
+        times, lacking = zip(*row["divergence"], strict=True)
+        style = {"where": "post", "color": f"C{number}", "zorder": 2 + len(sweep) - number}
+        whole.step([at + row["cut_s"] for at in times], lacking, **style)
+        label = f"cut of {row['partition_s']:g} s"
+        heal.step([*(at * 1000 for at in times), end_ms], [*lacking, lacking[-1]], label=label, **style)
+    bound_s = min(row["limit_trips_s"] + row["limit_transfer_s"] for row in sweep)
+    heal.axvspan(0, bound_s * 1000, color="0.9", label="lower bound")
+    heal.axvline(sweep[-1]["pycrdt_network_s"] * 1000, color="k", linestyle="--", label="plain pycrdt, calculated")
+    heal.set(xlim=(0, end_ms))
+
+
+def _draw_cpu(axes: Any, sweep: Sequence[Mapping[str, Any]]) -> None:
+    places = range(len(sweep))
+    for key, shift, colors, digits in (
+        ("cpu_p50_s", -0.2, [f"C{place}" for place in places], "{:,.0f}"),
+        ("pycrdt_cpu_s", 0.2, "k", "{:,.2f}"),
+    ):
+        bars = axes.bar([place + shift for place in places], [row[key] * 1000 for row in sweep], 0.4, color=colors)
+        axes.bar_label(bars, fmt=digits, fontsize=8)
+    axes.set(xticks=places, xticklabels=[f"{row['partition_s']:g} s" for row in sweep], ylabel="ms", ymargin=0.12)
+
+
 def plot_growth(path: Path, rows: Sequence[Mapping[str, Any]], title: str) -> None:
     """Left: document and journal, beside one key a task; right: resident memory. By the number of tasks done.
 

@@ -25,7 +25,8 @@ from typing import Any
 
 from actonce.core.errors import NotSettled
 from actonce.engine.context import Context
-from actonce.lab.bench.holdings import entry_bytes, known_tasks
+from actonce.lab.bench.holdings import distinct_entries, entry_bytes, known_tasks
+from actonce.lab.bench.workload import post_and_remember, read_memory
 from actonce.model.agent import Agent, GuardName
 from actonce.server.handle import Handle
 from actonce.server.replica import Replica
@@ -61,7 +62,7 @@ class Start:
 
 def make_agent(posts: Path, guard: GuardName = "available") -> Agent:
     """`noop` does nothing and returns the seconds since its payload was made, `heard` where and when it began; `post`
-    posts once."""
+    posts once and writes memory."""
     agent = Agent("bench", guard=guard)
     file = os.open(posts, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
@@ -84,10 +85,7 @@ def make_agent(posts: Path, guard: GuardName = "available") -> Agent:
     async def heard(ctx: Context, payload: Json) -> tuple[int, float]:
         return os.getpid(), time.monotonic()
 
-    @agent.task("post")
-    async def post(ctx: Context, payload: Json) -> None:
-        await ctx.post("room", payload)
-
+    agent.task("post")(post_and_remember)
     return agent
 
 
@@ -109,6 +107,8 @@ class Worker:
             "tasks": self._tasks,
             "size": self._size,
             "dump": self._dump,
+            "entries": self._entries,
+            "memory": self._memory,
             "watch": self._watch,
             "seen": self._seen,
         }
@@ -228,6 +228,15 @@ class Worker:
         """Write the whole document to a file, as one update."""
         update = await self._replica.inspect(lambda engine: engine.ledger.document.diff({}))
         await asyncio.to_thread(Path(file).write_bytes, update)
+
+    async def _entries(self, file: str) -> None:
+        """Write all distinct entries to a file, one line of hex each."""
+        entries = await self._replica.inspect(distinct_entries)
+        await asyncio.to_thread(Path(file).write_text, "\n".join(entry.hex() for entry in entries))
+
+    async def _memory(self) -> dict[str, Any]:
+        """Read what the `post` tasks have written."""
+        return await self._replica.inspect(read_memory)
 
     async def _watch(self) -> None:
         """From now on note each change of the digest."""

@@ -129,6 +129,8 @@ class Cluster:
         self.skipped_s = 0.0
         self.handler_waits: Event[[]] = Event()
         """A handler on any replica has begun a durable wait."""
+        self.traces_entries = True
+        """Whether hooks follow each entry for the checkers. They run inside the engine, and add to its CPU time."""
         self.one_host = True
         """Whether a process table proves deaths; otherwise links that end, and addresses that refuse, have to."""
 
@@ -200,15 +202,17 @@ class Cluster:
         before = node.engine
         node.world = world
         node.engine = engine
-        watching.facts(self.history, world, engine)
-        self.turns.watch(world, engine)
+        if self.traces_entries:
+            watching.facts(self.history, world, engine)
+            self.turns.watch(world, engine)
         if name in self.damaged:
             lossy, journal = self.damaged.pop(name)
             replaced = node.disk.journal != journal and bool(engine.damage)
             watching.damage(self.history, self.failures, name, lossy=lossy, replaced=replaced)
         world.transport.begin(engine.routes.me, engine.link_router)
         world.guard(engine.start)
-        self._outcomes.watch(engine)
+        if self.traces_entries:
+            self._outcomes.watch(engine)
         self.failures += watching.unrecorded_permits(before, engine)
         join = node.join or [other for other in sorted(self.nodes) if not self.nodes[other].follow]
         engine.link_router.join(join)

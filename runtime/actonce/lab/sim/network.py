@@ -1,4 +1,8 @@
-"""A simulated network: links with delay, partitions that hold frames back, and link ends delivered in order."""
+"""A simulated network: links with delay, partitions that hold frames back, and link ends delivered in order.
+
+By itself, the end of a cut delivers the held frames at once and for free. That tests how replicas take stale frames,
+but no network heals so fast. To measure a heal, use `Network.reconnect` or `SimLink.retransmit`.
+"""
 
 from __future__ import annotations
 
@@ -74,6 +78,18 @@ class Network:
         for arrive in self.held.pop((source, target), []):
             arrive()
 
+    def reconnect(self, one: str, other: str) -> None:
+        """Replace the link between two live processes after one round trip. All frames on the old link are lost.
+
+        As in the real transport, neither side is told until the new link is up.
+        """
+        for here, there in ((one, other), (other, one)):
+            if (link := self.hosts[here].links.get(there)) is not None:
+                link.stall()
+        dialer, target = self.hosts[one], self.hosts[other]
+        handshake_s = self.delay(one, other) + self.delay(other, one)
+        dialer.world.call_later(handshake_s, lambda: dialer.link_to(other, target))
+
     def carry(self, source: str, target: str, at: float, arrive: Callable[[], None]) -> None:
         """Run `arrive` at time `at`, or once the partition from `source` to `target` ends."""
 
@@ -107,7 +123,9 @@ class SimLink:
         self.open = True
         self.queued_bytes = 0
         self._last_arrival = 0.0
-        self._in_flight: deque[Callable[[], None]] = deque()
+        self._is_stalled = False
+        self._in_flight: deque[tuple[Callable[[], None], int]] = deque()
+        """For each frame under way, the call that delivers it and its size."""
 
     def send(self, frame: bytes) -> bool:
         world = self.transport.world
@@ -148,6 +166,21 @@ class SimLink:
         self._in_flight.clear()
         self.end(End.EOF)
 
+    def stall(self) -> None:
+        """Lose what is under way, and all that is sent from now on. The link stays open."""
+        self._in_flight.clear()
+        self._is_stalled = True
+
+    def retransmit(self) -> list[int]:
+        """Lose what is under way and send it again, with its full delay. Returns the sizes of those frames."""
+        lost = list(self._in_flight)
+        self._in_flight.clear()  # the arrivals that are already scheduled find this queue empty
+        self._in_flight = deque()
+        self._last_arrival = 0.0
+        for arrive, size in lost:
+            self._carry(arrive, size)
+        return [size for _, size in lost]
+
     def _arrive(self, frame: bytes) -> None:
         self.queued_bytes -= len(frame)
         other = self.other
@@ -158,19 +191,23 @@ class SimLink:
             self.transport.receiver.frame(self, frame)
 
     def _carry(self, arrive: Callable[[], None], size: int = 0) -> None:
+        if self._is_stalled:
+            return
         # Never before what was sent earlier; equal times keep their order in asyncio's heap only by luck.
         here = self.transport.name
         there = self.other.transport.name
         at = max(self.network.loop.time() + self.network.delay(here, there), self._last_arrival + 1e-7)
         at += size / self.network.bytes_per_s
         self._last_arrival = at
-        self._in_flight.append(arrive)
-        self.network.carry(here, there, at, self._land)
+        in_flight = self._in_flight
+        in_flight.append((arrive, size))
 
-    def _land(self) -> None:
-        """The next of what is under way, if it was not lost."""
-        if self._in_flight:
-            self._in_flight.popleft()()
+        def land() -> None:
+            if in_flight:  # or else it was lost
+                deliver, _ = in_flight.popleft()
+                deliver()
+
+        self.network.carry(here, there, at, land)
 
 
 class SimTransport:
@@ -271,6 +308,11 @@ class SimTransport:
             self.receiver.dial_failed(address, Reach.DENIED, reason)
             self._later(REDIAL_S[-1], address)
             return
+        self._dialing[address] = 0
+        self.link_to(address, target)
+
+    def link_to(self, address: str, target: SimTransport) -> None:
+        """Bring up a link to the transport at this address, in place of any earlier link."""
         for side, name in ((self, address), (target, self.name)):
             old = side.links.get(name)
             if old is not None:
@@ -281,7 +323,6 @@ class SimTransport:
         theirs.other = mine
         self.links[address] = mine
         target.links[self.name] = theirs
-        self._dialing[address] = 0
         self.network.linked(self.world, target.world, True)
         target.world.guard(lambda: target.receiver.link_up(theirs))
         self.receiver.link_up(mine)
