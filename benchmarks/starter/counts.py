@@ -59,7 +59,7 @@ SECRET = b"a secret of the mesh"
 MODEL_URL = "http://127.0.0.1/v1"
 FORMING_S = 5.0
 IDLE_S = 4.0
-WINDING_DOWN_S = 8.0
+WINDING_DOWN_S = 13.0
 """With `IDLE_S`, long enough for the replicas to return their unused permits and become idle."""
 PAUSE_S = 1.0
 OURS, APP, CLIENT, BENCHMARK = "Actonce", "the app", "the model's client", "the benchmark"

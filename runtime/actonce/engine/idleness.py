@@ -14,7 +14,7 @@ import math
 
 from actonce.engine.wiring import Parts
 
-IDLE_AFTER_S = 5.0
+IDLE_AFTER_S = 10.0
 """Outlasts the short delays that follow a change, such as those before compaction and before a repeated request."""
 REVIEW_S_MAX = 1.0
 OVERDUE_SHARE = 0.5
