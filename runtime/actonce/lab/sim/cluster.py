@@ -118,6 +118,8 @@ class Cluster:
         """The number of submissions whose senders were told to try again."""
         self.acknowledged: list[str] = []
         self.failures: list[str] = []
+        self._unended: dict[str, dict[Run, SimWorld]] = {}
+        """By task, the runs whose "begin" has no "end" in the history yet."""
         self._outcomes = OutcomeWitness(self.failures)
         self.loop.set_exception_handler(self._broken)
         self.damaged: dict[str, tuple[bool, int]] = {}
@@ -270,14 +272,24 @@ class Cluster:
         if run.has_begun:  # the engine has taken its start away, so it only reports its end
             await run_handler(services, run)
             return
-        pid = world.process.pid
-        self.history.add("begin", pid, world.name, run.task, run.epoch, run.attempt)
+        for earlier in list(self._unended.get(run.task, ())):
+            if earlier.revoked and earlier.open_actions:  # in a pausing agent, it stays only to record an answer
+                self._record_end(earlier)
+        self._unended.setdefault(run.task, {})[run] = world
+        self.history.add("begin", world.process.pid, world.name, run.task, run.epoch, run.attempt)
         try:
             watched = replace(services.for_steps, watch=watching.steps(self.history, world), keeps_tracebacks=False)
             await run_handler(replace(services, for_steps=watched), run)
         finally:
-            if not world.dead:
-                self.history.add("end", pid, world.name, run.task, run.epoch, int(run.revoked))
+            self._record_end(run)
+
+    def _record_end(self, run: Run) -> None:
+        runs = self._unended.get(run.task, {})
+        world = runs.pop(run, None)
+        if not runs:
+            self._unended.pop(run.task, None)
+        if world is not None and not world.dead:
+            self.history.add("end", world.process.pid, world.name, run.task, run.epoch, int(run.revoked))
 
     def _published(self, world: SimWorld, key: str, fence: int, body: Json) -> None:
         self.history.add("publish", world.process.pid, world.name, key, fence, sorted_form(pack_value(body)).hex())
