@@ -56,6 +56,20 @@ PUBLIC_MODULES = (
 )
 PRESETS = ("LAN", "WAN", "LAPTOP")
 COMMON_SETTINGS = ("slots", "process_workers", "retention_s", "drain_s", "record_inputs")
+FLAGS_OF_LIMITS = {
+    "disk_reserve_bytes": "--disk-reserve",
+    "open_tasks_max": "--max-open-tasks",
+    "waiting_bytes_max": "--max-waiting",
+    "pending_submissions_max": "--max-pending",
+    "queued_turns_max": "--max-queued-turns",
+    "token_messages_per_minute": "--max-token-messages",
+    "token_streams_max": "--max-token-streams",
+    "token_text_bytes_max": "--max-token-text",
+    "token_bytes_per_day": "--max-token-bytes",
+    "chat_files_bytes_max": "--max-chat-files",
+    "request_memory_bytes_max": "--max-request-memory",
+}
+"""The settings that limits.md and cli.md already describe under their flags."""
 
 BOT_MEMBERS = {
     "step": "Call a model or a tool, and record the result for a replay.",
@@ -499,8 +513,13 @@ def settings_blocks() -> Iterator[str]:
             rows.append([f"`{name}`", *values])
     yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
     yield "## Tuning"
-    yield markdown(sys.modules[actonce.Settings.__module__].__doc__)
-    yield "\n".join(text for name, text in described.items() if name not in COMMON_SETTINGS)
+    _, _, timing_rule = markdown(sys.modules[actonce.Settings.__module__].__doc__).partition("\n\n")
+    yield timing_rule
+    yield "\n".join(text for name, text in described.items() if name not in (*COMMON_SETTINGS, *FLAGS_OF_LIMITS))
+    yield "[Limits](limits.md) describes the remaining settings under their [flags](cli.md#actonce-run):"
+    yield "\n".join(
+        bullet(f"`{name}` (default {setting('LAN', name)}): `{flag}`") for name, flag in FLAGS_OF_LIMITS.items()
+    )
 
 
 def setting(preset: str, name: str) -> str:
