@@ -37,11 +37,21 @@ def report(at: str, secret_file: Path | None, as_json: bool) -> None:
         print_lines(_lines(found))
 
 
+def _is_resend_with_one_receipt(row: dict[str, Any]) -> bool:
+    first, *others = (one["receipt"] for one in row["sends"])
+    return any(one["settled"] == "resent" for one in row["doubts"]) and all(other == first for other in others)
+
+
 def _lines(found: dict[str, Any]) -> Iterator[str]:
     number = counts(found)
     yield ", ".join(f"{name.replace('_', ' ')} {number[name]}" for name in SECTIONS)
     if found["not_looked_at"]:
         yield f"{found['not_looked_at']} older disputes are left out"
+    if resends := sum(map(_is_resend_with_one_receipt, found["doubled"])):
+        yield (
+            f"{resends} of the doubled effects got the same receipt for a resend with the same key: "
+            "a service that deduplicates has acted once"
+        )
     for row in found["ran_twice"]:
         yield f"ran twice  {row['task']}: {'; '.join(row['evidence'])}"
         for one in row.get("not_undone", ()):

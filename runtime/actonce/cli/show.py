@@ -235,7 +235,7 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         *(_replica_line(_replica_row(row, facts)) for row in facts["replicas"]),
         "tasks " + ", ".join(f"{count} {name}" for name, count in _task_counts(facts)),
         "effects " + ", ".join(f"{count} {name}" for name, count in facts["effects"].items()),
-        f"doubts {facts['doubts']}",
+        f"doubts {facts['doubts']}" + (" (including settled ones)" if facts["doubts"] else ""),
         *(f"archive {line}" for line in _archive_lines(facts)),
         *(f"failover {line}" for line in _failover_lines(facts)),
         *(f"links {line}" for line in _link_lines(facts)),
@@ -330,7 +330,9 @@ def _head(facts: dict[str, Any]) -> str:
     slots = f"{facts['slots']['free']} of {facts['slots']['all']} slots free"
     version = facts["upgrade"]["mesh_version"] if "upgrade" in facts else 1  # release 0.1.0 reports none
     replica = facts["replica"] + (f" of cell {facts['cell']}" if "cell" in facts else "")
-    return f"agent {facts['agent']}, replica {replica}: {state} ({why}); {slots}; mesh version {version}"
+    roster = facts.get("roster") or {}
+    waits = "; guarded tasks wait for a majority" if roster.get("voters") and roster.get("can_decide") is False else ""
+    return f"agent {facts['agent']}, replica {replica}: {state} ({why}){waits}; {slots}; mesh version {version}"
 
 
 def _replica_row(replica: dict[str, Any], facts: dict[str, Any]) -> list[object]:

@@ -236,7 +236,7 @@ class Operations(Generic[TaskHandle]):
             Overloaded: the same, because a limit is reached. Submit it again after `retry_after_s`.
             ValueUnavailable: the payload is large and the disk is full; the task was not submitted.
             NotSettled: the task was not stored and replicated within `submit_timeout_s`, or this replica is
-                excluded, or is cut off and the task is a guarded turn; the message says why. It may still be accepted,
+                excluded, or is cut off and the task is guarded; the message says why. It may still be accepted,
                 so submit it again with the same key. A client's message has the key that it generated.
             NeedsUpgrade: a client's replicas run release 0.1.0, whose HTTP API cannot take this payload or option.
         """

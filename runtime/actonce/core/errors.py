@@ -152,7 +152,7 @@ class Overloaded(ActonceError):
     """A new task was refused because a limit is reached. Nothing was stored: submit it again after `retry_after_s`.
 
     `limit` is "disk", "document", "open_tasks", "waiting" or "pending_submissions". A chat also refuses an end user
-    with "queued_turns", "token_messages" or "token_streams".
+    with "queued_turns", "token_messages", "token_streams", "token_bytes" or "token_uploads".
     """
 
     def __init__(self, reason: str, limit: str, retry_after_s: float) -> None:

@@ -22,8 +22,9 @@ def _explain(bootstrap: Bootstrap) -> tuple[str, str]:
         case Obstacle.MESH_EXISTS:
             return (
                 f"a mesh exists already (known to {names}), so none is founded",
-                "Start or reconnect one of its members. If all are lost, restore the mesh with `actonce journal "
-                "import`, or stop all replicas and empty their --data folders to begin anew.",
+                "It joins by itself once a member is ready, so wait if one is starting. Otherwise start or reconnect "
+                "one. If all are lost, restore the mesh with `actonce journal import`, or stop all replicas and empty "
+                "their --data folders to begin anew.",
             )
         case Obstacle.SEARCHING:
             return "looking for an existing mesh before founding one", "Wait a few seconds."

@@ -55,6 +55,8 @@ def begin(engine: Engine) -> str:
         return "It first needs the directory."
     if engine.witness is not None and not engine.agent.tasks:
         return "Start a replica that runs the agent, and name its address in --join."
+    if engine.begins and engine.gossip.sessions:
+        return "Wait for the replicas that it has reached. If none has --new or --bootstrap-expect, give one --new."
     if engine.begins:
         return "If this is the first replica of a mesh, start it with --new."
     return (
