@@ -7,7 +7,7 @@ from itertools import pairwise
 from tests.docs.pages import DOCS, blocks, commands
 
 BLOCKS = blocks(DOCS / "howto" / "two-machines.md")
-(CODE,) = (block for language, block in BLOCKS if language == "python")
+CODE = next(block for language, block in BLOCKS if language == "python")
 NAMES = ("server", "witness", "laptop")
 LIMIT, WINDOW_S = 20, 10
 DIGEST_S = 60

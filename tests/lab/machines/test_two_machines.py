@@ -1,5 +1,7 @@
 """The guide for two machines: its agent, its trial on real processes, and the verdict of that trial."""
 
+import json
+import shlex
 import subprocess
 import sys
 from dataclasses import replace
@@ -26,13 +28,33 @@ REPLY = post(text="You said: Remember 1")
 
 def test_the_agent_is_short_and_answers_like_the_example_that_it_extends(run_agent, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    bot = run_agent(load("two-machines")["agent"])
+    bot = run_agent(load("two-machines", without=["run_turn"])["agent"])
     bot.submit("reply", {"text": "hello"})
     bot.crash(at="during post room")
     bot.submit("reply", {"text": "Remember the milk"})
     assert bot.posts("room") == [{"text": "You said: hello"}, {"text": "You said: Remember the milk"}]
     assert bot.memory("NOTES.md") == "- Remember the milk\n"
     assert len(guide.CODE.splitlines()) <= 30
+
+
+def test_the_tool_pays_once_through_a_lost_answer(run_agent, tmp_path, monkeypatch):
+    async def model(ctx, messages):
+        if messages[-1]["role"] == "tool":
+            return {"content": "Paid."}
+        return {"tool_calls": [{"id": "1", "function": {"name": "pay", "arguments": '{"invoice": 7, "cents": 500}'}}]}
+
+    pytest.importorskip("openai")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("OPENAI_API_KEY", "unused")
+    example = load("two-machines")
+    example["MODEL"]["client"] = model
+    bot = run_agent(example["agent"])
+    bot.lose_answer("post bank")
+    kind, payload = shlex.split(guide.command("actonce submit"))[2:4]
+    task = bot.submit(kind, json.loads(payload))
+    bot.skip("5s")
+    assert task.result() == "Paid."
+    assert bot.posts("bank") == [{"invoice": 7, "cents": 500}]
 
 
 @pytest.mark.parametrize(
