@@ -1,6 +1,6 @@
-"""Imports what one `actonce` command imports, then forks a process for each request of `forks.py`.
+"""Imports what `actonce run` imports, then forks a process for each request of `forks.py`.
 
-    python [OPTION...] fork_server.py SOCKET COMMAND [MODULE...]
+    python [OPTION...] fork_server.py SOCKET [MODULE...]
 
 It imports nothing of the tests, so a forked process of that command has the libraries of a cold one.
 """
@@ -21,12 +21,12 @@ MESSAGE_BYTES = 1 << 20
 PR_SET_PDEATHSIG = 1
 
 
-def import_command(name):
+def import_run_command():
     import click
 
     from actonce.cli.main import commands
 
-    commands.get_command(click.Context(commands), name)
+    commands.get_command(click.Context(commands), "run")
 
 
 def serve(connection):
@@ -105,8 +105,8 @@ def main():
     if not sys.flags.safe_path:
         del sys.path[0]
     gc.disable()
-    import_command(sys.argv[2])
-    for module in sys.argv[3:]:
+    import_run_command()
+    for module in sys.argv[2:]:
         importlib.import_module(module)
     gc.freeze()  # as the command does after its imports
     gc.enable()

@@ -35,7 +35,9 @@ PROGRAMS = (["-m", "actonce"], CURRENT.command[-2:])
 INTERPRETER_OPTIONS = ([], ["-P"], ["-W", "error"])
 COLD_COMMANDS = ("bench", "demo", "dev", "install", "simulate")
 """They supervise, measure or install."""
-READ_AT_START = re.compile(r"_?PYTHON|LANG|LC_|TZ|HOME$|LD_|MALLOC_|MSGPACK_|OPENSSL_|SQLITE_|WEBSOCKETS_")
+READ_AT_START = re.compile(
+    r"_?PYTHON|LANG|LC_|TZ|HOME$|LD_|MALLOC_|MSGPACK_|OPENAI_AGENTS_|OPENSSL_|SQLITE_|WEBSOCKETS_"
+)
 """The variables that the interpreter, a C library or an import reads. Each set of values has its own servers."""
 PR_SET_CHILD_SUBREAPER = 36
 
@@ -121,7 +123,7 @@ class Server:
         script = ROOT / "tests" / "fork_server.py"
         with theirs:
             self.process = subprocess.Popen(
-                [sys.executable, *kind.options, script, str(theirs.fileno()), kind.command, *kind.libraries],
+                [sys.executable, *kind.options, script, str(theirs.fileno()), *kind.libraries],
                 env=dict(kind.variables),
                 cwd="/",
                 pass_fds=[theirs.fileno()],

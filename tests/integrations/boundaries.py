@@ -1,24 +1,21 @@
 """Three real replicas of an agent, of which the owner of a task is killed with SIGKILL at a call boundary.
 
-    with ModelServer(script) as server, Mesh(AGENT_FILE, tmp_path, server, preload=["langchain_openai"]) as mesh:
+    with ModelServer(script) as server, Mesh(AGENT_FILE, tmp_path, server) as mesh:
         for boundary in ["model 1", "search", "model 2", "reply"]:
             result, counts = mesh.run("chat", payload, kill_at=boundary)
             assert counts == Counter(["model 1", "search", "model 2", "reply", boundary])
 
 The kill comes when the named call reaches the server. Every earlier call has then finished and must not repeat; the
 named one has not. The agent's model client and `report` find the server through the environment.
+
+A framework takes seconds to import, so name its modules in the test's mark `preloads`.
 """
 
 import contextlib
-import json
 import os
-import queue
-import signal
-import subprocess
-import sys
-import threading
 
 from tests.integrations.model_server import NO_TELEMETRY, WAIT_S
+from tests.processes import Process
 from tests.release.program import CURRENT, ROOT
 
 from actonce import SyncClient
@@ -27,35 +24,18 @@ NAMES = ("a", "b", "c")
 
 
 class Mesh(contextlib.ExitStack):
-    """Replicas of `agent` in `agent_file`, with their data in `folder`. Slow imports go into `preload`."""
+    """Replicas of `agent` in `agent_file`, with their data and logs in `folder`."""
 
-    def __init__(self, agent_file, folder, server, *, preload=(), environment=None):
+    def __init__(self, agent_file, folder, server):
         super().__init__()
         self.server = server
         self.addresses = {}
         self.client = None
         self._agent_file = agent_file
         self._folder = folder
-        self._preload = preload
-        self._environment = environment or {}
-        self._pids = {}
-        self._readers = {}
+        self._running = {}
 
     def __enter__(self):
-        environment = CURRENT.environment(**NO_TELEMETRY, **self._environment)
-        environment["PYTHONPATH"] += os.pathsep + str(ROOT)
-        self._forks = self.enter_context(
-            subprocess.Popen(
-                [sys.executable, "-m", "tests.integrations.fork_server", *self._preload],
-                cwd=self._folder,
-                env=environment,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                text=True,
-                start_new_session=True,
-            )
-        )
-        self.callback(os.killpg, self._forks.pid, signal.SIGKILL)
         try:
             for name in NAMES:
                 self.start(name)
@@ -67,28 +47,18 @@ class Mesh(contextlib.ExitStack):
 
     def start(self, name):
         """Returns once the replica has caught up. One that was killed gets its data and its address again."""
-        output = self._folder / f"{name}.out"
-        output.unlink(missing_ok=True)
-        os.mkfifo(output)
         joining = [f"--join={address}" for other, address in self.addresses.items() if other != name] or ["--new"]
         listen = self.addresses.get(name, "127.0.0.1:0")
         arguments = ["run", f"{self._agent_file}:agent", f"--name={name}", f"--data={name}", f"--listen={listen}"]
-        order = {
-            "arguments": [*arguments, *joining, "--json"],
-            "environment": self.server.environment(name),
-            "output": str(output),
-        }
-        print(json.dumps(order), file=self._forks.stdin, flush=True)
-        self._pids[name] = int(self._forks.stdout.readline())
-        lines = queue.SimpleQueue()
-        self._readers[name] = threading.Thread(target=_read_lines, args=(output, lines), daemon=True)
-        self._readers[name].start()
-        self.addresses[name] = json.loads(_line_with('"listening"', lines))["address"]
-        _line_with('"settled"', lines)
+        arguments += [*joining, "--json"]
+        environment = CURRENT.environment(**NO_TELEMETRY | self.server.environment(name))
+        environment["PYTHONPATH"] += os.pathsep + str(ROOT)
+        process = Process(self._folder, *arguments, command=CURRENT.command, environment=environment)
+        self._running[name] = self.enter_context(process)
+        self.addresses[name] = process.settled()
 
     def kill(self, name):
-        os.kill(self._pids.pop(name), signal.SIGKILL)
-        self._readers.pop(name).join(WAIT_S)
+        self._running.pop(name).kill()
 
     def kill_at(self, hold):
         """Kill the replica that makes this held call, and return its name."""
@@ -99,7 +69,7 @@ class Mesh(contextlib.ExitStack):
 
     def restart_killed(self):
         for name in NAMES:
-            if name not in self._pids:
+            if name not in self._running:
                 self.start(name)
 
     def run(self, kind, payload, *, kill_at=None, **terms):
@@ -114,17 +84,3 @@ class Mesh(contextlib.ExitStack):
         if hold is not None:
             self.kill_at(hold)
         return handle.result(WAIT_S), self.server.counts(since)
-
-
-def _read_lines(path, lines):
-    with open(path) as output:
-        for line in output:
-            lines.put(line)
-    lines.put(None)
-
-
-def _line_with(text, lines):
-    while (line := lines.get(timeout=WAIT_S)) is not None:
-        if text in line:
-            return line
-    raise AssertionError(f"the replica exited before it printed {text}")

@@ -8,7 +8,10 @@ from tests.integrations.boundaries import Mesh
 from tests.integrations.model_server import ModelServer, Reply, call_tools, place_in_turn, say
 from tests.marks import require
 
-pytestmark = pytest.mark.slow
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.preloads("langchain_openai", "openai.resources.chat", "actonce.integrations.langgraph"),
+]
 
 TURN = ["model 1", "read_report", "model 2", "draw", "model 3", "send_mail", "model 4", "before reply", "reply"]
 
@@ -32,11 +35,10 @@ def script(request):
 def mesh(tmp_path_factory):
     require("langgraph")
     require("langchain_openai")
-    preload = ["langchain_openai", "openai.resources.chat", "actonce.integrations.langgraph"]
     agent_file = Path(__file__).with_name("langgraph_agent.py")
     with (
         ModelServer(script) as server,
-        Mesh(agent_file, tmp_path_factory.mktemp("mesh"), server, preload=preload) as mesh,
+        Mesh(agent_file, tmp_path_factory.mktemp("mesh"), server) as mesh,
     ):
         yield mesh
 

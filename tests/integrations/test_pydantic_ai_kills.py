@@ -13,7 +13,10 @@ from tests.marks import require
 
 import actonce
 
-pytestmark = pytest.mark.slow
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.preloads("pydantic_ai.models.openai", "openai.resources.chat", "actonce.integrations.pydantic_ai"),
+]
 
 APP = Path(__file__).with_name("pydantic_ai_app.py")
 ANSWER = "It is all done."
@@ -41,8 +44,7 @@ def script(request):
 @pytest.fixture(scope="module")
 def mesh(tmp_path_factory):
     require("pydantic_ai.models.openai")
-    preload = ["pydantic_ai.models.openai", "openai.resources.chat", "actonce.integrations.pydantic_ai"]
-    with ModelServer(script) as server, Mesh(APP, tmp_path_factory.mktemp("mesh"), server, preload=preload) as mesh:
+    with ModelServer(script) as server, Mesh(APP, tmp_path_factory.mktemp("mesh"), server) as mesh:
         yield mesh
 
 

@@ -14,15 +14,16 @@ from tests.marks import require
 import actonce
 from actonce.integrations.effects import effect
 
-pytestmark = pytest.mark.slow
+LIBRARIES = ("langchain.agents", "agents.testing", "pydantic_ai")
+
+pytestmark = [pytest.mark.slow, pytest.mark.preloads(*LIBRARIES)]
 
 
 def test_neither_a_takeover_nor_a_worker_process_repeats_a_charge(tmp_path):
-    preload = ["langchain.agents", "agents.testing", "pydantic_ai"]
-    for module in preload:
+    for module in LIBRARIES:
         require(module)
     agent_file = Path(__file__).with_name("till_agent.py")
-    with ModelServer(lambda request: say("")) as server, Mesh(agent_file, tmp_path, server, preload=preload) as mesh:
+    with ModelServer(lambda request: say("")) as server, Mesh(agent_file, tmp_path, server) as mesh:
         for framework in FRAMEWORKS:
             assert mesh.run("reply", framework.__name__, kill_at="charge") == ("in doubt", {"charge": 1})
         assert [mesh.run("in-a-worker", names_it)[1] for names_it in (False, True)] == [{"charge": 1}, {"charge": 2}]

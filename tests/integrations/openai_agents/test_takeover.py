@@ -13,7 +13,7 @@ from tests.marks import require
 
 import actonce
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.preloads("actonce.integrations.openai_agents", "openai.resources")]
 
 ANSWER = "The mail is on its way."
 IMAGE = f"data:image/png;base64,{base64.b64encode(bytes(range(256)) * 200).decode()}"
@@ -36,10 +36,9 @@ def script(request):
 def mesh(tmp_path_factory):
     require("agents")
     agent_file = Path(__file__).with_name("desk_agent.py")
-    preload = ["actonce.integrations.openai_agents", "openai.resources"]
     with (
         ResponsesServer(script) as server,
-        Mesh(agent_file, tmp_path_factory.mktemp("mesh"), server, preload=preload) as mesh,
+        Mesh(agent_file, tmp_path_factory.mktemp("mesh"), server) as mesh,
     ):
         yield mesh
 
