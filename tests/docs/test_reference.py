@@ -1,29 +1,37 @@
 """The generated reference pages match the code."""
 
 import re
+from functools import cache
 
 import pytest
 from tests.docs import reference
+from tests.marks import require
 
 import actonce
 
-PAGES = reference.pages()
+pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("name", PAGES)
+@cache
+def pages() -> dict[str, str]:
+    require("openai")  # for actonce.loop
+    return reference.pages()
+
+
+@pytest.mark.parametrize("name", ["api.md", "cli.md", "errors.md", "http.md", "settings.md"])
 def test_the_page_is_current(name: str) -> None:
     path = reference.FOLDER / name
-    if not path.exists() or path.read_text(encoding="utf-8") != PAGES[name]:
+    if not path.exists() or path.read_text(encoding="utf-8") != pages()[name]:
         pytest.fail(f"runtime/docs/reference/{name} is out of date. Run `{reference.COMMAND}`.", pytrace=False)
 
 
 def test_every_exported_name_is_documented() -> None:
-    documented = set(re.findall(r"`(?:actonce\.)?(\w+)`", "".join(PAGES.values())))
+    documented = set(re.findall(r"`(?:actonce\.)?(\w+)`", "".join(pages().values())))
     assert set(actonce.__all__) <= documented
 
 
 def section(page: str, heading: str, until: str) -> str:
-    return PAGES[page].partition(f"# `{heading}`\n")[2].partition(until)[0]
+    return pages()[page].partition(f"# `{heading}`\n")[2].partition(until)[0]
 
 
 def test_each_command_names_all_its_options() -> None:
@@ -35,6 +43,7 @@ def test_each_command_names_all_its_options() -> None:
 
 
 def test_a_class_names_the_members_that_it_shares_with_another() -> None:
+    require("openai")
     exported = {name: thing for module in reference.PUBLIC_MODULES for name, thing in reference.exports(module).items()}
     for name in reference.SHARES_METHODS_OF:
         named = re.findall(r"[`.](\w+)", section("api.md", name, until="\n### "))
@@ -42,8 +51,9 @@ def test_a_class_names_the_members_that_it_shares_with_another() -> None:
 
 
 def test_the_pages_do_not_depend_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    expected = pages()
     monkeypatch.setenv("COLUMNS", "40")
-    assert reference.pages() == PAGES
+    assert reference.pages() == expected
 
 
 def test_docstring_sections_become_lists_and_indented_text_becomes_code() -> None:
@@ -72,4 +82,4 @@ def test_docstring_sections_become_lists_and_indented_text_becomes_code() -> Non
     ],
 )
 def test_what_most_users_need_comes_first(name, first, heading, later):
-    assert PAGES[name].index(first) < PAGES[name].index(heading) < PAGES[name].index(later)
+    assert pages()[name].index(first) < pages()[name].index(heading) < pages()[name].index(later)

@@ -11,6 +11,7 @@ from tests.docs.examples import load
 from tests.lab.__main__ import NOT_RUN
 from tests.lab.machines import guide
 from tests.lab.support import ROOT
+from tests.marks import require
 
 from actonce.lab.demo.feed import Post
 
@@ -37,13 +38,14 @@ def test_the_agent_is_short_and_answers_like_the_example_that_it_extends(run_age
     assert len(guide.CODE.splitlines()) <= 30
 
 
+@pytest.mark.slow
 def test_the_tool_pays_once_through_a_lost_answer(run_agent, tmp_path, monkeypatch):
     async def model(ctx, messages):
         if messages[-1]["role"] == "tool":
             return {"content": "Paid."}
         return {"tool_calls": [{"id": "1", "function": {"name": "pay", "arguments": '{"invoice": 7, "cents": 500}'}}]}
 
-    pytest.importorskip("openai")
+    require("openai")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("OPENAI_API_KEY", "unused")
     example = load("two-machines")

@@ -7,7 +7,7 @@ from actonce.tasks.confirmed import CommandQueue
 
 
 def new_queue():
-    replica = SimpleNamespace(now=lambda: 0, may_write=lambda: True)
+    replica = SimpleNamespace(now=lambda: 0, may_write=lambda: True, command_steps=0)
     return replica, CommandQueue(replica, per_pump=8), []
 
 
