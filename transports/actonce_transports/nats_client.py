@@ -17,7 +17,15 @@ from nats.js.errors import APIError
 
 from .nats_credentials import read_credentials
 
-__all__ = ["NATS_ERRORS", "NatsClient", "create_replicated", "describe_failure", "is_refusal", "open_client"]
+__all__ = [
+    "NATS_ERRORS",
+    "NatsClient",
+    "create_replicated",
+    "describe_failure",
+    "is_refusal",
+    "open_client",
+    "time_limit",
+]
 
 NATS_ERRORS = (nats.errors.Error, OSError)
 """What a request or a connection can raise. TimeoutError and the errors of TLS are among them."""
@@ -78,6 +86,14 @@ class NatsClient(Client):
         if any(url.scheme == "tls" for url in self.servers) and not self._server_info.get("tls_required"):
             raise nats.errors.Error(WITHOUT_TLS)
         return super()._connect_command()
+
+
+def time_limit(seconds: float) -> asyncio.Timeout:
+    """Return a timeout for a block that calls `open_client`.
+
+    `anyio.fail_after` can let `CancelledError` escape if it expires in the same loop turn as a timeout of this module.
+    """
+    return asyncio.timeout(seconds)
 
 
 async def open_client(

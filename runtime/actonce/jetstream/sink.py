@@ -26,7 +26,7 @@ from actonce.core.values.typed import to_json
 from actonce.jetstream.server import Server, close, subject_token
 from actonce_crdt import Json
 from actonce_transports import Tls
-from actonce_transports.nats_client import NATS_ERRORS, NatsClient, describe_failure
+from actonce_transports.nats_client import NATS_ERRORS, NatsClient, describe_failure, time_limit
 
 FIELD = re.compile(r"\{(\w+)\}")
 TOKEN = r"([A-Za-z0-9_-]|\{\w+\})+"
@@ -138,11 +138,10 @@ class JetStreamSink:
         if self._connecting is None:
             self._connecting = anyio.Lock()
         try:
-            with anyio.fail_after(self.publish_timeout_s):
-                async with self._connecting:
-                    if self._client is None or not self._client.is_connected:
-                        self._client = await self._connect()
-                    return self._client
+            async with time_limit(self.publish_timeout_s), self._connecting:
+                if self._client is None or not self._client.is_connected:
+                    self._client = await self._connect()
+                return self._client
         except NotFoundError:
             raise SinkRefused(f"{self.url}: there is no stream {self._server.stream!r}; create it") from None
         except NATS_ERRORS as error:

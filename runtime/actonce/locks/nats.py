@@ -33,7 +33,7 @@ from actonce.core.lock_service import (
 )
 from actonce.locks.reasons import describe_cause
 from actonce_transports import Tls
-from actonce_transports.nats_client import NatsClient, create_replicated, is_refusal, open_client
+from actonce_transports.nats_client import NatsClient, create_replicated, is_refusal, open_client, time_limit
 from actonce_transports.tls_service import ServiceTls
 
 NO_JETSTREAM = "JetStream does not answer: it is still starting, or it is off (nats-server -js)"
@@ -95,7 +95,7 @@ class NatsLocks:
         """A connection for one request. After a failure other than a conflict the next request makes a new one."""
         hosts = self._hosts
         try:
-            with anyio.fail_after(REQUEST_S):
+            async with time_limit(REQUEST_S):
                 yield await self._connected()
         except (LockConflict, LockRefused):
             raise

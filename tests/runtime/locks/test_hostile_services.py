@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -300,3 +301,19 @@ def test_why_there_is_no_tls_with_etcd_is_told(monkeypatch: pytest.MonkeyPatch) 
     assert "[SSL" in str(asyncio.run(ask("etcd+tls", serve))[0])
     monkeypatch.setenv("SSL_CERT_FILE", "/nowhere")
     assert str(asyncio.run(ask("etcd+tls", serve))[0]) == "no such file or directory"
+
+
+def test_a_nats_request_is_answered_if_both_of_its_timeouts_expire_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The request has a timeout, and so has the attempt to connect. A stalled loop fires both in one turn."""
+
+    async def connect(*_: Any, **options: Any) -> None:
+        loop = asyncio.get_running_loop()
+        clock = loop.time
+        monkeypatch.setattr(loop, "time", lambda: clock() + 2 * nats_locks.REQUEST_S)
+        for _turn in range(10):
+            await asyncio.sleep(0)
+
+    monkeypatch.setattr(nats_locks.NatsClient, "connect", connect)
+    monkeypatch.setattr(nats_locks.NatsClient, "abort", AsyncMock())
+    with pytest.raises(LockUnreachable, match="no answer within"):
+        asyncio.run(open_locks("nats://127.0.0.1:1/x").get("key"))
