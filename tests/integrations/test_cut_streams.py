@@ -111,7 +111,7 @@ def bodies(monkeypatch):
 
 
 def on_langgraph(api, *, is_sync=False):
-    require("langgraph")
+    require("langchain")
     from langchain.agents import create_agent
     from langchain_core.language_models import FakeListChatModel
     from langchain_openai import ChatOpenAI

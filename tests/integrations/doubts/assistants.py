@@ -136,9 +136,11 @@ def mcp_timeout_s(shop):
 
 
 def langgraph_mcp(shop):
+    adapter = require("langchain.mcp").MCPAdapter  # inside the handler, a skip would fail the task
+
     async def answer(text):
         client = require("fastmcp").Client(shop.service.url, timeout=mcp_timeout_s(shop))
-        (tool,) = await require("langchain.mcp").MCPAdapter(client).list_tools()
+        (tool,) = await adapter(client).list_tools()
         call = tool.coroutine
 
         async def with_key(**arguments):
