@@ -27,6 +27,8 @@ class Room:
         return True
 
     async def lookup(self, key):
+        with (FOLDER / "lookups").open("a") as lookups:
+            lookups.write(key + "\n")
         return json.dumps(key) in (FOLDER / "posts").read_text() or None
 
     async def aclose(self):

@@ -66,8 +66,10 @@ async def erase(cells, callers, person):
 
 
 async def restore_home(cells, callers):
-    """Of the two turns that are open in the backup, only the one that has stayed runs again."""
+    """Of the two turns that are open in the backup, only the one that has stayed runs again, and finds its post."""
     before = len(callers.posts())
+    lookups = cells.folder / "lookups"
+    lookups.write_text("")
     for replica in cells.home.replicas:
         cells.kill(replica.name)
         shutil.rmtree(replica.data)
@@ -76,7 +78,8 @@ async def restore_home(cells, callers):
     await callers.ask(STAYER)
     await callers.ask(MOVER)
     await cells.until("the purge", lambda: cells.holders(f"text{MOVER}-") == ["d", "e"])
-    assert [post["chat"] for post in callers.posts()[before:]] == [STAYER, STAYER, MOVER]
+    assert [post["chat"] for post in callers.posts()[before:]] == [STAYER, MOVER]
+    assert set(lookups.read_text().splitlines()) == {callers.answers(STAYER)[0]["key"]}
     await callers.check(MOVER)
 
 
