@@ -172,7 +172,7 @@ def backup(file: Path, data: Path, skip_lost_blobs: bool, if_ready: str | None, 
 
     The file is the same as from `export`: a snapshot of one moment, with every row verified. Backups cover the loss
     of all replicas at once; the other replicas cover the loss of some. An import forgets everything after the
-    backup: effects sent since then are sent again, unless their sink refuses the key.
+    backup: effects sent since then may be sent again, unless a lookup finds them or their sink refuses the key.
 
     If FILE is -, the backup goes to standard output, by way of a temporary file.
     """
