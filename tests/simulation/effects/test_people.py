@@ -88,3 +88,15 @@ def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_chan
     assert (found.violations, found.doubled) == ([], 0)
     assert found.doubts
     assert any(branch.startswith("a person said") for branch in found.sometimes) != is_channel
+
+
+def test_a_person_answers_for_a_paused_effect_of_an_agent_without_sinks():
+    agent = Agent("kevin", replay="exact", on_doubt="pause")
+
+    @agent.task("reply")
+    async def reply(ctx, number):
+        await ctx.effect("pay", anyio.sleep, 0.3)
+
+    found = run_seed(1, Scenario(seconds=2.0, tasks=30, mix=CRASHES, work=(Work("reply", payload),)), Adopted(agent))
+    assert found.violations == []
+    assert found.sometimes["a person said resend"]

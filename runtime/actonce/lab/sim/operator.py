@@ -7,11 +7,22 @@ import random
 from contextlib import suppress
 
 from actonce.core.errors import WrongState
+from actonce.features.effects.doubts import Open
 from actonce.lab.sim.cluster import Cluster
+from actonce.model.agent import Agent
 from actonce_crdt import is_skipped
 
 ARRIVED_AFTER_S = 1.0
 """After this long, every request that was sent has arrived."""
+
+
+def _is_for_operator(doubt: Open, agent: Agent) -> bool:
+    """Return whether to answer. For a pause that the sink should settle, an answer would hide a failing lookup."""
+    if doubt.waits != "person" or doubt.effect.intent is None:
+        return False
+    sink = agent.sinks.get(doubt.effect.intent.sink)
+    sink_settles = sink is not None and (sink.can_lookup or sink.dedupe_window_s)
+    return not sink_settles or any(spec.on_doubt == "ask" for spec in agent.tasks.values())
 
 
 class Operator:
@@ -27,7 +38,7 @@ class Operator:
         while True:
             await asyncio.sleep(self._rng.uniform(0.3, 1.0))
             for engine in self._cluster.live():
-                asked = [doubt for doubt in engine.doubts.open() if doubt.waits == "person"]
+                asked = [doubt for doubt in engine.doubts.open() if _is_for_operator(doubt, engine.agent)]
                 for doubt in asked:
                     count = doubt.effect.doubt.round if doubt.effect.doubt is not None else 0
                     since = self._since.setdefault((doubt.key, count), self._cluster.loop.time())

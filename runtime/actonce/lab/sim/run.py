@@ -117,9 +117,8 @@ def begin(seed: int, scenario: Scenario) -> tuple[random.Random, str]:
 
 
 def _needs_operator(agent: Agent) -> bool:
-    """Return whether a post in doubt can wait for a person. Elsewhere an operator would hide a failing lookup."""
-    sinks_settle = all(sink.can_lookup or sink.dedupe_window_s for sink in agent.sinks.values())
-    return any(spec.on_doubt == "ask" or (spec.pauses and not sinks_settle) for spec in agent.tasks.values())
+    """Return whether an action in doubt can wait for a person."""
+    return any(spec.on_doubt == "ask" or spec.pauses for spec in agent.tasks.values())
 
 
 @contextmanager
