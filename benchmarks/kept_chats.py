@@ -28,6 +28,7 @@ from actonce.core.user_keys import chat_key, user_prefix
 from actonce.lab.mesh import ACTONCE, Mesh
 from actonce.lab.processes import Network
 from benchmarks.erasure import NAMES, write_journals
+from benchmarks.starter.workload import ENVIRONMENT
 
 SHORT_CHATS, SHORT_TURNS = 100, 10
 PHOTO_BYTES = 3_000_000
@@ -130,9 +131,8 @@ async def report_deletions(http: httpx.AsyncClient, ada: Person, bob: Person) ->
 
 async def measure(folder: Path, turns: int, stored: int, replicas: int) -> None:
     async with await asyncio.start_server(serve_model, "127.0.0.1", 0) as model:
-        environment = {
+        environment = ENVIRONMENT | {
             "OPENAI_BASE_URL": f"http://127.0.0.1:{model.sockets[0].getsockname()[1]}/v1",
-            "OPENAI_API_KEY": "none",
             "PYTHONPATH": os.pathsep.join(filter(None, [str(folder / "project"), os.environ.get("PYTHONPATH")])),
         }
         async with (
