@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import app_digest, costs, forks, planting, sample, seeds
+from tests import app_digest, click_help, costs, forks, planting, sample, seeds
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -38,6 +38,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(app_digest)
+    pluginmanager.register(click_help)
     pluginmanager.register(costs)
     pluginmanager.register(forks)
     pluginmanager.register(planting)

@@ -146,7 +146,6 @@ class RunCommand(SectionedOptions, EnvFileCommand):
 
 @click.command(
     cls=RunCommand,
-    context_settings={"help_option_names": ["-h", "--help"]},  # also without its group: click caches the first names
     epilog="""Example, the same on each of three hosts:
 
     \b
