@@ -71,8 +71,9 @@ async def test_a_post_that_is_cut_short_is_not_recorded() -> None:
     assert feed.posts == []
 
 
-async def test_a_delayed_answer_leaves_the_post_recorded() -> None:
+async def test_a_delayed_answer_leaves_the_post_recorded(monkeypatch: pytest.MonkeyPatch) -> None:
     """What a doubt is made of: done, and nobody told."""
+    monkeypatch.setattr("random.uniform", max)  # the feed draws its delay, which can be shorter than any timeout
     async with Feed(delay_ms=60_000) as feed, httpx.AsyncClient(base_url=feed.url) as client:
         with pytest.raises(httpx.ReadTimeout):
             await client.post("/posts", json=1, timeout=httpx.Timeout(WAIT_S, read=0.2))
