@@ -21,7 +21,6 @@ from actonce.engine.idleness import Idleness
 from actonce.engine.services import HandlerServices
 from actonce.engine.wiring import Parts
 from actonce.features.cells.directory import Directory
-from actonce.mesh.wire.messages import Bye
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce_crdt import VERSION, CrdtError
@@ -141,7 +140,7 @@ class Engine(Parts):
         if self.executor.idle:
             self.fenced.end()
         self.ledger.flush()
-        self.ledger.when_durable(lambda: self.gossip.tell(Bye()))
+        self.ledger.when_durable(self.gossip.say_goodbye)
 
     def drain(
         self,

@@ -160,6 +160,7 @@ class Gossip:
         self.sessions: dict[str, PeerSession] = {}
         self.counts: Counter[str] = Counter()
         """Traffic since the start: frames and bytes sent, updates refused, gaps, asks, overflows."""
+        self._has_said_goodbye = False
         self.news_count = 0
         """Grows when a link begins or ends, and with each message that is more than a periodic repetition."""
         self._acks: dict[str, None] = {}
@@ -230,6 +231,8 @@ class Gossip:
         self.ask(link.peer.name)
         self.text_sync.link_up(session)
         self.linked.emit(link.peer.name)
+        if self._has_said_goodbye:
+            session.send(Bye())
 
     def _is_live(self, session: PeerSession) -> bool:
         return self.sessions.get(session.link.peer.name) is session
@@ -581,6 +584,11 @@ class Gossip:
     def _announce(self, session: PeerSession, now: float) -> bool:
         session.announced_at = now if session.send(self._announcement(session)) else -math.inf
         return session.announced_at == now
+
+    def say_goodbye(self) -> None:
+        """Tell the peers that this process will not act again. Later links repeat it: a replaced link loses frames."""
+        self._has_said_goodbye = True
+        self.tell(Bye())
 
     def tell(self, message: Bye | Want | Stalled) -> None:
         """Send a message to every linked peer."""

@@ -176,6 +176,23 @@ async def test_a_replica_that_leaves_is_not_missed(tmp_path: Path) -> None:
         assert await (await first.submit("reply", 1)).result(WAIT_S) == {"posted": 1}
 
 
+async def test_a_goodbye_between_two_links_is_repeated_on_the_second(tmp_path):
+    def leave_without_a_link(engine):
+        for session in list(engine.gossip.sessions.values()):
+            session.link.close()
+        engine.gossip.say_goodbye()
+
+    work, patient = Work(), dataclasses.replace(SOON, grace_s=WAIT_S, drain_s=0.05)
+    async with (
+        replica(work, tmp_path, settings=patient) as first,
+        replica(work, tmp_path, "b", join=[first.address], settings=patient) as second,
+    ):
+        await sees(first, lambda engine: len(engine.membership.view.members) == 2)
+        await second.settled()
+        await second.inspect(leave_without_a_link)
+        await sees(first, lambda engine: any(text == "b is gone: it said goodbye" for _, text in engine.notes))
+
+
 async def test_leaving_does_not_wait_for_another_attempt(tmp_path: Path) -> None:
     agent, begun, go = Agent("kevin"), asyncio.Event(), asyncio.Event()
 
