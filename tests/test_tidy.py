@@ -21,6 +21,7 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCE_ROOTS = ("crdt", "transports", "runtime")
 SKIPPED_FOLDERS = {"__pycache__", "build", "dist"}
 TEMPLATES = "runtime/actonce/cli/starter/"  # a project of its own, which nothing imports
+ARCHITECTURE = "runtime/docs/internals/architecture.md"
 HIDDEN_SOURCE = {".ci", ".github"}
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".txt", ".cfg", ".ini", ".json", ".yml", ".yaml", ".sh", ""}
 
@@ -219,6 +220,14 @@ def runtime_order(root: Path) -> Iterator[str]:
                 yield f"{module}:{line}: imports {target}, which stands after it"
 
 
+def architecture_table(root: Path) -> Iterator[str]:
+    page = root / ARCHITECTURE
+    listed = re.findall(r"^\| `(\w+)/` \|", text_of(page), re.MULTILINE) if page.exists() else []
+    packages = [name for name in RUNTIME_ORDER if (root / "runtime/actonce" / name / "__init__.py").exists()]
+    if listed != packages:
+        yield f"{ARCHITECTURE}: its table lists {listed}, but RUNTIME_ORDER has {packages}"
+
+
 def step_order(root: Path) -> Iterator[str]:
     for module, targets in runtime_graph(root).items():
         later = STEP_ORDER[STEP_ORDER.index(own) + 1 :] if (own := module.rpartition(".")[0]) in STEP_ORDER else ()
@@ -388,6 +397,7 @@ def headings(page: Path) -> set[str]:
 RULES: tuple[Rule, ...] = (
     layers,
     runtime_order,
+    architecture_table,
     step_order,
     runtime_cycles,
     banned_imports,
@@ -420,6 +430,7 @@ LISTED = {
     "tests/test_a.py": "def test_b(): ...",
     INVENTORY: '["crdt/a.py"]\n"test_a.py::test_b" = ["_ready"]',
 }
+TWO_PACKAGES = {"runtime/actonce/core/__init__.py": "", "runtime/actonce/cli/__init__.py": ""}
 SUBCLASS = "from nats import Client\nclass A(Client):\n    "
 PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (layers, {"crdt/actonce_crdt/a.py": "from actonce_transports import x"}, "may not import actonce_transports"),
@@ -430,6 +441,8 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
         {"runtime/actonce/core.py": "from .server import engine_thread", "runtime/actonce/server/engine_thread.py": ""},
         "actonce.core:1: imports actonce.server.engine_thread",
     ),
+    (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `cli/` |\n| `core/` |"}, "lists ['cli', 'core']"),
+    (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `core/` |"}, "lists ['core']"),
     (
         step_order,
         {"runtime/actonce/features/replay/a.py": "from ..steps import b", "runtime/actonce/features/steps/b.py": ""},
@@ -492,6 +505,7 @@ def test_a_tidy_tree_passes(tmp_path: Path) -> None:
         "runtime/actonce/server/engine_thread.py": "import threading\nfrom ..core import Row\nimport actonce_crdt",
         "runtime/actonce/core.py": "def f():\n" + "    pass\n" * 500,
         "tests/test_a.py": "import asyncio\nasyncio.sleep(0)",
+        ARCHITECTURE: "| `server/` | The replica |",
         ".venv/lib/a.py": "x = '" + TO_DO + "'",
     }
     plant(tmp_path, tidy)
