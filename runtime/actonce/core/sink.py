@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Callable
+from dataclasses import dataclass, fields
 from typing import Any, Protocol, TypeGuard, runtime_checkable
 
 from actonce.core.errors import ConfigError, SinkRefused
@@ -59,6 +60,40 @@ class Sink(Protocol):
         is started again.
         """
         ...
+
+
+@dataclass(frozen=True, kw_only=True)
+class SinkProperties:
+    """A snapshot of the attributes that a sink declares, as in `Sink`. A wrapper passes it on whole.
+
+    The outbox reads the attributes themselves, because a sink may change one once it has seen its service.
+    """
+
+    dedupe_window_s: float = 0.0
+    dedupe_concurrent: bool = False
+    publish_timeout_s: float = 0.0
+    can_lookup: bool = False
+    lookup_lag_s: float = 0.0
+    short_key: bool = False
+    never_pauses: bool = False
+    """A post in doubt does not pause its task. Channels declare this for their replies."""
+
+    @classmethod
+    def of(cls, sink: Sink) -> SinkProperties:
+        """Read the properties of any sink, with the default for each attribute that it lacks."""
+        return cls(**{field.name: getattr(sink, field.name) for field in fields(cls) if hasattr(sink, field.name)})
+
+
+class SinkWrapper:
+    """The base of a sink that stands for another sink or a function, and takes its properties from there."""
+
+    dedupe_window_s: float
+    publish_timeout_s: float
+    can_lookup: bool
+
+    def declare(self, properties: SinkProperties) -> None:
+        """Set each property as an attribute of this sink."""
+        vars(self).update(vars(properties))
 
 
 def dedupes_concurrent(sink: Sink) -> bool:

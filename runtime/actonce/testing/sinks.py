@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
 from actonce.core.errors import SinkUnknown
-from actonce.core.sink import Gate, Sink, dedupes_concurrent, is_stamping, look_up
+from actonce.core.sink import Gate, Sink, SinkProperties, SinkWrapper, is_stamping, look_up
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class Post:
     """By the virtual clock."""
 
 
-class RecordingSink:
+class RecordingSink(SinkWrapper):
     """Stands in for a declared sink, and deduplicates and looks up keys if that does.
 
     With `is_called`, it passes each call on. Otherwise it accepts every post, and its receipt is `{"id": key}`.
@@ -39,17 +39,12 @@ class RecordingSink:
         wall: Callable[[], float],
         loses_answer: Callable[[str], bool],
     ) -> None:
-        self.dedupe_window_s = sink.dedupe_window_s
-        self.dedupe_concurrent = dedupes_concurrent(sink)
-        self.publish_timeout_s = sink.publish_timeout_s if is_called else 0.0
-        self.can_lookup = sink.can_lookup
-        self.lookup_lag_s = getattr(sink, "lookup_lag_s", 0.0)
-        self.short_key = getattr(sink, "short_key", False)
+        properties = SinkProperties.of(sink)
+        self.declare(properties if is_called else replace(properties, publish_timeout_s=0.0))
         self._name = name
         self._called = sink if is_called else None
         self._sent = sent
         self._wall = wall
-        self.never_pauses = getattr(sink, "never_pauses", False)
         self._loses_answer = loses_answer
         if is_called and is_stamping(sink):
             self.stamped = sink.stamped

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 import anyio
 
 from actonce.core.errors import SinkRefused, SinkUnknown
+from actonce.core.sink import SinkWrapper, shorten
 from actonce.lab.sim.provider import Provider
 from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
@@ -40,6 +41,8 @@ class Feed:
     """Told of each request at the moment it passes the gate."""
     offline: Counter[str] = field(default_factory=Counter)
     """The replicas that cannot reach it, each with the number of faults that cause this."""
+    full_key: Callable[[SimWorld, str], str] = lambda world, key: key
+    """Returns the effect's key for a short key that this process sends. Posts are recorded under their full keys."""
 
     def arrive(self, post: Posted, window_s: float) -> None:
         """Carry it out, unless the sink still refuses its key."""
@@ -50,11 +53,12 @@ class Feed:
         return [post.key for post in self.posts]
 
 
-class FeedSink:
+class FeedSink(SinkWrapper):
     """One process's sink for the feed. A request that was sent is performed, whatever happens to its sender."""
 
     publish_timeout_s = 0.1
-    never_pauses = False
+    lookup_lag_s = 0.0
+    short_key = False
 
     def __init__(self, feed: Feed, world: SimWorld, *, can_lookup: bool = True, dedupe_window_s: float = 0.0) -> None:
         self._feed = feed
@@ -66,6 +70,8 @@ class FeedSink:
         await self._world.alive()
         self._fail_if_offline(SinkRefused)
         gate()
+        if self.short_key:
+            key = self._feed.full_key(self._world, key)
         self._feed.on_publish(self._world, key, fence, body)
         travel_s = self._feed.rng.uniform(*self._feed.delay_s)
         post = Posted(self._world.loop.time() + travel_s, key, fence, self._world.name, self._world.process.pid, body)
@@ -80,8 +86,11 @@ class FeedSink:
         await anyio.sleep(self._feed.rng.uniform(*self._feed.delay_s))
         await self._world.alive()
         self._fail_if_offline(SinkUnknown)
-        times: list[Json] = [{"at": post.at} for post in self._feed.posts if post.key == key]
-        return times[0] if times else None
+        for post in self._feed.posts:
+            if key == (shorten(post.key) if self.short_key else post.key):
+                is_hidden = self.lookup_lag_s and self._world.loop.time() < post.at + self.lookup_lag_s
+                return None if is_hidden else {"at": post.at}
+        return None
 
     def _fail_if_offline(self, error: type[SinkRefused | SinkUnknown]) -> None:
         if self._world.name in self._feed.offline:
