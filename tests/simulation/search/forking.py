@@ -7,6 +7,7 @@ import pickle
 import traceback
 
 from tests.runtime.harness import run
+from tests.simulation.search.trials import stop_other_tasks
 
 
 class Forks:
@@ -46,6 +47,7 @@ class Forks:
         finally:
             if self.pipe_to_parent is not None:  # before the loop closes, since the parent shares its selector
                 os._exit(0)
+            await stop_other_tasks()
 
     def report(self, trial):
         if self.pipe_to_parent is None:
@@ -56,7 +58,7 @@ class Forks:
 
 
 def forked_trials(subject, plans):
-    """Return the same as `subject.trials(plans)`. The calling process must have no other threads."""
+    """Return the trial of each plan, by its number. The calling process must have no other threads."""
     forks = Forks(subject, plans)
     if plans:
         run(forks.play)

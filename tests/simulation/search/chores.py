@@ -1,4 +1,7 @@
-"""Generates handlers that read shared memory, give it to a model, and then remove or replace what they have read."""
+"""Generates chores: handlers that read shared memory, give it to a model, and then remove or replace what they read.
+
+A chore runs beside a program's turns, on names of its own. Other tasks write to them between its statements.
+"""
 
 import random
 from dataclasses import dataclass
@@ -39,15 +42,15 @@ MODELS = [
     "{read}",
 ]
 OUTPUTS = [
-    "await ctx.post('out', {answer})",
-    "await ctx.effect('send{n}', send, {answer})",
-    "await ctx.spawn('child', {answer})",
+    "await ctx.post('feed', {answer})",
+    "await ctx.effect(declared('feed', 'feed{n}'), feed, {answer})",
+    "await ctx.spawn('echo', {answer})",
     "result.append({answer})",
 ]
 WAITS = ["await ctx.sleep(0.8)", "await ctx.wait_for('approval')"]
 UNRELATED = ["await ctx.step('other', model, [])", "await ctx.step(Step('keyed', key='k'), model, [])"]
 HEAD = """\
-async def job(ctx, _):
+async def chore(ctx, _):
     notes, fields, members = ctx.memory.list('list'), ctx.memory.map('map'), ctx.memory.set('set')
     counter, text = ctx.memory.counter('counter'), ctx.memory.text('text')
     result = []
@@ -55,10 +58,22 @@ async def job(ctx, _):
 
 
 @dataclass(frozen=True)
-class Program:
+class Write:
+    point: int
+    """The number of the statement before which it comes."""
+    kind: str
+    is_late: bool = False
+    """Whether it comes during that statement instead, which is then a wait."""
+
+
+@dataclass(frozen=True)
+class Chore:
     statements: tuple[str, ...]
-    replay: str
-    guard: str
+    writes: tuple[Write, ...]
+    error_at: int | None = None
+    """The handler raises when it first comes to this statement."""
+    outage_at: int | None = None
+    """From this statement on, two calls of the model fail."""
 
     @property
     def source(self):
@@ -66,19 +81,28 @@ class Program:
         return HEAD + "".join(f"    await point({number})\n    {line}\n" for number, line in lines)
 
 
-def generate(seed):
-    rng = random.Random(f"program/{seed}")
+def draw_chore(seed):
+    rng = random.Random(f"chore/{seed}")
     first, second = rng.choices([*READS, "list", "text"], k=2)
-    statements = chore(rng, first, 1)
+    statements = digest(rng, first, 1)
     if rng.random() < 0.4:
-        others = chore(rng, second, 2)
+        others = digest(rng, second, 2)
         statements = statements + others if first == second else interleave(rng, statements, others)
     extras = [rng.choice(WAITS), *rng.sample(UNRELATED, rng.randrange(2))]
     statements = interleave(rng, statements, extras)
-    return Program(tuple(statements), rng.choice(["lenient", "exact"]), rng.choice(["available", "majority"]))
+    last = len(statements)
+    wait = next(point for point, line in enumerate(statements) if line in WAITS)
+    points = sorted({rng.randint(1, last), rng.choice([wait, last, rng.randint(0, last)])})
+    steps = [point for point, line in enumerate(statements) if "model" in line] or [None]
+    return Chore(
+        statements=tuple(statements),
+        writes=tuple(Write(point, rng.choice(["add", "add", "swap"]), is_late=point == wait) for point in points),
+        error_at=rng.choice([None, None, None, last, rng.randint(1, last)]),
+        outage_at=rng.choice([None, None, None, steps[-1]]),
+    )
 
 
-def chore(rng, name, number):
+def digest(rng, name, number):
     """Return the statements of one digest or rewrite of a name."""
     value = rng.choice(READS[name])
     is_partial = value == "notes[:2]"

@@ -3,19 +3,20 @@
 At most one fault is in force at a time, so a majority can always go on.
 """
 
+import contextvars
 import random
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
 
-from tests.simulation.history.search.plans import Fault, Heal, Kind, Place, Point
+from tests.simulation.search.plans import CUTS, Fault, Heal, Kind, Place, Point
 
 from actonce.lab.sim.process import Crash
 
 DELIVERY_S = 0.0025
 """Just above the longest delay of a frame."""
 REJOIN_S = 0.5
-HEAL_AFTER_S = {Heal.EARLY: 0.15, Heal.SUCCESSOR: 2.5, Heal.NEXT_TURN: 5.0, Heal.END: 5.0}
+HEAL_AFTER_S = {Heal.EARLY: 0.15, Heal.SUCCESSOR: 2.5, Heal.REPLAY: 5.0, Heal.NEXT_TURN: 5.0, Heal.END: 5.0}
 """When a fault ends at the latest."""
 
 
@@ -42,6 +43,7 @@ class Faults:
         self.strikes = 0
         self.successor_points = 0
         self.points_since_heal = 0
+        self.replayed_turn = None
         self.slow_until = 0.0
         """Steps take until then, so that a healed replica's entries arrive while the task is open."""
 
@@ -82,7 +84,7 @@ class Faults:
         """Count a point, and return the fault that is due there, if any."""
         if not self.is_armed or world.dead:
             return None
-        is_holder = world.name == self.mesh.holder
+        is_holder = world.name == self.mesh.holder or place is Place.STATEMENT
         if self.plan is None:
             self.plan = self.plan_at(len(self.points))
             self.points.append(Point(world.name, place, is_holder))
@@ -103,19 +105,29 @@ class Faults:
         if not self.is_armed:
             return
         mesh = self.mesh
-        previous = self.outage
-        peers = [name for name in mesh.names if name != world.name]
-        random.Random(fault.seed).shuffle(peers)
-        companions = peers[:1] if fault.has_companion and fault.kind is not Kind.CRASH else []
+        name = world.name
+        if fault.strikes_peer:
+            name = max(set(mesh.names) - {name}, default=name)
         self.strikes += 1
+        if self.strikes == 1 and self.plan.cancel:
+            mesh.in_background(mesh.users.cancel(self.plan.cancel, name))
+        if fault.kind is not Kind.NONE:
+            self.begin_outage(name, fault, reach)
+
+    def begin_outage(self, name, fault, reach):
+        mesh = self.mesh
+        previous = self.outage
+        peers = [other for other in mesh.names if other != name]
+        random.Random(fault.seed).shuffle(peers)
+        companions = peers[:1] if fault.has_companion and fault.kind in CUTS else []
         heal = self.plan.heal if self.strikes == 1 or not peers else Heal.NEXT_TURN
-        outage = Outage(fault, [world.name, *companions], heal, mesh.turn)
+        outage = Outage(fault, [name, *companions], heal, mesh.turn)
         self.outage = outage
-        mesh.evidence.has_faults = True
+        mesh.evidence.victims.update(outage.minority)
         mesh.note(f"FAULT at {' and '.join(outage.minority)}: {fault.kind}, reach {fault.reach}")
         reached = peers[: reach or 0]
         for source, target in self.links_across(outage):
-            if source != world.name or target not in reached:
+            if source != name or target not in reached:
                 mesh.cut(source, target)
         if previous is not None:
             mesh.loop.call_soon(self.restore, previous)
@@ -126,6 +138,8 @@ class Faults:
         mesh.loop.call_later(HEAL_AFTER_S[heal], self.end, outage)
 
     def links_across(self, outage):
+        if outage.fault.kind is Kind.LEAVE:
+            return []
         majority = [name for name in self.mesh.names if name not in outage.minority]
         return [*product(outage.minority, majority), *product(majority, outage.minority)]
 
@@ -133,6 +147,10 @@ class Faults:
         if outage is not self.outage:
             return
         mesh = self.mesh
+        if outage.fault.kind is Kind.LEAVE:
+            mesh.in_background(mesh.leave(outage.minority[0]))
+        if outage.fault.kind is Kind.SLEEP:
+            mesh.pause(outage.minority[0], suspend=True)
         if outage.fault.kind is not Kind.CRASH:
             for link in self.links_across(outage):
                 if link not in mesh.network.cuts:
@@ -142,6 +160,14 @@ class Faults:
         for link in self.links_across(outage):  # frames that were held back die with the process
             mesh.loop.call_soon(mesh.network.drop, *link)
         mesh.loop.call_soon(mesh.heal)
+
+    def replays_after_heal(self, world, turn):
+        """A turn has made its last operation. Return whether it must now wait, so that it is replayed."""
+        outage = self.outage
+        if outage and outage.heal is Heal.REPLAY and world.name not in outage.minority:
+            self.replayed_turn = turn
+            self.mesh.loop.call_soon(self.end, outage, context=contextvars.Context())
+        return turn == self.replayed_turn
 
     def turn_ended(self, turn):
         if self.outage and self.outage.heal is not Heal.END and turn > self.outage.turn:
@@ -159,5 +185,8 @@ class Faults:
         kept = self.links_across(self.outage) if self.outage else ()
         for link in sorted(mesh.network.cuts.difference(kept)):
             mesh.uncut(*link)
-        if outage.fault.kind is Kind.CRASH and not mesh.is_up(outage.minority[0]):
-            mesh.start(outage.minority[0])
+        name = outage.minority[0]
+        if outage.fault.kind is Kind.LEAVE or not mesh.is_up(name):
+            mesh.restart(name)
+        elif mesh.world(name).paused:
+            mesh.resume(name)

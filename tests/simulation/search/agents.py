@@ -3,14 +3,16 @@
 import asyncio
 import linecache
 import zlib
+from contextlib import suppress
 from functools import lru_cache
 
-from tests.simulation.history.search.doubt_programs import OPTIONS
-from tests.simulation.history.search.doubt_services import UnreliableSink
-from tests.simulation.history.search.evidence import reason
-from tests.simulation.history.search.services import ServiceSink
+from tests.agents import new_agent
+from tests.simulation.search.evidence import Hook, hook_word, reason
+from tests.simulation.search.programs import UNLOADING_SLEEP_S
+from tests.simulation.search.services import ServiceSink
+from tests.simulation.search.setups import SERVICES, WITNESS
 
-from actonce import Agent, Effect, EffectInDoubt, WaitTimeout, idempotency_key
+from actonce import Agent, EffectInDoubt, WaitTimeout, idempotency_key
 
 CONVERSATION = "ada"
 
@@ -28,42 +30,50 @@ def load(mesh, world):
     async def ask(word, failing_calls):
         return await mesh.services.ask(world, word, failing_calls)
 
-    async def act(word):
-        return await mesh.services.act(world, word, idempotency_key())
+    async def write_letter(customer, recent):
+        with suppress(OSError):
+            await mesh.services.ask(world, f"letter to {customer}")
+        return f"Welcome back, {customer}" if customer in recent else f"Dear {customer}"
 
-    async def look_up(key):
-        return await mesh.services.look_up(world, key)
+    def declared(service, name, key=None):
+        return ServiceSink(mesh.services, world, service).effect(name, key)
 
     def request_signal(ctx, name, delay_s):
-        mesh.request_signal(ctx.task, name, delay_s)
+        mesh.users.request_signal(ctx.task, name, delay_s)
         return name
 
     def client_of(service):
         async def send(request):
-            return await mesh.services.call(world, service, request, idempotency_key(), is_post=False)
+            return await mesh.services.call(world, service, str(request), idempotency_key(), is_post=False)
 
         return send
+
+    def caught(error):
+        mesh.operator.spared.add(f"turn{mesh.turn}")
+        return reason(repr(error))
 
     def report_failure(request, error):
         mesh.services.report_failure(world, request, error)
 
-    given = (ask, act, look_up, request_signal, reason, Effect, EffectInDoubt, WaitTimeout)
+    given = (ask, write_letter, declared, request_signal, report_failure, caught, EffectInDoubt, WaitTimeout)
     namespace = {"__name__": "generated"} | {value.__name__: value for value in given}
-    namespace |= {service: client_of(service) for service in OPTIONS}
-    namespace |= {"report_failure": report_failure, "wait_for": asyncio.wait_for}
+    namespace |= {service: client_of(service) for service in SERVICES}
+    namespace |= {"gather": asyncio.gather, "wait_for": asyncio.wait_for} | mesh.chore_tasks.names(world)
     exec(compiled(mesh.program.source), namespace)
     return namespace
 
 
 def make_agent(mesh, world):
-    program = mesh.program
+    if world.name == WITNESS:
+        return Agent("shop")  # as `actonce witness` makes it
+    program, setup = mesh.program, mesh.setup
     handlers = load(mesh, world)
-    agent_policy = {"on_doubt": "pause"} if program.on_doubt == "pause" else {}
-    task_policy = {"on_doubt": "ask"} if program.on_doubt == "ask" else {}
-    agent = Agent("shop", guard="majority", replay=program.replay, **agent_policy)
-    for service in OPTIONS if program.on_doubt else ():
-        agent.sink(service, UnreliableSink(mesh.services, world, service))
-    agent.sink("out", ServiceSink(mesh.services, world))
+    task_policy = {"on_doubt": "ask"} if setup.on_doubt == "ask" else {}
+    agent = new_agent("shop", replay=setup.replay, on_doubt=None if task_policy else setup.on_doubt)
+    for service in SERVICES:
+        agent.sink(service, ServiceSink(mesh.services, world, service))
+    if program.chore:
+        mesh.chore_tasks.declare(agent, world, handlers["chore"])
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None
 
     @agent.task("turn", retries=program.retries, conversation=conversation, **task_policy)
@@ -71,7 +81,9 @@ def make_agent(mesh, world):
         await world.alive()
         number = int(key.removeprefix("turn"))
         mesh.turn_began(world, number)
-        result = await handlers[key](ctx)
+        result = await (handlers["billed"](ctx, key, handlers[key]) if program.bills else handlers[key](ctx))
+        if mesh.faults.replays_after_heal(world, number):
+            await ctx.sleep(UNLOADING_SLEEP_S)
         mesh.note(f"{world.name} returns from {key}")
         mesh.has_returned[number].set()
         return result
@@ -89,7 +101,7 @@ def make_agent(mesh, world):
 
     @agent.task("reminder")
     async def reminder(ctx, word):
-        await ctx.post("out", f"too early:{word}")
+        await ctx.post("feed", f"too early:{word}")
 
     # An unguarded bystander stays on its replica, or it would rightly run on both sides of a cut.
     @agent.task("available", guard="available", placement="local", stand_in_after="1h")
@@ -105,8 +117,10 @@ def make_agent(mesh, world):
     async def hook(ctx, failure):
         await world.alive()
         word = f"{failure.payload}:{reason(failure.error)}"
-        mesh.evidence.hooks.add(word)
-        await handlers["hook"](ctx, word)
+        effects = tuple(effect.key for effect in failure.effects)
+        mesh.note(f"{world.name} begins {ctx.task} with {word} and {effects}")
+        mesh.evidence.hooks.setdefault(ctx.task, Hook(failure.task, word, effects, mesh.loop.time()))
+        await handlers["hook"](ctx, hook_word(ctx.task, word))
 
     if program.has_hook:
         agent.on_failure("turn")(hook)

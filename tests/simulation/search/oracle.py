@@ -1,27 +1,27 @@
 """Looks for one run of a program that explains all evidence. It imports nothing of the runtime.
 
 Each handler runs once, on plain data, without replay. A call gets one of the answers that a real call with the same
-input gave. A wait with a timeout may also time out. After a fault, an effect without a lookup may also be in doubt,
-whether it has acted or not. All combinations are tried.
+input gave. A wait with a timeout may also time out, and branches may end in any order. All combinations are tried.
 
-An unreliable service gives an action only two possible ends: it happens once and returns, or it is declined.
+An action has only two possible ends: it happens once and returns, or it is declined. Only in an agent that does not
+pause may an effect also be in doubt after a fault, whether it has acted or not.
+
+A turn that a user has cancelled stops anywhere, and writes no memory. An operator's retry continues the same run.
 """
 
 import copy
 from collections import Counter
-from dataclasses import dataclass
+from contextlib import suppress
 from functools import lru_cache
+from itertools import permutations
 
-from tests.simulation.history.search.doubt_programs import OPTIONS
-from tests.simulation.history.search.evidence import COMMON_NAMES, PRIVATE_NAMES, reason
-from tests.simulation.history.search.plain_memory import PlainMemory
-from tests.simulation.history.search.programs import TURNS
+from tests.simulation.search.evidence import CANCELLED, COMMON_NAMES, PRIVATE_NAMES, Difference, hook_word, reason
+from tests.simulation.search.plain_memory import PlainMemory
+from tests.simulation.search.setups import SERVICES
 
 
-@dataclass(frozen=True)
-class Difference:
-    kind: str
-    text: str
+class Stopped(BaseException):
+    """A cancelled turn, or one of its branches, got no further."""
 
 
 class EffectInDoubt(Exception):
@@ -32,20 +32,12 @@ class WaitTimeout(Exception):
     pass
 
 
-@dataclass
-class Effect:
-    name: str
-    key: str | None = None
-    lookup: object = None
-    timeout: float | None = None
-    refusals: tuple = ()
-    dedupe_window: str | None = None
-
-
 @lru_cache(maxsize=1)
 def load(source):
-    namespace = {"Effect": Effect, "EffectInDoubt": EffectInDoubt, "WaitTimeout": WaitTimeout, "reason": reason}
-    namespace |= dict.fromkeys(("ask", "act", "look_up", *OPTIONS), "never called")
+    namespace = {"EffectInDoubt": EffectInDoubt, "WaitTimeout": WaitTimeout}
+    namespace["caught"] = lambda error: reason(repr(error))
+    namespace |= dict.fromkeys(("ask", *SERVICES), "never called")
+    namespace["declared"] = lambda service, name, key: service
     namespace["wait_for"] = lambda action, limit_s: action
     namespace["report_failure"] = lambda request, error: None
     namespace["request_signal"] = lambda ctx, name, delay_s: name
@@ -65,73 +57,110 @@ def finish(coroutine):
 class PlainRun:
     """Runs all tasks of a program once, and is their `ctx`. After the given choices, it takes each first option."""
 
-    def __init__(self, program, evidence, choices):
+    def __init__(self, program, setup, evidence, choices):
+        self.setup = setup
         self.program = program
         self.evidence = evidence
         self.handlers = load(program.source)
+        self.handlers.update(gather=self.join, as_they_end=self.join_in_any_order, announce=self.announce)
+        self.happened = {action.word for action in evidence.actions}
+        self.is_cancelled = False
         self.given = iter(choices)
         self.choices = []
         self.alternatives = []
         """The choices that lead to the options which this run was the first to pass over."""
+        self.is_wrong = False
+        """Whether no later choice can make this run explain the evidence."""
         self.memory = PlainMemory()
         self.conversation = PlainMemory()
         self.posts = []
         self.effects = []
         self.children = []
-        self.hooks = []
         self.unanswered = []
         self.schedules = {}
         self.results = dict.fromkeys(program.targets, (True, "spared"))
 
     def run(self):
-        for number in range(TURNS):
-            self.run_turn(f"turn{number}")
-        if self.program.has_hook:
-            self.hooks = [f"{key}:{value}" for key, (ok, value) in self.results.items() if not ok]
-        for word in self.hooks:
-            finish(self.handlers["hook"](self, word))
+        for key in self.program.turn_keys:
+            self.run_turn(key)
+        for task, hook in self.evidence.hooks.items():
+            finish(self.handlers["hook"](self, hook_word(task, hook.word)))
         for word in self.children:
             finish(self.handlers["child"](self, word))
         for bystander in self.program.bystanders:
-            if bystander.handler == "add":
+            if bystander.handler == "add" and bystander.key in self.evidence.results:
                 self.results[bystander.key] = (True, finish(self.handlers["add"](self, bystander.key)))
 
     def run_turn(self, key):
         before = copy.deepcopy((self.memory, self.conversation))
+        cancellation = self.evidence.cancellation
+        self.is_cancelled = cancellation and cancellation.key == key and self.evidence.results[key] == [CANCELLED]
         try:
-            self.results[key] = (True, finish(self.handlers[key](self)))
-        except (OSError, ValueError, EffectInDoubt) as error:
+            result = (True, finish(self.handlers[key](self)))
+        except (OSError, ValueError, EffectInDoubt, Stopped) as error:
+            result = (False, reason(repr(error)))
+        self.results[key] = CANCELLED if self.is_cancelled else result
+        if not self.results[key][0]:
             self.memory, self.conversation = before
-            self.results[key] = (False, reason(repr(error)))
+        self.is_wrong |= self.results[key] not in self.evidence.results[key]
+
+    def choose(self, options):
+        index = next(self.given, None)
+        if index is None:
+            index = 0
+            if not self.is_wrong:
+                self.alternatives += [[*self.choices, other] for other in range(1, len(options))]
+        self.choices.append(index)
+        return options[index]
+
+    def may_stop(self):
+        if self.is_cancelled and self.choose((False, True)):
+            raise Stopped
 
     def answer(self, word, other_error=None):
         options = list(self.evidence.answers.get(word, ()))[::-1]
         if other_error is not None:
             options.append(other_error)
+        if not options and self.is_cancelled:
+            raise Stopped
         if not options:
             self.unanswered.append(word)
+            self.is_wrong = True
             return "unanswered"
-        index = next(self.given, None)
-        if index is None:
-            index = 0
-            self.alternatives += [[*self.choices, other] for other in range(1, len(options))]
-        self.choices.append(index)
-        chosen = options[index]
+        chosen = self.choose(options)
         if chosen is other_error:
             raise chosen
         if chosen.is_error:
             raise OSError(f"<{chosen.text}>")
         return chosen.text
 
+    def act(self, actions, request, other_error=None):
+        word = request.partition("~")[0]
+        if word in self.happened:  # otherwise no call has succeeded, and only errors are left to choose
+            actions.append(word)
+        return self.answer(word, other_error)
+
+    async def announce(self, ctx, word):
+        self.posts.append(word)
+
+    async def join(self, *branches):
+        results = []
+        for branch in branches:
+            with suppress(Stopped):
+                results.append(await branch)
+        if len(results) < len(branches):
+            raise Stopped
+        return results
+
+    async def join_in_any_order(self, *branches):
+        return list(self.choose(list(permutations(await self.join(*branches)))))
+
     async def step(self, name, function, word=None, failing_calls=()):
         return await function() if word is None else self.answer(word)
 
-    async def effect(self, effect, function, request):
-        word = request.partition("~")[0]
-        if word in self.evidence.effects:  # otherwise no call has succeeded, and only errors are left to choose
-            self.effects.append(word)
-        may_doubt = self.evidence.has_faults and effect.lookup is None and not self.program.on_doubt
-        return self.answer(word, EffectInDoubt() if may_doubt else None)
+    async def effect(self, service, function, request):
+        may_doubt = self.evidence.victims and not self.setup.on_doubt and not self.setup.services[service].can_lookup
+        return self.act(self.effects, request, EffectInDoubt() if may_doubt else None)
 
     async def wait_for(self, name, **options):
         return self.answer(name, WaitTimeout() if options["timeout"] else None)
@@ -140,24 +169,28 @@ class PlainRun:
         pass
 
     async def post(self, sink, body, key=None):
-        self.posts.append(body.partition("~")[0])
+        return self.act(self.posts, body)
 
     async def spawn(self, kind, word, key=None):
+        if self.is_cancelled and word not in self.evidence.children:
+            raise Stopped
         self.children.append(word)
         return word
 
     async def gather(self, word):
-        scratch = PlainRun(self.program, self.evidence, ())  # a child's writes count later, even if its parent fails
-        return [await self.handlers["child"](scratch, word)]
+        return [f"did:{word}"]
 
     async def schedule(self, name, kind, word, every):
+        self.may_stop()
         self.schedules[name] = word
 
     async def unschedule(self, name):
+        self.may_stop()
         return self.schedules.pop(name, None) is not None
 
     async def cancel(self, task):
-        self.results[task.removeprefix("target/")] = (False, "cancelled")
+        self.may_stop()
+        self.results[task.removeprefix("target/")] = CANCELLED
         return "cancelled"
 
 
@@ -187,14 +220,14 @@ def count_common(*parts):
 def compare(run, evidence):
     """Yield the differences between a plain run and the evidence."""
     yield from compare_counts("calls", (), run.unanswered)
-    yield from compare_counts("posts", evidence.posts, run.posts)
-    yield from compare_counts("effects", evidence.effects, run.effects)
+    actions = [action for action in evidence.actions if not action.is_of_chore]
+    yield from compare_counts("posts", [action.word for action in actions if action.is_post], run.posts)
+    yield from compare_counts("effects", [action.word for action in actions if not action.is_post], run.effects)
     yield from compare_counts("children", evidence.children, run.children)
-    yield from compare_counts("hooks", evidence.hooks, run.hooks)
     results = dict(run.results)
     swept = {}
     for bystander in run.program.bystanders:
-        if bystander.handler == "sweep":
+        if bystander.handler == "sweep" and bystander.key in evidence.results:
             swept = next((value for ok, value in reversed(evidence.results[bystander.key]) if ok), {})
             results[bystander.key] = (True, swept)
     for key, expected in results.items():
@@ -202,7 +235,7 @@ def compare(run, evidence):
         for told in evidence.results[key] or ["nothing"]:
             if told != expected:
                 yield Difference(kind, f"{key} told {told}, expected {expected}")
-    state = next(iter(evidence.replicas.values()))
+    state = evidence.state
     common = count_common(run.memory.shown(COMMON_NAMES))
     yield from compare_values("schedules", state.schedules, run.schedules)
     yield from compare_values("shared memory", state.shared, run.memory.shown(PRIVATE_NAMES))
@@ -210,23 +243,15 @@ def compare(run, evidence):
     yield from compare_counts("common memory", count_common(state.common, swept), common)
 
 
-def compare_replicas(evidence):
-    (first, expected), *others = evidence.replicas.items()
-    for name, state in others:
-        if state != expected:
-            yield Difference("replicas differ", f"{name} has {state}, and {first} has {expected}")
-
-
-def judge(program, evidence):
+def judge_history(program, setup, evidence):
     """Return the differences from the closest run. There are none if the evidence shows one history."""
     closest = None
     pending = [[]]
     while pending and closest != []:
-        run = PlainRun(program, evidence, pending.pop())
+        run = PlainRun(program, setup, evidence, pending.pop())
         run.run()
         pending += run.alternatives
         differences = list(compare(run, evidence))
         if closest is None or len(differences) < len(closest):
             closest = differences
-    misreports = [Difference("false failure", text) for text in evidence.false_failures]
-    return [*misreports, *closest, *compare_replicas(evidence)]
+    return closest

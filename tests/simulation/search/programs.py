@@ -4,7 +4,8 @@ In a handler, `last` is the latest answer from outside. It goes into every actio
 
 Memory has two parts. Only the turns use the *private* names, one turn after another, with every kind of write. All
 tasks add to the *common* names at any time, and at most one bystander sweeps them: it clears them, and returns what
-they held.
+they held. A program that *bills* has no private names or schedules, so its turns may end in any order. Each of them
+draws an invoice number instead.
 
 A retry may call a step again whose error was caught, and then rightly takes a second path. So a program with retries
 never fails inside an `except` arm, and finishes a step between such an arm and a failure, which keeps the error.
@@ -13,6 +14,9 @@ never fails inside an `except` arm, and finishes a step between such an arm and 
 import itertools
 import random
 from dataclasses import dataclass
+
+from tests.simulation.search.chores import Chore, draw_chore
+from tests.simulation.search.setups import SERVICES
 
 TURNS = 3
 SHORT_SLEEP_S = 0.05
@@ -34,13 +38,50 @@ def read(memory):
 async def keep_errors():
     return None
 
+async def insist(action, word, limit_s=None):
+    for attempt in range(1_000):
+        request = f"{word}~{attempt}" if NUMBERS_ATTEMPTS else word
+        try:
+            return await wait_for(action(request), limit_s)
+        except Exception as error:
+            caught(error)
+            if NUMBERS_ATTEMPTS:  # otherwise the error may be the replay of an earlier attempt
+                report_failure(request, error)
+            if "<error" in str(error):  # the service has declined it
+                raise
+    raise ValueError("<exhausted>")
+
+async def in_step(ctx, name, action):
+    async def outer():
+        return await action()
+    return await ctx.step(name, outer)
+
+async def announce(ctx, word):
+    await insist(lambda request: ctx.post("feed", request), word)
+
+async def as_they_end(*branches):
+    results = []
+    async def follow(branch):
+        results.append(await branch)
+    await gather(*map(follow, branches))
+    return results
+
+async def billed(ctx, customer, turn):
+    invoices, customers = ctx.memory.counter("invoices"), ctx.memory.list("customers")
+    invoices.add(1)
+    number = invoices.value
+    await ctx.step("letter", write_letter, customer, customers.last(20))
+    value = await turn(ctx)
+    customers.append(customer)
+    return {"invoice": number, "value": value}
+
 async def child(ctx, word):
-    await ctx.post("out", f"child:{word}")
+    await announce(ctx, f"child:{word}")
     add_to_common(ctx, f"child:{word}", 1_000)
     return f"did:{word}"
 
 async def hook(ctx, word):
-    await ctx.post("out", f"hook:{word}")
+    await announce(ctx, f"hook:{word}")
     add_to_common(ctx, f"hook:{word}", 100_000)
 
 async def add(ctx, word):
@@ -54,6 +95,7 @@ async def sweep(ctx, word):
         collection.clear()
     return swept
 """
+NOTE_ERROR = "    seen.append(caught(error))"
 ADDITIONS = (
     '{memory}["state"] = {word}',
     '{memory}.map("cart")["{member}"] = {word}',
@@ -103,24 +145,33 @@ class Bystander:
 
 @dataclass(frozen=True)
 class Program:
-    source: str
-    replay: str
-    retries: int
-    has_hook: bool
-    is_conversation: bool
-    is_queued: bool
+    turns: tuple[str, ...] = ()
+    """The source of each turn's handler."""
+    retries: int = 0
+    has_hook: bool = False
+    is_conversation: bool = False
+    is_queued: bool = False
     """Whether each turn is submitted without waiting for the result of the one before."""
-    targets: tuple[str, ...]
+    bills: bool = False
+    is_retried: bool = False
+    """Whether an operator retries a turn that has failed: at once, or in a program that bills, after the last turn."""
+    targets: tuple[str, ...] = ()
     """The keys of waiting tasks that a turn may cancel."""
-    bystanders: tuple[Bystander, ...]
-    on_doubt: str | None = None
-    """The agent's policy, if its services are unreliable."""
-    timeout_s: float = 0.1
-    """What the sinks and effects of those services declare."""
+    bystanders: tuple[Bystander, ...] = ()
+    chore: Chore | None = None
     numbers_attempts: bool = False
     """Whether the attempts of a retry loop have different bodies."""
     gives_up: bool = False
-    """Whether the tries of an action may run out, and an operator may give it up."""
+    """Whether the tries of an action may run out, and an operator may give it up. Each is then in a loop."""
+
+    @property
+    def turn_keys(self):
+        return [f"turn{number}" for number in range(len(self.turns))]
+
+    @property
+    def source(self):
+        chore = self.chore.source if self.chore else ""
+        return "\n".join([f"NUMBERS_ATTEMPTS = {self.numbers_attempts}\n", PRELUDE, *self.turns, chore])
 
 
 def indented(lines):
@@ -130,11 +181,18 @@ def indented(lines):
 class Generator:
     """Draws one program. A method for a statement returns its lines."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, *, pauses):
+        """Unless the agent `pauses`, its actions are bare, since a loop or a timer would rightly repeat them."""
+        self.seed = seed
+        self.pauses = pauses
         self.rng = random.Random(f"program/{seed}")
         self.numbers = itertools.count(1)
-        self.is_conversation = self.rng.random() < 0.7
-        self.retries = self.rng.choice((0, 1, 2))
+        self.bills = self.rng.random() < 0.2
+        self.is_conversation = self.bills or self.rng.random() < 0.7
+        self.is_queued = self.is_conversation and self.rng.random() < 0.3
+        self.retries = self.rng.choice((0, 0, 1, 2))
+        self.is_retried = self.bills or (not self.is_queued and self.rng.random() < 0.7)
+        self.gives_up = pauses and not self.retries and self.rng.random() < 0.4
         self.memories = ["ctx.memory", "ctx.conversation"] if self.is_conversation else ["ctx.memory"]
         self.targets = []
         self.depth = 0
@@ -142,16 +200,19 @@ class Generator:
         self.has_caught = False
 
     def program(self):
-        turns = ["\n".join(self.turn(number)) + "\n" for number in range(TURNS)]
         return Program(
-            source="\n".join([PRELUDE, *turns]),
-            replay=self.rng.choice(("exact", "lenient")),
+            turns=tuple("\n".join(self.turn(number)) + "\n" for number in range(TURNS)),
             retries=self.retries,
             has_hook=self.rng.random() < 0.7,
             is_conversation=self.is_conversation,
-            is_queued=self.is_conversation and self.rng.random() < 0.3,
+            is_queued=self.is_queued,
+            bills=self.bills,
+            is_retried=self.is_retried,
             targets=tuple(self.targets),
             bystanders=tuple(self.bystanders()),
+            chore=draw_chore(self.seed) if self.rng.random() < 0.4 and not self.gives_up else None,
+            numbers_attempts=self.rng.random() < 0.75,
+            gives_up=self.gives_up,
         )
 
     def bystanders(self):
@@ -172,13 +233,15 @@ class Generator:
         self.has_caught = False
         reads = ", ".join(f"read({memory})" for memory in self.memories)
         lines = [f'last = "turn{number}"', f"seen = [{reads}]"]
+        if self.rng.random() < 0.4:
+            lines += self.sure_action()
         if number > 0:
             lines += self.writes(REMOVALS)
         if number == 0 or (number == 1 and self.rng.random() < 0.4):
             lines += self.rng.choice((self.caught_step, self.caught_step, self.caught_effect, self.step))()
         lines += self.block(self.rng.randint(1, 2) if number == 0 else self.rng.randint(0, 1))
-        if number == 0 and self.rng.random() < 0.3:  # a replay after an action, which may meet late entries
-            lines += [*self.post(), f"await ctx.sleep({UNLOADING_SLEEP_S})"]
+        if number == 0 and self.rng.random() < 0.5:  # a replay after an action, which may meet late entries
+            lines += [*self.sure_action(), *self.post(), f"await ctx.sleep({UNLOADING_SLEEP_S})"]
         lines += [*self.writes(ADDITIONS), *self.common_write(), "return [last, seen]"]
         return [f"async def turn{number}(ctx):", *indented(lines)]
 
@@ -187,8 +250,8 @@ class Generator:
         return not (self.retries and self.open_except_arms)
 
     def block(self, size):
-        weights = {self.post: 3, self.child: 2, self.schedule: 2, self.cancel: 1, self.sleep: 3, self.writes: 2}
-        weights |= {self.common_write: 1, self.signal: 1}
+        weights = {self.post: 3, self.child: 2, self.cancel: 1, self.sleep: 3, self.writes: 2}
+        weights |= {self.common_write: 1, self.signal: 1, self.schedule: 2, self.parallel: 3}
         if self.may_fail:
             weights |= {self.step: 3, self.effect: 1}
         if self.depth < 2 and not self.open_except_arms:
@@ -217,7 +280,7 @@ class Generator:
         self.has_caught = True
         self.open_except_arms += 1
         remedy = action(key) if action else self.rng.choice((self.child, self.schedule, self.cancel, self.writes))()
-        failure = self.arm(["last = reason(repr(error))", "seen.append(last)", *remedy])
+        failure = self.arm(["last = caught(error)", "seen.append(last)", *remedy])
         self.open_except_arms -= 1
         return ["try:", f"    {call}", f"except {errors} as error:", *failure, "else:", *success]
 
@@ -238,10 +301,38 @@ class Generator:
         failing_calls = self.rng.choice(((), (), (), (), (1,), (1,), (2,), (2,), (2,), (1, 2, 3)))
         return f'last = await ctx.step("{name}", ask, {self.word()}, {list(failing_calls)})'
 
-    def effect_call(self, key=None):
-        lookup = self.rng.choice(("", ", lookup=look_up, timeout=0.1"))
-        name = "act" if key else f"act{next(self.numbers)}"
-        return f'last = await ctx.effect(Effect("{name}", key={key or self.key()!r}{lookup}), act, {self.word()})'
+    def effect_call(self, key=None, *, may_decline=True):
+        service = "bank" if key else self.rng.choice(SERVICES)
+        name = service if key else f"{service}{next(self.numbers)}"
+        word = f'"declined" + {self.word()}' if may_decline and self.rng.random() < 0.3 else self.word()
+        return self.action(f'ctx.effect(declared("{service}", "{name}", {{key!r}}), {service}, {{word}})', word, key)
+
+    def action(self, template, word, key):
+        """Make an action bare, or in a loop that tries again after any error or a timeout. Either may be in a step."""
+        if self.gives_up or (self.pauses and self.rng.random() < 0.3):
+            limit_s = self.rng.choice((None, None, 0.08, 0.3))
+            call = f"insist(lambda request: {template.format(word='request', key=None)}, {word}, {limit_s})"
+        else:
+            call = template.format(word=word, key=key or self.key())
+        if self.pauses and self.rng.random() < 0.25:
+            call = f'in_step(ctx, "outer{next(self.numbers)}", lambda: {call})'
+        return f"last = await {call}"
+
+    def sure_action(self):
+        """Make a post or an effect that raises no error."""
+        return [self.effect_call(may_decline=False)] if self.pauses and self.rng.random() < 0.5 else self.post()
+
+    def parallel(self):
+        """Gather branches that cannot fail. The handler goes on with their results, often as they end."""
+        statements = (self.sure_action, self.sure_action, self.tolerated_step, self.child, self.sleep, self.signal)
+        names = [f"branch{next(self.numbers)}" for _ in range(self.rng.choice((2, 2, 3)))]
+        lines = []
+        for name in names:
+            body = [line for statement in self.rng.sample(statements, self.rng.randint(1, 2)) for line in statement()]
+            lines += [f"async def {name}(last, seen):", *indented([*body, "return [last, seen]"])]
+        calls = ", ".join(f"{name}(last, [])" for name in names)
+        join = self.rng.choice(("gather", "as_they_end"))
+        return [*lines, f"seen.append(await {join}({calls}))", "last = seen[-1][0][0]"]
 
     def step(self):
         return [*self.uncaught(self.step_call()), "seen.append(last)"]
@@ -255,16 +346,17 @@ class Generator:
     def caught_effect(self):
         return self.caught(self.effect_call(), "(OSError, EffectInDoubt)")
 
-    def tolerated_step(self, name):
+    def tolerated_step(self, name=None):
         self.has_caught = True
-        return ["try:", f"    {self.step_call(name)}", "except OSError:", '    seen.append("failed")']
+        return ["try:", f"    {self.step_call(name)}", "except OSError as error:", NOTE_ERROR]
 
     def tolerated_effect(self, key):
         self.has_caught = True
-        return ["try:", f"    {self.effect_call(key)}", "except (OSError, EffectInDoubt):", '    seen.append("failed")']
+        return ["try:", f"    {self.effect_call(key)}", "except (OSError, EffectInDoubt) as error:", NOTE_ERROR]
 
     def post(self, key=None):
-        return [f'await ctx.post("out", {self.word()}, key={key or self.key()!r})']
+        service = self.rng.choice(SERVICES) if self.pauses and not key else "feed"
+        return [self.action(f'ctx.post("{service}", {{word}}, key={{key!r}})', self.word(), key)]
 
     def child(self, key=None):
         lines = [f'spawned = await ctx.spawn("child", {self.word()}, key={key or self.key()!r})']
@@ -273,6 +365,8 @@ class Generator:
         return lines
 
     def schedule(self):
+        if self.bills:
+            return self.post()
         name = self.rng.choice(("daily", "daily", "other"))
         if self.rng.random() < 0.35:
             return [f'seen.append(await ctx.unschedule("{name}"))']
@@ -301,6 +395,8 @@ class Generator:
         return [f"if {self.filled(self.rng.choice(CONDITIONS))}:", *self.arm(), "else:", *self.arm()]
 
     def writes(self, templates=ADDITIONS + REMOVALS):
+        if self.bills:
+            return ["pass"]
         chosen = self.rng.sample(templates, self.rng.randint(2, 5))
         return [line for template in chosen for line in self.filled(template).splitlines()]
 

@@ -1,0 +1,64 @@
+"""Draws the surroundings of a program: its mesh, the agent's modes, and the properties of its services."""
+
+import random
+from dataclasses import dataclass
+
+WITNESS = "w"
+SERVICES = ("feed", "bank", "mail")
+"""Each is the name of a sink, and of a function for `ctx.effect`."""
+
+
+@dataclass(frozen=True)
+class Service:
+    """What a service supports. Its sink and its effects declare exactly that."""
+
+    timeout_s: float = 0.2
+    can_lookup: bool = False
+    lookup_lag_s: float = 0.0
+    dedupes: bool = False
+    dedupes_concurrent: bool = False
+
+
+@dataclass(frozen=True)
+class Setup:
+    members: str
+    services: dict[str, Service]
+    replay: str = "exact"
+    on_doubt: str | None = "pause"
+    chore_guard: str = "majority"
+    is_flaky: bool = False
+    """Whether the services also fail without a fault."""
+    script: tuple = ()
+    """How the first calls for an action go, in a story."""
+    has_equal_receipts: bool = False
+    archives_early: bool = False
+    unloads: bool = True
+    """Whether a long wait unloads its handler."""
+
+
+def draw_service(rng, *, can_lookup):
+    dedupes = rng.random() < 0.4
+    return Service(
+        timeout_s=1.2 if rng.random() < 0.15 else 0.2,  # the longer timeout outlasts a pause and a takeover
+        can_lookup=can_lookup,
+        lookup_lag_s=rng.choice((0.0, 0.0, 0.3)) if can_lookup else 0.0,
+        dedupes=dedupes,
+        dedupes_concurrent=dedupes and rng.random() < 0.5,
+    )
+
+
+def draw_setup(seed, *, members=None, older_modes=False):
+    """Draw a setup. The feed always has a lookup, since an agent that does not pause could lose its posts otherwise."""
+    rng = random.Random(f"setup/{seed}")
+    drawn_members = rng.choices(("abc", f"ab{WITNESS}", "abcde", "a"), (4, 4, 1, 1))[0]
+    members = members or drawn_members
+    return Setup(
+        members=members,
+        services={name: draw_service(rng, can_lookup=name == "feed" or rng.random() < 0.3) for name in SERVICES},
+        replay="lenient" if older_modes else "exact",
+        on_doubt=None if older_modes else "pause",
+        chore_guard="available" if rng.random() < 0.5 and len(members) == 1 else "majority",
+        is_flaky=rng.random() < 0.4 and not older_modes,
+        archives_early=rng.random() < 0.3,
+        unloads=rng.random() < 0.9,
+    )

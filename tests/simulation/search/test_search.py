@@ -1,0 +1,70 @@
+"""Generated programs keep every promise under faults, but for the known faults, which the search must find."""
+
+import pytest
+from tests.simulation.search.known import KNOWN
+from tests.simulation.search.plans import CUTS, Heal, Kind
+from tests.simulation.search.trials import Subject, new_among, search
+
+TRIALS_MAX = 20
+
+
+def cut_until_a_replay(plan, point):
+    return plan.first.kind is Kind.CUT and plan.heal is Heal.REPLAY and not plan.cancel
+
+
+def only_a_cancellation(plan, point):
+    return plan.cancel and plan.first.kind is Kind.NONE
+
+
+def cancellation_in_a_long_cut(plan, point):
+    return plan.cancel and plan.first.strikes_peer and plan.first.kind in CUTS and plan.heal is Heal.END
+
+
+HUNTS = {
+    "late receipt": (55, cut_until_a_replay),
+    "early hook": (55, only_a_cancellation),
+    "witness's cancellation": (55, cancellation_in_a_long_cut),
+    "reused invoice number": (3, lambda plan, point: True),
+}
+"""For each fault, a program and the sort of trials that show it. Several do, so a shift in timing does not matter."""
+
+
+class Found(Exception):
+    """The search has found the fault that a test is about."""
+
+
+def expected_while_known(name):
+    failure = pytest.mark.xfail(name in KNOWN, reason=KNOWN.get(name, ""), raises=Found, strict=True)
+    return pytest.param(name, marks=failure)
+
+
+@pytest.mark.seeds(quick=[4, 6])
+def test_a_few_faults_break_no_promise(seed):
+    assert search(seed, 2) == []
+
+
+@pytest.mark.seeds(slow=[7], soak=range(8, 300))
+def test_many_faults_break_no_promise(seed):
+    assert search(seed) == []
+
+
+@pytest.mark.seeds(quick=[2], soak=range(3, 100))
+def test_crashes_of_a_lone_replica_break_no_promise(seed):
+    assert search(seed, 4, members="a") == []
+
+
+@pytest.mark.seeds(slow=[5], soak=range(6, 100))
+def test_a_lenient_agent_that_does_not_pause_has_one_history(seed):
+    assert search(seed, 4, older_modes=True) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [expected_while_known(name) for name in HUNTS])
+def test_the_search_does_not_find(name):
+    seed, is_wanted = HUNTS[name]
+    subject = Subject.draw(seed)
+    for trial in subject.trials_where(is_wanted, TRIALS_MAX):
+        findings = subject.findings(trial)
+        assert new_among(findings) == []
+        if any(finding.kind == name for finding in findings):
+            raise Found(findings)

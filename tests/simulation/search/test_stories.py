@@ -1,0 +1,125 @@
+"""Handlers that once went wrong in the search, written out so that they outlast changes to its generators."""
+
+import pytest
+from tests.simulation.search.chores import Chore, Write
+from tests.simulation.search.plans import Fault, Heal, Kind, Place, Plan
+from tests.simulation.search.programs import Program
+from tests.simulation.search.services import Acts, Ends
+from tests.simulation.search.setups import Service, Setup
+from tests.simulation.search.trials import Subject
+
+from actonce.features.effects.pauses import Pauses
+
+SERVICES = {"feed": Service(can_lookup=True), "bank": Service(dedupes=True), "mail": Service()}
+CRASH = Fault(Kind.CRASH, reach=0, has_companion=False, seed=0)
+OLDER_MODES = {"replay": "lenient", "on_doubt": None, "chore_guard": "available"}
+
+MODEL = "x = await ctx.step('model', model, x)"
+EACH = "x = await asyncio.gather(*(ctx.step('model', model, item) for item in x))"
+OTHER = "await ctx.step('other', model, [])"
+POST = "await ctx.post('feed', x)"
+CHILD = "await ctx.spawn('echo', x)"
+SLEEP = "await ctx.sleep(0.8)"
+APPROVAL = "await ctx.wait_for('approval')"
+REGISTER = "x = ctx.memory['register']"
+TEXT = "x = str(text).split()"
+CHORES = {
+    "child": ["x = list(notes)", "notes.clear()", CHILD, APPROVAL, "add", "crash"],
+    "new step before a write": [REGISTER, MODEL, "add", "crash", OTHER, "ctx.memory['register'] = x"],
+    "error before a rewrite": [TEXT, MODEL, "add", "crash", OTHER, "error", "text.set(as_lines(x))"],
+    "length of a text after a wait": [TEXT, SLEEP, MODEL, POST, "add", "crash", "text.delete(0, len(text))"],
+    "look at a text before a rewrite": [TEXT, MODEL, SLEEP, "add", "crash", "if str(text): text.set(as_lines(x))"],
+    "deletion after a wait": [REGISTER, SLEEP, "del ctx.memory['register']", EACH, CHILD, "add", "crash"],
+    "step for each field": ["x = [fields[key] for key in fields]", "fields.clear()", EACH, POST, "add", "crash"],
+    "step for each item": ["x = list(notes)", "notes.clear()", EACH, POST, "add", "crash"],
+    "step for each part": [REGISTER, "del ctx.memory['register']", EACH, POST, "add", "crash"],
+    "post before an approval": ["x = list(notes)", "notes.clear()", POST, APPROVAL, "add", "crash"],
+    "pop after a step": [
+        "x = await ctx.step('read', call, lambda: notes[:1])",
+        "notes.pop(0)",
+        POST,
+        "swap",
+        "crash",
+    ],
+    "counter after a wait": [
+        "x = as_items(counter.value)",
+        SLEEP,
+        "add",
+        "counter.clear()",
+        EACH,
+        POST,
+        "add",
+        "crash",
+    ],
+}
+"""A handler's statements. Between them stand the other tasks' writes and the faults."""
+
+REFUSED = (Acts.NEVER, Ends.UNREACHED)
+LOST = (Acts.NOW, Ends.RESET)
+ANSWERED = (Acts.NOW, Ends.WELL)
+POSTING = "lambda request: ctx.post('mail', request)"
+CALLING = "lambda request: ctx.effect(declared('mail', 'mail', None), mail, request)"
+RETRIES_IN_A_STEP = {
+    "a post runs out of tries": (f"insist({POSTING}, 'hi')", (REFUSED, REFUSED, REFUSED, LOST)),
+    "a post times out": (f"insist({POSTING}, 'hi', 0.03)", (REFUSED, LOST)),
+    "an effect times out": (f"insist({CALLING}, 'hi', 0.03)", (REFUSED, LOST)),
+}
+"""An action fails, and its repeat pauses. The step's replay must not send the first one after all."""
+
+
+def verdict_of(story, modes):
+    statements, writes, faults = [], [], {}
+    for line in story:
+        if line in ("add", "swap"):
+            writes.append(Write(len(statements), line))
+        elif line in ("crash", "error"):
+            faults[line] = len(statements)
+        else:
+            statements.append(line)
+    chore = Chore(tuple(statements), tuple(writes), error_at=faults.get("error"))
+    subject = Subject(Program(chore=chore), Setup("a", SERVICES, unloads=False, **modes))
+    points = [number for number, point in enumerate(subject.without_faults.points) if point.place is Place.STATEMENT]
+    trial = subject.trial(Plan(points[faults["crash"]], CRASH, Heal.EARLY))
+    assert (trial.faults, trial.breakdowns) == (1, [])
+    return subject.chore_verdict(trial)
+
+
+def kinds_of(call, script, **modes):
+    """Run a turn that makes one call, and return the kinds of its findings."""
+    program = Program((f"async def turn0(ctx):\n    return await {call}\n",), numbers_attempts=True, gives_up=True)
+    subject = Subject(program, Setup("a", SERVICES, script=script, **modes))
+    return {finding.kind for finding in subject.findings(subject.without_faults)}
+
+
+def kinds_in_a_step(call, script):
+    return kinds_of(f"in_step(ctx, 'outer', lambda: {call})", script)
+
+
+@pytest.mark.parametrize("modes", [OLDER_MODES, pytest.param({}, marks=pytest.mark.soak)], ids=["older", "readme"])
+@pytest.mark.parametrize("name", CHORES)
+def test_a_rerun_of_a_chore_keeps_each_item_once(name, modes):
+    verdict = verdict_of(CHORES[name], modes)
+    assert verdict.kind == "right", verdict
+
+
+@pytest.mark.parametrize("name", RETRIES_IN_A_STEP)
+def test_a_step_that_retries_an_action_acts_once(name):
+    assert kinds_in_a_step(*RETRIES_IN_A_STEP[name]) == set()
+
+
+@pytest.mark.parametrize("name", RETRIES_IN_A_STEP)
+def test_a_step_that_forgets_a_failed_action_is_caught(name, bug_patch):
+    bug_patch.setattr(Pauses, "recorded_failure", lambda *_: None)
+    assert kinds_in_a_step(*RETRIES_IN_A_STEP[name]) & {"posts", "effects"}
+
+
+def test_a_task_ends_although_a_deduplicating_service_loses_its_refusal():
+    call = "insist(lambda request: ctx.effect(declared('bank', 'bank', None), bank, request), 'declined')"
+    assert kinds_of(call, (LOST, REFUSED, ANSWERED)) == set()
+
+
+@pytest.mark.parametrize(("action", "kind"), [(POSTING, "posts"), (CALLING, "effects")], ids=["post", "effect"])
+def test_without_a_pause_an_action_is_repeated_and_misreported(action, kind):
+    story = (f"insist({action}, 'hi', 0.08)", (LOST, ANSWERED))
+    assert kinds_of(*story) == set()
+    assert kinds_of(*story, on_doubt="ask") >= {kind, "false failure"}

@@ -1,0 +1,162 @@
+"""Runs the trials of a program in this process, and judges them."""
+
+import asyncio
+import copy
+from dataclasses import dataclass, replace
+from functools import cache, cached_property
+from itertools import groupby, islice
+from unittest.mock import patch
+
+from tests.runtime.harness import run
+from tests.simulation.search import items
+from tests.simulation.search.evidence import Difference, Evidence
+from tests.simulation.search.known import KNOWN, name_known
+from tests.simulation.search.mesh import Mesh
+from tests.simulation.search.oracle import judge_history
+from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans
+from tests.simulation.search.programs import Generator, Program
+from tests.simulation.search.promises import broken_promises
+from tests.simulation.search.setups import draw_setup
+
+from actonce.features.effects import pauses
+from actonce.lab.sim.run import quiet_handlers
+
+TRIALS = 10
+PLANS_MAX = 1_000
+POLL_S = 0.2
+"""The shortest pause for a doubt. It is scaled down like the times of `mesh.SETTINGS`."""
+
+
+@dataclass(frozen=True)
+class Trial:
+    plan: Plan | None
+    evidence: Evidence
+    breakdowns: list[Difference]
+    """Work that has not ended, and errors of an engine."""
+    points: list[Point]
+    """The points up to the first fault."""
+    log: list[str]
+    faults: int
+    takeovers: int
+    """The most times that one turn went on in another process."""
+
+
+class Subject:
+    """A program with its setup."""
+
+    def __init__(self, program, setup, seed=1):
+        self.program = program
+        self.setup = setup
+        self.seed = seed
+        self.calm_items = cache(self.count_calm_items)
+
+    @classmethod
+    def draw(cls, seed, *, members=None, older_modes=False):
+        program = Generator(seed, pauses=not older_modes).program()
+        return cls(program, draw_setup(seed, members=members, older_modes=older_modes), seed)
+
+    def with_setup(self, **changes):
+        return Subject(self.program, replace(self.setup, **changes), self.seed)
+
+    @cached_property
+    def without_faults(self):
+        return self.run(None)
+
+    def plans(self, count):
+        """Return a sample of plans by their trial's number, or with None, plans for every point."""
+        given = (self.seed, self.without_faults.points, len(self.setup.members))
+        return dict(enumerate(every_plan(*given) if count is None else sample_plans(*given, count), 1))
+
+    def trial(self, plan):
+        trial = self.run(plan)
+        assert trial.points == self.without_faults.points[: plan.point + 1], "the simulation is not deterministic"
+        return trial
+
+    def trials(self, count):
+        """Yield the trial without faults, and then `count` others."""
+        yield self.without_faults
+        yield from map(self.trial, self.plans(count).values())
+
+    def trials_where(self, is_wanted, count):
+        """Yield the first `count` trials for whose plan and point `is_wanted` holds. That spares a test the others."""
+        points = self.without_faults.points
+        plans = (plan for plan in self.plans(PLANS_MAX).values() if is_wanted(plan, points[plan.point]))
+        return map(self.trial, islice(plans, count))
+
+    def run(self, plan):
+        with quiet_handlers():
+            return run(self.play_and_stop, lambda point: plan if plan and plan.point == point else None)
+
+    async def play_and_stop(self, plan_at):
+        try:
+            return await self.play(plan_at)
+        finally:
+            await stop_other_tasks()
+
+    async def play(self, plan_at):
+        mesh = Mesh(self.seed, self.program, self.setup, plan_at)
+        with patch.object(pauses, "POLL_S_MIN", POLL_S):
+            has_finished = await mesh.play()
+        breakdowns = [Difference("engine failed", text) for text in mesh.failures]
+        if not has_finished:
+            open_tasks = {engine.me.name: engine.ledger.tasks.open() for engine in mesh.live()}
+            breakdowns.append(Difference("unfinished", f"open: {open_tasks}, converged: {mesh.converged()}"))
+            mesh.note(mesh.story())
+        return Trial(
+            plan=mesh.faults.plan,
+            evidence=copy.deepcopy(mesh.evidence),
+            breakdowns=breakdowns,
+            points=mesh.faults.points,
+            log=list(mesh.log),
+            faults=mesh.faults.strikes,
+            takeovers=max((len(list(groupby(holders))) - 1 for holders in mesh.holders.values()), default=0),
+        )
+
+    def count_calm_items(self, chore):
+        """Run a chore alone, with nothing that would make it run again."""
+        program = Program(chore=replace(chore, error_at=None, outage_at=None))
+        calm = Subject(program, replace(self.setup, members="a", is_flaky=False, unloads=False)).without_faults
+        assert not calm.breakdowns, calm.breakdowns
+        assert calm.evidence.results["chore"][0][0], calm.log
+        return items.count_items(calm.evidence)
+
+    def chore_verdict(self, trial):
+        if self.program.chore is None or trial.breakdowns:
+            return None
+        return items.judge_chore(self.program.chore, trial.evidence, self.calm_items)
+
+    def differences(self, trial):
+        """Return all that is wrong with a trial."""
+        if trial.breakdowns:
+            return trial.breakdowns
+        found = judge_history(self.program, self.setup, trial.evidence) + broken_promises(self.program, trial.evidence)
+        verdict = self.chore_verdict(trial)
+        return [*found, verdict] if verdict and verdict.kind in items.WRONG else found
+
+    def findings(self, trial):
+        """Return a trial's differences, with the name of a known fault in place of those that it explains."""
+        return name_known(self, trial)
+
+
+async def stop_other_tasks():
+    """Cancel the remaining tasks until they end. A cancelled action waits for its engine, which may be dead."""
+    while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in tasks:
+            task.cancel()
+        await asyncio.sleep(0)
+
+
+def new_among(findings):
+    return [finding for finding in findings if finding.kind not in KNOWN]
+
+
+def describe(seed, number, findings):
+    kinds = ", ".join(dict.fromkeys(finding.kind for finding in findings))
+    return f"program {seed}, trial {number}: {kinds}: {findings[0].text}"
+
+
+def search(seed, count=TRIALS, **options):
+    """Run a program without faults and in `count` trials, and describe each with a new finding. See `Subject.draw`."""
+    subject = Subject.draw(seed, **options)
+    findings = (new_among(subject.findings(trial)) for trial in subject.trials(count))
+    return [describe(seed, number, new) for number, new in enumerate(findings) if new]
