@@ -20,7 +20,7 @@ from actonce import Agent, Client, Context
 from actonce.lab.mesh import Mesh
 from actonce.lab.processes import Network
 
-agent = Agent("interrupt")
+agent = Agent("interrupt", replay="exact", on_doubt="pause")
 ended_at: dict[str, float] = {}
 
 

@@ -83,7 +83,7 @@ class Limited:
 
 def make_agent(limit: int, per: float, *, limited: bool) -> Agent:
     """One kind of task: calls a URL again and again for a while, as fast as it may, or as often as it wants."""
-    agent = Agent("caller")
+    agent = Agent("caller", replay="exact", on_doubt="pause")
     if limited:
         agent.quota("llm", limit, per)
 
@@ -192,7 +192,7 @@ def count_transfers(engine: Any) -> int:
 
 async def acquire() -> dict[str, Any]:
     """Microseconds to enter and leave `ctx.quota` with rights that are held here; median and p99 of rounds."""
-    agent, took = Agent("caller"), list[float]()
+    agent, took = Agent("caller", replay="exact", on_doubt="pause"), list[float]()
     agent.quota("llm", 10_000_000, "1m", tokens=1_000_000_000)
 
     @agent.task("spend", timeout=None)

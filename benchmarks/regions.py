@@ -48,7 +48,7 @@ class Loss:
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("regions")
+    agent = Agent("regions", replay="exact", on_doubt="pause")
     agent.sink("room", FeedSink(feed, world))
 
     @agent.task("reply")

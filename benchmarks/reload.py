@@ -22,7 +22,7 @@ import asyncio
 import {library}
 from actonce import Agent
 
-agent = Agent("reload")
+agent = Agent("reload", replay="exact", on_doubt="pause")
 
 @agent.task("version")
 async def version(ctx, payload):

@@ -47,7 +47,7 @@ SHAPES = {
 
 
 def make_agent(shape: Shape, world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("slow-member")
+    agent = Agent("slow-member", replay="exact", on_doubt="pause")
     agent.sink("room", FeedSink(feed, world))
 
     async def think(number: int) -> str:

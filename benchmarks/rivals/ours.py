@@ -10,7 +10,7 @@ from actonce import Agent, Context, Replica
 from benchmarks.rivals.produce import produce
 from benchmarks.rivals.record import WORKER, work_async
 
-agent = Agent("bench")
+agent = Agent("bench", replay="exact", on_doubt="pause")
 
 
 @agent.task("job")

@@ -50,7 +50,7 @@ PACKAGES = tuple(Path(package.__path__[0]) for package in (actonce, actonce_crdt
 
 
 def make_agent(world: SimWorld, feed: Feed, *, guarded: bool = False) -> Agent:
-    agent = Agent("bench")
+    agent = Agent("bench", replay="exact", on_doubt="pause")
 
     async def think() -> str:
         return random_text()

@@ -14,7 +14,7 @@ import pytest
 from tests.lab.support import Loaded, loaded
 
 from actonce.core.settings import LAN
-from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Line, elsewhere, under_way
+from actonce.lab.bench.event_log import BEGAN, FINISHED, PASSED, REFUSED, Line, elsewhere, under_way
 from actonce.lab.demo.report import count_posts
 from actonce.lab.mesh import Replica
 from actonce_transports.limits import Timings
@@ -64,7 +64,7 @@ def overtaken(lines: list[Line], stop: Stop) -> list[str]:
 
 def finished_elsewhere(lines: list[Line], stop: Stop) -> set[str]:
     """Tasks that came to their end elsewhere while it slept: nobody had its word on what was under way."""
-    ended = (line for line in lines if line.what == ENDED and line.pid != stop.pid)
+    ended = (line for line in lines if line.what == FINISHED and line.pid != stop.pid)
     return {line.subject for line in ended if stop.stopped < line.at < stop.woke}
 
 
@@ -114,7 +114,7 @@ async def stop_for(stage: Loaded, seconds: float) -> Stop:
     others = [replica for replica in mesh.replicas if replica is not victim]
 
     async def is_replaced() -> bool:
-        ended = elsewhere([line for line in stage.diary.read() if line.at > stopped], ENDED, pid)
+        ended = elsewhere([line for line in stage.diary.read() if line.at > stopped], FINISHED, pid)
         return ended.keys() >= set(running) and not any([await sees(replica, victim.name) for replica in others])
 
     await asyncio.sleep(seconds)

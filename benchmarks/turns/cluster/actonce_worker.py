@@ -12,15 +12,14 @@ from actonce import Agent, CallableSink, Context, Replica
 from actonce.lab.bench.turns.worker import KIND
 from actonce.lab.bench.turns.workload import STEPS, Payload, Start
 from actonce.model.agent import GuardName
-from benchmarks.turns.cluster.workload import DEDUPLICATING, PLAIN, SEED_LENGTH, LoggedWorkload
+from benchmarks.turns.cluster.workload import DEDUPLICATING, PLAIN, SEED_LENGTH, SKIPPING_KIND, LoggedWorkload
 
 
 def make_agent(workload: LoggedWorkload, guard: GuardName) -> Agent:
-    agent = Agent("bench", guard=guard)
+    agent = Agent("bench", guard=guard, replay="exact", on_doubt="pause")
     agent.sink(PLAIN, CallableSink(workload.post_plainly))
     agent.sink(DEDUPLICATING, CallableSink(workload.post_with_key, dedupe_window_s="24h", dedupe_concurrent=True))
 
-    @agent.task(KIND)
     async def turn(ctx: Context, payload: Payload) -> str:
         text = payload["text"]
         for step in STEPS:
@@ -30,6 +29,8 @@ def make_agent(workload: LoggedWorkload, guard: GuardName) -> Agent:
             await ctx.post(payload["sink"], {"key": payload["key"], "text": text})
         return text[:SEED_LENGTH]
 
+    agent.task(KIND)(turn)
+    agent.task(SKIPPING_KIND, on_doubt="skip")(turn)
     return agent
 
 

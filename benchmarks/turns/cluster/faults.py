@@ -18,7 +18,14 @@ from benchmarks.rivals.servers import Missing
 from benchmarks.tables import ratios, spread, table
 from benchmarks.turns.cluster import cut
 from benchmarks.turns.cluster.systems import Cluster, ClusterSystem, started
-from benchmarks.turns.cluster.workload import DEDUPLICATING, PLAIN, SINKS, count_posts, count_repeated_steps
+from benchmarks.turns.cluster.workload import (
+    DEDUPLICATING,
+    PLAIN,
+    SINKS,
+    SKIPPING_KIND,
+    count_posts,
+    count_repeated_steps,
+)
 from benchmarks.turns.compare import Say, find_installed
 from benchmarks.turns.systems import WORKERS, System
 
@@ -107,10 +114,13 @@ async def _send_turns(cluster: Cluster, ports: Sequence[int], load: Load) -> lis
     async def send(number: int) -> Turn:
         await asyncio.sleep(number / load.rate)
         key, sink = f"t{number}", SINKS[number % len(SINKS)]
+        payload = make_payload(key) | {"sink": sink}
+        if sink == PLAIN:
+            payload["kind"] = SKIPPING_KIND
         wires = [Wire(port) for port in random.sample(ports, len(ports))]
         began = time.monotonic()
         try:
-            await cluster.run_turn(wires, make_payload(key) | {"sink": sink}, REQUEST_LIMIT_S)
+            await cluster.run_turn(wires, payload, REQUEST_LIMIT_S)
         finally:
             for wire in wires:
                 wire.close()

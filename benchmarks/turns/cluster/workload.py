@@ -13,6 +13,8 @@ from pathlib import Path
 from actonce.lab.bench.turns.workload import POSTS, STEPS, VALUE_BYTES, Payload, Start, Workload
 
 PLAIN, DEDUPLICATING = SINKS = ("plain", "deduplicating")
+SKIPPING_KIND = "skipping-turn"
+"""A turn that skips a post in doubt. After a fault, a paused post to the plain sink would wait for a person."""
 STEP_LOG, KEYED_POSTS = "steps", "keyed-posts"
 SEED_LENGTH = 32
 """A step is given so much of the text before it, and the turn answers with so much of the last."""

@@ -22,7 +22,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from actonce.lab.bench.event_log import BEGAN, ENDED, Reader, elsewhere, under_way
+from actonce.lab.bench.event_log import BEGAN, FINISHED, Reader, elsewhere, under_way
 from actonce.lab.bench.figures import Figures, Sample
 from actonce.lab.bench.load import Endless
 from actonce.lab.demo.driver import Narrator
@@ -134,7 +134,7 @@ class Failover:
             await asyncio.sleep(POLL_INTERVAL_S)
             lines = [line for line in self.event_log.read() if line.at >= since]
             began = elsewhere(lines, BEGAN, pid)
-            ended = elsewhere(lines, ENDED, pid)
+            ended = elsewhere(lines, FINISHED, pid)
             if all(task in began and task in ended for task in tasks) or time.monotonic() > since + TAKEOVER_LIMIT_S:
                 return {task: began[task] for task in tasks if task in began}
 

@@ -63,7 +63,7 @@ class Start:
 def make_agent(posts: Path, guard: GuardName = "available") -> Agent:
     """`noop` does nothing and returns the seconds since its payload was made, `heard` where and when it began; `post`
     posts once and writes memory."""
-    agent = Agent("bench", guard=guard)
+    agent = Agent("bench", guard=guard, replay="exact", on_doubt="pause")
     file = os.open(posts, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
     async def publish(body: Json, key: str) -> None:

@@ -1,6 +1,7 @@
 """The agent that `actonce demo --chat` runs: a shop's support bot, which looks orders up and refunds them if approved.
 
-Environment: ACTONCE_DEMO_FEED, the URL of the feed; ACTONCE_DEMO_SERVICES_PORT, the port of `Services`.
+Environment: ACTONCE_DEMO_FEED, the URL of the feed; ACTONCE_DEMO_SERVICES_PORT, the port of `Services`;
+ACTONCE_DEMO_GUARD, another guard than "majority".
 """
 
 from __future__ import annotations
@@ -8,13 +9,13 @@ from __future__ import annotations
 import json
 import os
 from dataclasses import asdict, dataclass
-from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import actonce
 from actonce import Agent, Context, Effect, HttpSink, NonRetryable, Step, WaitTimeout
 from actonce.lab.demo.chat import habits
 from actonce.lab.demo.chat.protocol import (
+    GUARD,
     HISTORY_TURNS,
     MODEL_LIMIT_S,
     PROMPT_CHARS_MAX,
@@ -23,12 +24,15 @@ from actonce.lab.demo.chat.protocol import (
     ChatMessage,
 )
 from actonce.lab.wire import Unreached, Wire
+from actonce.model.agent import GuardName
 
 FEED = os.environ.get("ACTONCE_DEMO_FEED", "http://127.0.0.1:7430")
 PORT = int(os.environ.get(SERVICES_PORT, "7431"))
 DESK = f"http://127.0.0.1:{PORT}"
 PUBLISH_TIMEOUT_S = 1.0
 REFUND_TIMEOUT_S = 3.0
+Place = tuple[str, int]
+"""A turn, and the number of a step in it."""
 ROUNDS_MAX = 4
 """Model calls in one turn."""
 SYSTEM = {"role": "system", "content": "You are the support agent of a shop. Answer in one short sentence."}
@@ -38,7 +42,7 @@ TOOLS = [
     for name, description in (("look_up", "Get the state and price of an order."), ("refund", "Refund an order."))
 ]
 
-agent = Agent("demo")
+agent = Agent("demo", guard=cast(GuardName, os.environ.get(GUARD, "majority")), replay="exact", on_doubt="pause")
 for sink_name, posts in (("room", f"{FEED}/posts"), ("desk", f"{DESK}/posts")):
     lookup = posts + "/by-key/{key}"
     agent.sink(sink_name, HttpSink(posts, lookup_url=lookup, quote_key=True, timeout_s=PUBLISH_TIMEOUT_S))
@@ -77,9 +81,10 @@ class Turn:
 
     async def answer(self, earlier: list[ChatMessage]) -> str:
         """Call the model, and the tools that it asks for, until it answers with text."""
+        ctx = self._ctx
         for _ in range(ROUNDS_MAX):
             request = {"messages": [SYSTEM, *earlier, *self.messages], "tools": TOOLS}
-            answer = await self._ctx.step(Step("model", retries=2), call, "/model", self._next_step(), request)
+            answer = await ctx.step(Step("model", retries=2), call, ctx, "/model", self._next_step(), request)
             self.messages.append(answer)
             if not answer.get("tool_calls"):
                 return str(answer["content"])
@@ -100,8 +105,9 @@ class Turn:
             return {"error": "there is no such order"}
         match name:
             case "look_up":
-                self._ctx.emit(f"looks up order {order}")
-                return dict(await self._ctx.step("look_up", call, "/orders", self._next_step(), {"order": order}))
+                ctx = self._ctx
+                ctx.emit(f"looks up order {order}")
+                return dict(await ctx.step("look_up", call, ctx, "/orders", self._next_step(), {"order": order}))
             case "refund":
                 return await self._refund(order)
         return {"error": f"there is no tool {name!r}"}
@@ -118,32 +124,35 @@ class Turn:
             is_approved = False
         if not is_approved:
             return {"order": order, "refunded": False}
-        # The shop deduplicates by idempotency key, as payment APIs do. After a crash, the resend waits for the timeout.
-        effect = Effect("refund", on_doubt="resend", timeout=REFUND_TIMEOUT_S)
-        paid: dict[str, Any] = await ctx.effect(effect, partial(pay, self._next_step()), order, signal)
+        # The shop deduplicates by idempotency key, as payment APIs do. So a refund in doubt is resent at once.
+        effect = Effect("refund", dedupe_window="24h", dedupe_concurrent=True, timeout=REFUND_TIMEOUT_S)
+        paid: dict[str, Any] = await ctx.effect(effect, pay, ctx, self._next_step(), order, signal)
         return paid
 
-    def _next_step(self) -> Caller:
-        caller = Caller(turn=self._id, step=self.steps, fence=self._ctx.fence)
+    def _next_step(self) -> Place:
+        place = (self._id, self.steps)
         self.steps += 1
-        return caller
+        return place
 
 
-async def pay(caller: Caller, order: int, approval: str) -> dict[str, Any]:
-    """Refund an order. `caller` changes with a takeover, so it is bound beforehand, and is no recorded argument."""
+async def pay(ctx: Context, place: Place, order: int, approval: str) -> dict[str, Any]:
+    """Refund an order."""
+    request = {"order": order, "approval": approval, "key": actonce.idempotency_key()}
     try:
-        return await call("/refunds", caller, {"order": order, "approval": approval, "key": actonce.idempotency_key()})
+        return await call(ctx, "/refunds", place, request)
     except Unreached as error:
         raise actonce.SinkUnknown(str(error)) from error
 
 
-async def call(path: str, caller: Caller, request: dict[str, Any]) -> dict[str, Any]:
+async def call(ctx: Context, path: str, place: Place, request: dict[str, Any]) -> dict[str, Any]:
     """Call the model or the shop.
 
     Raises:
         Unreached: it failed, and may work later.
         NonRetryable: it refused this request.
     """
+    turn, step = place
+    caller = Caller(turn=turn, step=step, fence=ctx.fence)  # a takeover changes the fence, so it is no argument
     wire = Wire(PORT)
     body = {"caller": asdict(caller), "request": request}
     try:
