@@ -99,4 +99,4 @@ def test_a_person_answers_for_a_paused_effect_of_an_agent_without_sinks():
 
     found = run_seed(1, Scenario(seconds=2.0, tasks=30, mix=CRASHES, work=(Work("reply", payload),)), Adopted(agent))
     assert found.violations == []
-    assert found.sometimes["a person said resend"]
+    assert found.sometimes["a person said posted"]
