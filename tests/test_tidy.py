@@ -76,6 +76,7 @@ IMPORT_NAMES = {
 
 # Folders and files whose tests sleep in virtual time.
 VIRTUAL_TIME = (
+    "tests/integrations/test_explore.py",
     "tests/integrations/alike",
     "tests/integrations/test_state_",
     "tests/integrations/test_langgraph_changes.py",

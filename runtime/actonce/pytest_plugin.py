@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 _WARNING = re.compile(r"^\S+ +\S+ (.*(?:`# replay: ok`|will lose a change).*)", re.MULTILINE)
 """A line of a captured log: the level, the logger and the message."""
+_EXPLORED = re.compile(r"^explore: (\d+ trials? passed, .*)", re.MULTILINE)
 
 
 @pytest.fixture
@@ -31,8 +32,12 @@ def run_agent() -> Iterator[Callable[..., Harness]]:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """List the warnings about replay from tests that passed, since pytest hides their logs."""
-    logs = (report.caplog for report in terminalreporter.stats.get("passed", ()) if hasattr(report, "caplog"))
+    """List what passed tests have explored, and their warnings about replay, since pytest hides their output."""
+    passed = [report for report in terminalreporter.stats.get("passed", ()) if hasattr(report, "caplog")]
+    if explored := [f"{report.nodeid}: {line}" for report in passed for line in _EXPLORED.findall(report.capstdout)]:
+        terminalreporter.section("explored faults")
+        terminalreporter.line("\n".join(explored))
+    logs = (report.caplog for report in passed)
     found = dict.fromkeys(message for log in logs for message in _WARNING.findall(log))
     if found:
         terminalreporter.section("lines that a replay would get wrong")

@@ -54,6 +54,8 @@ class ManualLoop(asyncio.SelectorEventLoop):
 
     def __init__(self) -> None:
         self.virtual_s = 0.0
+        self.skipped_s = 0.0
+        """The part of `virtual_s` that the steady clocks of the replicas do not show."""
         self._stopper = _Selector()
         self._stopper.loop = self
         super().__init__(self._stopper)
@@ -72,6 +74,11 @@ class ManualLoop(asyncio.SelectorEventLoop):
         self._in_executor.add(future)
         future.add_done_callback(self._in_executor.discard)
         return future
+
+    def release(self) -> None:
+        """Wait for the handlers' threads, and close."""
+        self.thread_calls.close()
+        self.close()
 
     def run_ready(self) -> float:
         """Run all that is ready. Returns the time to the next timer, or 0 if more is ready."""

@@ -1,17 +1,17 @@
-"""The `World` of one process of the test replica: the simulator's disk and network, and the real handler runner."""
+"""The `World` of one process of a test's replica: the simulator's disk and network, and the real handler runner."""
 
 from __future__ import annotations
 
-import asyncio
-import random
+import math
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from actonce.core.world import Cancel, RunAsync, nothing
+from actonce.core.world import Cancel, ProcessId, RunAsync, nothing
 from actonce.features.waits.api import HandlerStopped
 from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.locks import LockStore
@@ -20,7 +20,8 @@ from actonce.lab.sim.world import SimWorld
 from actonce.server.thread_runner import ThreadRunner
 from actonce.testing.loop import ManualLoop
 
-NAME = "test"
+current_world: ContextVar[HarnessWorld | None] = ContextVar("actonce_test_world", default=None)
+"""The process whose handler runs here."""
 
 
 class HarnessRunner(ThreadRunner):
@@ -110,6 +111,7 @@ class HarnessRunner(ThreadRunner):
             finally:
                 self._blocked.discard(worker)
 
+        current_world.set(self._world)  # the threads of a pool inherit no variables
         try:
             self._check_alive()
             return super().from_thread(blocking)
@@ -136,9 +138,22 @@ class HarnessWorld(SimWorld):
     """Create it in the running loop."""
 
     runner: HarnessRunner  # type: ignore[assignment]
+    loop: ManualLoop
 
-    def __init__(self, *, disk: Disk, pid: int, rng: random.Random, start_s: float, tick_s: float) -> None:
-        super().__init__(Network(rng), disk, NAME, rng, pid, lambda process: process.pid < pid, LockStore(rng))
+    def __init__(
+        self,
+        name: str,
+        *,
+        network: Network,
+        disk: Disk,
+        locks: LockStore,
+        pid: int,
+        is_gone: Callable[[ProcessId], bool],
+        start_s: float,
+        tick_s: float,
+    ) -> None:
+        current_world.set(self)  # first, since the process and its runner copy the context
+        super().__init__(network, disk, name, network.rng, pid, is_gone, locks)
         self.runner = HarnessRunner(self)
         self.after_turn: Callable[[], None] = nothing
         self.error: Exception | None = None
@@ -146,6 +161,9 @@ class HarnessWorld(SimWorld):
         self._start_s = start_s
         self._tick_s = tick_s
         self._polls: list[_Poll] = []
+
+    def now(self) -> float:
+        return super().now() - self.loop.skipped_s
 
     def host_wall(self) -> float:
         return self._start_s + self.loop.time()
@@ -165,6 +183,11 @@ class HarnessWorld(SimWorld):
         self._polls.append(poll)
         return poll
 
+    @property
+    def next_tick_s(self) -> float:
+        """When its next tick is due, on the loop's clock."""
+        return min((poll.due_s for poll in self._polls), default=math.inf)
+
     def tick(self, *, early: bool) -> None:
         """Schedule the ticks that are due, or with `early` all."""
         polls = self._polls
@@ -176,10 +199,8 @@ class HarnessWorld(SimWorld):
                 self._polls.append(poll)
 
     def kill(self) -> None:
-        """All that reached the journal survives. Handlers are cancelled, which frees the locks that they hold."""
+        """All that reached the journal survives."""
         if not self.dead:
             super().kill()
             self._disk.sync_to(len(self._disk.rows))
             self._disk.crash()
-            for task in asyncio.all_tasks(self.loop):
-                task.cancel()

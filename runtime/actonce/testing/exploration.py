@@ -1,0 +1,209 @@
+"""`explore`: runs a test's scenario on three replicas, once for each fault at each point."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import logging
+import random
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, nullcontext
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+from actonce.core.errors import ConfigError
+from actonce.model.agent import Agent
+from actonce.testing.faults import DEFAULT_KINDS, Fault, check_kinds, list_faults, parse_fault
+from actonce.testing.harness import Harness
+from actonce.testing.progress import without_libraries
+from actonce.testing.trial import Trial
+from actonce.testing.trial_loop import TrialLoop
+
+PROGRESS_S = 10.0
+STORY_LINES_MAX = 80
+LINE_CHARS_MAX = 200
+NOT_REPEATED = (
+    "the scenario does not repeat itself: {}. Reset your fakes in its first lines, and let neither the real time nor "
+    "random values choose or name its operations."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Exploration:
+    """What a passed `explore` has tried. Each name of a trial is an argument for its `only`."""
+
+    trials: list[str]
+    takeovers: int
+    """How often a task has gone on at another replica, in all trials."""
+    needed_operator: list[str]
+    """The trials in which a person had to say whether an action had happened."""
+
+    def __str__(self) -> str:
+        needed = f"{len(self.needed_operator)} needed an operator: {', '.join(self.needed_operator)}"
+        return (
+            f"{_counted(len(self.trials), 'trial')} passed, with {_counted(self.takeovers, 'takeover')}; "
+            f"{needed if self.needed_operator else 'none needed an operator'}"
+        )
+
+
+def explore(
+    agent: Agent,
+    scenario: Callable[[Harness], object],
+    *,
+    faults: Iterable[str] = DEFAULT_KINDS,
+    sample: int | None = None,
+    seed: int = 0,
+    only: str | None = None,
+    **options: Any,
+) -> Exploration:
+    """Run `scenario(bot)` on three replicas: twice without a fault, and then once for each fault at each point.
+
+    Each run gets a new `Harness`, but all runs and replicas share the test's global variables. A pass prints and
+    returns its `trials`, its `takeovers`, and the trials that `needed_operator`.
+
+    Args:
+        scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
+        faults: the kinds to try: by default "crash", "cut", "offline", "fail" and "rerun". With "cancel", the
+            scenario must accept a cancelled task too.
+        sample: run only this many trials, drawn by `seed`.
+        seed: for the sample, and as in `Harness`.
+        only: run just this trial, such as "crash during post room", and keep its log.
+        options: those of `Harness`, such as `sinks` or `strict`.
+
+    Raises:
+        AssertionError: a trial has failed. The message tells what each replica did, and how to repeat the trial.
+        ConfigError: an option is invalid, or the scenario runs no handler or does not repeat itself.
+    """
+    __tracebackhide__ = True
+    kinds = check_kinds(faults)
+    if sample is not None and (type(sample) is not int or sample < 1):
+        raise ConfigError(f"sample={sample!r}: use a number of trials above zero")
+    options = {"start": datetime.now(UTC), **options, "seed": seed}
+    takeovers = 0
+    needed_operator = []
+    with closing(TrialLoop()) as loop:
+        run = partial(_run, agent, scenario, loop, options)
+        chosen = _find_faults(run, kinds) if only is None else [parse_fault(only)]
+        if sample is not None and sample < len(chosen):
+            chosen = random.Random(seed).sample(sorted(chosen), sample)
+        for fault in _with_progress(chosen):
+            with _muted_log() if only is None else nullcontext():
+                trial = run(fault)
+            takeovers += trial.takeovers
+            if trial.needed_operator:
+                needed_operator.append(str(fault))
+    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator)
+    print(f"explore: {exploration}")
+    return exploration
+
+
+class _TrialHarness(Harness):
+    """The harness of one trial, whose agent keeps its guards."""
+
+    def __init__(self, agent: Agent, make_trial: Callable[..., Trial], options: dict[str, Any]) -> None:
+        self._make_trial = make_trial
+        super().__init__(agent, **options)
+
+    def _start(self, agent: Agent, **options: Any) -> Trial:
+        self.trial = self._make_trial(agent, **options)
+        return self.trial
+
+    def _adapt_guards(self, agent: Agent) -> Agent:
+        return agent
+
+
+def _find_faults(run: Callable[[Fault | None], Trial], kinds: list[str]) -> list[Fault]:
+    __tracebackhide__ = True
+    first = run(None)
+    try:
+        with _muted_log():
+            second = run(None)
+    except AssertionError as error:
+        raise ConfigError(NOT_REPEATED.format("without a fault, it passed once and then failed")) from error
+    if differing := {*first.points.passed, *first.calls.passed} ^ {*second.points.passed, *second.calls.passed}:
+        raise ConfigError(NOT_REPEATED.format(f"only one of two runs without a fault came to {min(differing)!r}"))
+    found = list(list_faults(kinds, points=first.points.passed, calls=first.calls.passed))
+    if not found:
+        raise ConfigError(
+            f"the scenario has no point for {' or '.join(kinds)}: submit a task to the harness it is given"
+        )
+    return found
+
+
+def _run(
+    agent: Agent, scenario: Callable[[Harness], object], loop: TrialLoop, options: dict[str, Any], fault: Fault | None
+) -> Trial:
+    __tracebackhide__ = True
+    bot = _TrialHarness(agent, partial(Trial, fault=fault, loop=loop), options)
+    try:
+        with bot:
+            returned = scenario(bot)
+    except Exception as error:
+        raise AssertionError(_report(bot.trial, fault, error, options["seed"])) from error
+    except BaseException as error:  # as from `pytest.fail`, or Ctrl-C
+        error.add_note(_report(bot.trial, fault, error, options["seed"]))
+        raise
+    if inspect.iscoroutine(returned) or inspect.isgenerator(returned):
+        returned.close()
+        raise ConfigError("the scenario must be a plain function: the calls of a harness block, and need no `await`")
+    if fault is not None and not bot.trial.struck_task:
+        raise ConfigError(NOT_REPEATED.format(f"the trial {str(fault)!r} never came to its point"))
+    return bot.trial
+
+
+def _report(trial: Trial, fault: Fault | None, error: BaseException, seed: int) -> str:
+    events = [f"{at_s - trial.story[0][0]:9.2f} s  {who:8}  {_one_line(what)}" for at_s, who, what in trial.story]
+    if len(events) > STORY_LINES_MAX:
+        struck = next((index for index, line in enumerate(events) if ": FAULT: " in line), len(events))
+        first = min(max(0, struck - STORY_LINES_MAX // 4), len(events) - STORY_LINES_MAX)
+        events = [*events[first : first + STORY_LINES_MAX], f"({STORY_LINES_MAX} of {len(events)} events)"]
+    failure = "".join(traceback.format_exception(without_libraries(error), chain=False)[1:]).rstrip()
+    if fault is None or not trial.struck_task:
+        return "\n".join(["the scenario fails without any fault", *events, "", failure])
+    name = json.dumps(str(fault), ensure_ascii=False)
+    repeat = f"Repeat this trial with: explore(..., only={name}{f', seed={seed}' if seed else ''})"
+    return "\n".join([f"the scenario fails in the trial {name}", *events, "", failure, "", repeat])
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def _one_line(text: str) -> str:
+    shown = text if text.isprintable() else repr(text)[1:-1]
+    return shown if len(shown) <= LINE_CHARS_MAX else f"{shown[:LINE_CHARS_MAX]}..."
+
+
+def _with_progress(faults: list[Fault]) -> Iterator[Fault]:
+    shown_at = time.perf_counter()
+    for number, fault in enumerate(faults, 1):
+        if time.perf_counter() - shown_at >= PROGRESS_S:
+            shown_at = time.perf_counter()
+            _show(f"exploring trial {number} of {len(faults)}: {_one_line(str(fault))}")
+        yield fault
+
+
+def _show(line: str) -> None:
+    """Print to the terminal itself if there is one, since pytest holds back a test's output."""
+    try:
+        with open("/dev/tty", "w") as terminal:
+            print(line, file=terminal)
+    except OSError:
+        print(line, file=sys.stderr)
+
+
+@contextmanager
+def _muted_log() -> Iterator[None]:
+    """Keep the warnings of many passed trials from burying the one that fails."""
+    log = logging.getLogger("actonce")
+    level = log.level
+    log.setLevel(logging.CRITICAL)
+    try:
+        yield
+    finally:
+        log.setLevel(level)

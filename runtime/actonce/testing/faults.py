@@ -1,0 +1,62 @@
+"""The faults that `explore` tries, and the points at which each applies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from actonce.core.errors import ConfigError
+from actonce.testing.points import Points
+
+DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "rerun")
+KINDS = (*DEFAULT_KINDS, "cancel")
+
+
+class Fault(NamedTuple):
+    """One kind of fault at one point, such as "crash during post room#2"."""
+
+    kind: str
+    point: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.point}"
+
+    @property
+    def is_at_call(self) -> bool:
+        """Whether it hits the call of a function or a sink, and not the writing of its record.
+
+        An action's intent is replicated before its call. A cut or a rerun comes earlier, while no peer knows of it.
+        """
+        moment, operation, *_ = self.point.split()
+        if self.kind == "fail":
+            return True
+        if operation not in ("post", "effect"):
+            return False
+        return moment == "during" or (moment == "before" and self.kind not in ("cut", "rerun"))
+
+
+def check_kinds(kinds: Iterable[str]) -> list[str]:
+    """Return the kinds as a list. Raises `ConfigError` if one is unknown, or there is none."""
+    found = list(dict.fromkeys([kinds] if isinstance(kinds, str) else kinds))
+    if not found or not set(found) <= set(KINDS):
+        raise ConfigError(f"{found!r} are no faults: choose from {', '.join(KINDS)}")
+    return found
+
+
+def parse_fault(text: str) -> Fault:
+    """Read the name of a trial. Raises `ConfigError`."""
+    kind, _, point = str(text).partition(" ")
+    check_kinds([kind])
+    Points().add_trap(point)
+    return Fault(kind, point)
+
+
+def list_faults(kinds: Iterable[str], *, points: list[str], calls: list[str]) -> Iterator[Fault]:
+    """Yield the faults for a scenario whose calm run has passed these points of records, and these of calls."""
+    at_record, at_call = set(points), set(calls)
+    for kind in kinds:
+        for point in dict.fromkeys([*points, *calls]):
+            fault = Fault(kind, point)
+            is_passed = point in (at_call if fault.is_at_call else at_record)
+            if is_passed and (kind != "rerun" or point.startswith("before")):
+                yield fault
