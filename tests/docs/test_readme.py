@@ -63,6 +63,16 @@ def test_the_agent_remembers_and_posts_once_through_a_crash(point, run_agent, tm
 
 
 @pytest.mark.slow
+def test_the_agent_passes_its_exploration(tmp_path):
+    (tmp_path / "bot.py").write_text(block_with("@agent.poll"))
+    (tmp_path / "main.py").write_text(block_with("explore("))
+    with Process(tmp_path, "main.py", command=[sys.executable]) as program:
+        status, output, errors = program.ended()
+    assert status == 0, errors
+    assert "trials passed" in output
+
+
+@pytest.mark.slow
 def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
     ports = defaultdict(free_port)
 
