@@ -157,6 +157,6 @@ def only_renew_the_gate(engine, now):
         ("full disk", (Admission, "has_disk_news", lambda self: False)),
     ],
 )
-def test_a_planted_gap_in_the_idle_tick_causes_a_delay(name, bug, bug_patch):
+def test_a_planted_gap_in_the_idle_tick_causes_a_delay(name, bug, bug_patch, monkeypatch):
     bug_patch.setattr(*bug)
-    assert delay_s(name, bug_patch) > 0
+    assert delay_s(name, monkeypatch) > 0
