@@ -65,6 +65,11 @@ RELEASES = {
         digest="146249452003ce404b77fef0e4b3cf6aafd07dcb38a31b17b5fc4b6fc0a6dfb2",
         mesh_version=5,
     ),
+    "0.7.0": Release(
+        commit="f3020107ecfdd6512de30a7eaf4501bf7366537c",
+        digest="a5333e94c2f8b16077c60a428a7a07a7c889d4e4b660ed3079c58ca4dfef58c8",
+        mesh_version=6,
+    ),
 }
 LATEST = list(RELEASES)[-1]
 

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import shutil
 import socket
 import subprocess
@@ -27,11 +28,14 @@ RELEASE_0_5 = HERE / "release-0.5.0"
 """The same for that release and format 5. Its agent also imports that of 0.4.0 as `fourth`."""
 RELEASE_0_6 = HERE / "release-0.6.0"
 """What that release added within format 5, and its whole surface. Its agent imports no other."""
-RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6)
+RELEASE_0_7 = HERE / "release-0.7.0"
+"""The same for that release and format 6."""
+RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7)
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400
 """Just above the size at which a value becomes a blob."""
+HOUR_S = 3600
 WAIT_S = 90
 POLL_S = 0.1
 
@@ -77,6 +81,15 @@ class Rig:
 
     def copy_program(self):
         shutil.copy(self.fixtures / "agent.py", self.folder)
+
+    def address(self, name):
+        return f"127.0.0.1:{self.ports[name]}"
+
+    def set_clock(self, unix_s):
+        """Let later processes go on from this time, since daily counts and approval cards last only a day."""
+        clock = shutil.copytree(RELEASE_0_7 / "clock", self.folder / "clock")  # outside the checkout: no fork server
+        self.variables["PYTHONPATH"] = os.pathsep.join([*CURRENT.roots.values(), str(clock)])
+        self.variables["CLOCK_SHIFT_S"] = str(int(unix_s - time.time()))
 
     def unpack_data(self, name="data"):
         [file] = self.fixtures.glob(f"{name}.tar.*")

@@ -27,6 +27,7 @@ EXTRAS = {
     "actonce.integrations.langgraph": "langgraph",
     "actonce.integrations.openai_agents": "agents",
     "actonce.integrations.pydantic_ai": "pydantic_ai",
+    "actonce.loop": "openai",
 }
 """Public modules that need a library of the extra `integration-tests`."""
 SUITES = ("actonce.sinks.contract_suite", "actonce.locks.contract_suite", "actonce_transports.contract_suite")

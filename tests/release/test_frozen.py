@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from tests.release import record
+from tests.release.old_release import RELEASES
 from tests.release.rig import HERE, RELEASE_FOLDERS
 
 DIGESTS = dict(reversed(line.split()) for line in (HERE / "frozen.sha256").read_text().splitlines())
@@ -14,6 +15,13 @@ DIGESTS = dict(reversed(line.split()) for line in (HERE / "frozen.sha256").read_
 def test_a_released_fixture_is_unchanged(name):
     advice = "restore it; the bytes of a new message or entry type belong in wire/unreleased.json"
     assert hashlib.sha256((HERE / name).read_bytes()).hexdigest() == DIGESTS[name], advice
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_format_of_each_release_is_frozen(release):
+    version = RELEASES[release].mesh_version
+    assert f"format-{version}" in record.RELEASED
+    assert f"wire/version-{version}.json" in DIGESTS
 
 
 @pytest.mark.parametrize("folder", record.RELEASED)

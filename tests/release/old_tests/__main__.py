@@ -15,13 +15,11 @@ import tempfile
 from pathlib import Path
 
 from tests.release.old_release import LATEST, SOURCE_VARIABLE, ReleaseUnavailable, copy_of_release
-from tests.release.old_tests.verdict import DIFFERENCES, GUIDES, judge
+from tests.release.old_tests.verdict import DIFFERENCES, judge
 from tests.release.program import ROOT, SOURCE_ROOTS, Program
 
 HERE = Path(__file__).parent
 TAKEN = ("tests", "benchmarks", "runtime", "pyproject.toml", "README.md")
-REPEATED_MAX = 10
-"""Up to this many failures are tried again, since some tests run in real time."""
 
 
 def assemble(release, folder):
@@ -41,15 +39,14 @@ def run(folder, tests):
     command += ["-p", "app_digest", "-p", "no:langsmith_plugin"]
     command += ["--tb=short", "--show-capture=no", "--continue-on-collection-errors", *tests]
     report = folder / "outcomes.json"
-    report.unlink(missing_ok=True)
     status = subprocess.run(command, cwd=folder, env=Program(source=folder).environment(), check=False).returncode
     if status not in (0, 1) or not report.exists():
         sys.exit(f"The release's tests did not run to their end: pytest exited with status {status}.")
     return json.loads(report.read_text())
 
 
-def check(release, *, only_guides):
-    """Run the release's tests, print the verdict, and return whether it is good."""
+def check(release, *, is_short=False):
+    """Run the release's tests once, print the verdict, and return whether it is good."""
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch) / "release"
         try:
@@ -57,11 +54,8 @@ def check(release, *, only_guides):
         except ReleaseUnavailable as error:
             sys.exit(f"The tests of {release} are not available: {error}. Set {SOURCE_VARIABLE}.")
         selected = DIFFERENCES["releases"][release]["selected"]
-        outcomes = run(folder, [path for path in selected if path.startswith(GUIDES) or not only_guides])
-        failed_tests = [test for test in judge(release, outcomes).failed if "::" in test]
-        if 0 < len(failed_tests) <= REPEATED_MAX:
-            outcomes |= run(folder, failed_tests)
-    verdict = judge(release, outcomes, only_guides=only_guides)
+        outcomes = run(folder, ["--first-cases", *selected] if is_short else selected)
+    verdict = judge(release, outcomes)
     for label, errors in (("excused", verdict.excused), ("FAILED", verdict.failed)):
         for test, error in errors.items():
             print(f"{label} {test}\n    {error.splitlines()[0][:200]}")
@@ -77,13 +71,13 @@ def check(release, *, only_guides):
 def main(arguments=None):
     known = list(DIFFERENCES["releases"])
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("releases", nargs="*", default=known, metavar="RELEASE", help=f"default: {' '.join(known)}")
-    parser.add_argument("--short", action="store_true", help=f"before {LATEST}, run only the guide examples")
+    parser.add_argument("releases", nargs="*", metavar="RELEASE", help=f"default: {' '.join(known)}")
+    parser.add_argument("--short", action="store_true", help=f"only {LATEST}, and one case of each simulation test")
     options = parser.parse_args(arguments)
-    releases = options.releases
+    releases = options.releases or ([LATEST] if options.short else known)
     if unknown := [release for release in releases if release not in known]:
         parser.error(f"differences.toml selects no tests of {unknown[0]}: name {' or '.join(known)}")
-    failing = [release for release in releases if not check(release, only_guides=options.short and release != LATEST)]
+    failing = [release for release in releases if not check(release, is_short=options.short)]
     sys.exit(f"The tests of {' and '.join(failing)} fail." if failing else 0)
 
 

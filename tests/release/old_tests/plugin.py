@@ -7,6 +7,8 @@ import tomllib
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 
+import pytest
+
 MOVED = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())["moved"]
 outcomes = {}
 
@@ -28,6 +30,23 @@ class MovedModules:
 
 
 sys.meta_path.insert(0, MovedModules())
+
+
+def pytest_addoption(parser):
+    parser.addoption("--first-cases", action="store_true", help="run only the first case of each simulation test")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    """Leave out the further cases of `--first-cases`. Their outcome is None."""
+    if not config.option.first_cases:
+        return
+    seen = set()
+    for item in items:
+        if item.function in seen and item.nodeid.startswith("tests/simulation/"):
+            outcomes[item.nodeid] = None
+        seen.add(item.function)
+    items[:] = [item for item in items if item.nodeid not in outcomes]
 
 
 def pytest_runtest_logreport(report):

@@ -41,10 +41,30 @@ def test_a_listed_test_must_fail():
     assert judge(LATEST, PASSED | {"asks": {"passed": True}}, WAIVED).faults == ["asks is listed, and does not fail"]
 
 
-def test_a_run_of_the_guides_needs_their_count_and_no_other_listed_test():
-    differences = WAIVED | {"releases": {LATEST: {"passing": 100, "passing_guides": 10}}}
-    assert judge(LATEST, PASSED, differences, only_guides=True).faults == []
-    assert "only 0 of the release's 10 tests pass" in judge(LATEST, {}, differences, only_guides=True).faults[0]
+def test_a_case_that_a_short_run_leaves_out_need_neither_pass_nor_fail():
+    differences = WAIVED | {"releases": {LATEST: {"passing": 12}}}
+    omitted = dict.fromkeys(["asks", "pays"])
+    verdict = judge(LATEST, PASSED | omitted, differences)
+    assert (verdict.passed, verdict.failed, verdict.faults) == (10, {}, [])
+    assert "only 0 of the release's 10 tests pass" in judge(LATEST, omitted, differences).faults[0]
+
+
+def test_a_race_excuses_only_its_own_test_and_error_and_need_not_happen():
+    racy = NONE | {"races": [{"cause": "It sleeps.", "error": "TimeoutError", "tests": {LATEST: ["asks"]}}]}
+    timeout = failure() | {"error": "TimeoutError: no answer"}
+    verdict = judge(LATEST, PASSED | {"asks": timeout, "pays": timeout}, racy)
+    assert (verdict.excused, list(verdict.failed)) == ({"asks": "race: It sleeps."}, ["pays"])
+    assert list(judge(LATEST, PASSED | {"asks": failure()}, racy).failed) == ["asks"]
+    assert judge(LATEST, PASSED | {"asks": {"passed": True}}, racy).faults == []
+
+
+def test_a_failure_counts_although_a_second_run_would_pass(monkeypatch):
+    runs = iter([PASSED | {"file::pays": failure()}, PASSED | {"file::pays": {"passed": True}}])
+    monkeypatch.setattr(command, "assemble", lambda release, folder: None)
+    monkeypatch.setattr(command, "run", lambda folder, tests: next(runs))
+    for table, entries in (NONE | {"releases": {LATEST: {"selected": [], "passing": 10}}}).items():
+        monkeypatch.setitem(DIFFERENCES, table, entries)
+    assert [command.check(LATEST), command.check(LATEST)] == [False, True]
 
 
 @pytest.mark.parametrize("module", ["actonce", "actonce_crdt", "actonce.testing", "actonce.integrations", "langgraph"])
@@ -72,6 +92,6 @@ def test_a_planted_change_is_caught_by_the_releases_own_test(bug_patch, monkeypa
     for table, entries in (NONE | {"releases": one_file}).items():  # a listed test that does not run would fail it too
         monkeypatch.setitem(DIFFERENCES, table, entries)
     with pytest.raises(SystemExit) as stopped:
-        command.main(["--short", LATEST])
+        command.main([LATEST])
     assert stopped.value.code
     assert "FAILED tests/simulation/chats/test_agui.py::test_an_interrupt_takes_one_clear" in capsys.readouterr().out

@@ -8,7 +8,6 @@ from pathlib import Path
 from tests.release.rig import HERE
 
 DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
-GUIDES = "tests/docs/"
 PASSING_SHARE_MIN = 0.9
 """Of the tests that pass on the release itself. Below that, too few still guard it."""
 
@@ -41,18 +40,29 @@ def listed_tests(release, differences):
     return {test: excuse for one, excuse in entries for test in one.get("tests", {}).get(release, ())}
 
 
-def judge(release, outcomes, differences=DIFFERENCES, *, only_guides=False):
+def cause_of_race(release, test, error, differences):
+    """Return why this error is a known race of the test itself, or None."""
+    for race in differences.get("races", ()):
+        if test in race["tests"].get(release, ()) and race["error"] in error:
+            return race["cause"]
+    return None
+
+
+def judge(release, outcomes, differences=DIFFERENCES):
     public = public_modules(release)
     listed = listed_tests(release, differences)
-    if only_guides:
-        listed = {test: excuse for test, excuse in listed.items() if test.startswith(GUIDES)}
-    passing = differences["releases"][release]["passing_guides" if only_guides else "passing"]
+    passing = differences["releases"][release]["passing"]
     verdict = Verdict()
     for test, outcome in outcomes.items():
-        if outcome["passed"]:
+        if outcome is None:  # a short run has left it out
+            passing -= 1
+            listed.pop(test, None)
+        elif outcome["passed"]:
             verdict.passed += 1
         elif test in listed:
             verdict.excused[test] = listed[test]
+        elif cause := cause_of_race(release, test, outcome["error"], differences):
+            verdict.excused[test] = f"race: {cause}"
         elif is_internal(outcome.get("missing") or "", public):
             verdict.excused[test] = f"internal: {outcome['error']}"
         else:
