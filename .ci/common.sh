@@ -29,7 +29,7 @@ clean_up() {
     done
     ((status == 0)) || printf '\n!! FAILED in: %s (status %d)\n' "$current" "$status"
     "${1:-true}" || status=1
-    cat "$scratch/not_run"
+    sort --unique "$scratch/not_run"
     rm -rf "$scratch"
     if ((status == 0)); then
         printf '\nAll checks that ran passed in %d s.\n' "$SECONDS"
@@ -85,6 +85,14 @@ readme() {
 # skip WHAT: reports a check that this machine cannot run, here and again at the end.
 skip() {
     printf '!! NOT RUN: %s\n' "$1" | tee --append "$scratch/not_run"
+}
+
+# may_skip WHAT COMMAND...: runs a check whose status 75 means that this machine cannot run it.
+may_skip() {
+    local status=0
+    "${@:2}" || status=$?
+    ((status == 75)) || return "$status"
+    skip "$1"
 }
 
 # tell_tests NAME=VALUE: sets an environment variable for the slow tests of every job.

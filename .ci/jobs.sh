@@ -2,6 +2,7 @@
 # Runs jobs side by side, and reports the result and the cost of each. The job NAME is the function job_NAME.
 
 mkdir "$scratch/jobs"
+kept="" # see keep_results
 declare -A budgets # job -> CPU seconds. Machines differ, so a job above its budget is reported and does not fail.
 
 # select_jobs [NAME...]: without a name, all of them.
@@ -16,6 +17,16 @@ select_jobs() {
     done
     selected=("${@:-${known[@]}}")
     trap 'clean_up report_jobs' EXIT
+}
+
+# keep_results FOLDER: makes the run resumable. A job that has ended on the same files keeps its result, also a failure.
+# Call it in the fresh copy of the checkout.
+keep_results() {
+    kept=$1/$(find . -path "./${1##*/}" -prune -o -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -c -12)
+    mkdir --parents "$kept"
+    touch "$kept/not_run"
+    ln --symbolic --force "$kept/not_run" "$scratch/not_run"
+    echo "Results and logs are kept in $kept"
 }
 
 # once NAME COMMAND...: a step that several jobs need. The first one runs it, and the others wait for its result.
@@ -45,11 +56,19 @@ judge_job() (
 
 run_job() {
     local files=$scratch/jobs/$1 TIMEFORMAT='%0R %0U %0S'
+    if [[ $kept && -s $kept/$1.result ]]; then
+        printf '\n#### %s ended in an earlier run: see %s\n' "$1" "$kept/$1.log"
+        cp "$kept/$1".{time,result} "$scratch/jobs"
+        return
+    fi
     printf '\n#### %s began at %d s\n' "$1" "$SECONDS"
     set +e
     { time judge_job "$1" >"$files.log" 2>&1; } 2>"$files.time"
     set -e
     printf '\n#### %s ended at %d s\n' "$1" "$SECONDS" >>"$files.log"
+    if [[ $kept && -s $files.result ]]; then
+        cp "$files".{log,time,result} "$kept"
+    fi
     flock "$scratch/output.lock" cat "$files.log"
     rm "$files.log"
 }

@@ -11,50 +11,25 @@ unpack() {
     done
 }
 
-# etcd, for the slow tests of lock services.
+# get_debian PATH VERSION_ARGUMENT PACKAGE...: takes the program at this path from the first package that has it.
+get_debian() {
+    local name=${1##*/} program=$scratch/debian$1 package
+    if command -v "$name"; then
+        return
+    fi
+    for package in "${@:3}"; do
+        if unpack "$package" >"$scratch/$name.txt" 2>&1 && "$program" "$2"; then
+            ln -s "$program" "$tools/$name"
+            return
+        fi
+    done
+    tail -n 3 "$scratch/$name.txt"
+    tell_tests "ACTONCE_WITHOUT_${name^^}=1"
+    skip "the tests that need $name (the package $package is not available here)"
+}
+
 get_etcd() {
-    if command -v etcd; then
-        return
-    fi
-    if unpack etcd-server >"$scratch/etcd.txt" 2>&1; then
-        ln -s "$scratch/debian/usr/bin/etcd" "$tools/etcd"
-        etcd --version >"$scratch/etcd.txt" # a pipe into head would end it by SIGPIPE, and this script with it
-        head -n 1 "$scratch/etcd.txt"
-    else
-        tail -n 3 "$scratch/etcd.txt"
-        tell_tests ACTONCE_WITHOUT_ETCD=1
-        skip "the tests with a real etcd (the package etcd-server is not available here)"
-    fi
-}
-
-# nginx, for the slow tests of https:// and wss:// addresses.
-get_nginx() {
-    if command -v nginx; then
-        return
-    fi
-    if unpack nginx >"$scratch/nginx.txt" 2>&1 && "$scratch/debian/usr/sbin/nginx" -v >"$scratch/nginx.txt" 2>&1; then
-        ln -s "$scratch/debian/usr/sbin/nginx" "$tools/nginx"
-        cat "$scratch/nginx.txt"
-    else
-        tail -n 3 "$scratch/nginx.txt"
-        tell_tests ACTONCE_WITHOUT_NGINX=1
-        skip "the tests with a real nginx (the package nginx is not available here)"
-    fi
-}
-
-# Caddy, for the slow test of the project that `actonce init --web` writes.
-get_caddy() {
-    if command -v caddy; then
-        return
-    fi
-    if unpack caddy >"$scratch/caddy.txt" 2>&1 && "$scratch/debian/usr/bin/caddy" version >"$scratch/caddy.txt" 2>&1; then
-        ln -s "$scratch/debian/usr/bin/caddy" "$tools/caddy"
-        cat "$scratch/caddy.txt"
-    else
-        tail -n 3 "$scratch/caddy.txt"
-        tell_tests ACTONCE_WITHOUT_CADDY=1
-        skip "the test of the web project behind Caddy (the package caddy is not available here)"
-    fi
+    get_debian /usr/bin/etcd --version etcd-server
 }
 
 # strace, for the slow tests of faults at single system calls. It needs libunwind, and the tests start it with
@@ -78,21 +53,6 @@ get_strace() {
     fi
     tail -n 3 "$scratch/strace.txt"
     skip "the tests of faults at system calls (strace is not available here, or may not trace)"
-}
-
-# promtool, for the slow tests of the metrics and the alert rules. Later Debian releases have a package of its own for it.
-get_promtool() {
-    if command -v promtool; then
-        return
-    fi
-    if unpack promtool >"$scratch/promtool.txt" 2>&1 || unpack prometheus >"$scratch/promtool.txt" 2>&1; then
-        ln -s "$scratch/debian/usr/bin/promtool" "$tools/promtool"
-        promtool --version
-    else
-        tail -n 3 "$scratch/promtool.txt"
-        tell_tests ACTONCE_WITHOUT_PROMTOOL=1
-        skip "the checks of metrics and alert rules (the package prometheus is not available here)"
-    fi
 }
 
 # The tools that check the Compose file and the Kubernetes manifest, from conda-forge. They are pinned, because
@@ -156,10 +116,10 @@ get_postgres() {
 get_programs() {
     get_etcd
     get_strace
-    get_nginx
-    get_caddy
+    get_debian /usr/sbin/nginx -v nginx
+    get_debian /usr/bin/caddy version caddy
     get_postgres
-    get_promtool
+    get_debian /usr/bin/promtool --version promtool prometheus
     get_deploy_tools
     get_chromium
     get_node_clients

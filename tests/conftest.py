@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import app_digest, click_help, costs, forks, planting, sample, seeds
+from tests import app_digest, click_help, costs, forks, planting, sample, seeds, thinning, time_budget
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -44,6 +44,8 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(planting)
     pluginmanager.register(sample)
     pluginmanager.register(seeds)
+    pluginmanager.register(thinning)
+    pluginmanager.register(time_budget)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -7,7 +7,8 @@ import shlex
 
 import pytest
 
-TIERS = {"quick": (), "slow": (pytest.mark.slow,), "soak": (pytest.mark.soak,)}
+TIERS = {"quick": (), "slow": ("slow",), "release": ("soak",), "soak": ("soak", "search")}
+"""The marks that each argument of `seeds` gives its cases."""
 BATCH_MIN = 50
 """A test of a whole batch expects rare events in it, so `--seeds` is not split into smaller batches."""
 
@@ -46,7 +47,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "seeds(quick, slow, soak): the argument `seed` or `seeds` in each tier")
+    config.addinivalue_line("markers", "seeds(quick, slow, release, soak): the argument `seed` or `seeds` in each tier")
+    config.addinivalue_line("markers", "search: a `soak` seed, which `.ci/search` replaces; set automatically")
 
 
 def pytest_generate_tests(metafunc):
@@ -55,14 +57,19 @@ def pytest_generate_tests(metafunc):
     if mark is None:
         return
     if mark.args or not mark.kwargs or not mark.kwargs.keys() <= TIERS.keys():
-        pytest.fail(f"{metafunc.definition.nodeid}: the mark `seeds` takes quick=, slow= and soak=", pytrace=False)
+        pytest.fail(
+            f"{metafunc.definition.nodeid}: the mark `seeds` takes quick=, slow=, release= and soak=", pytrace=False
+        )
     option = metafunc.config.option
     given = option.seeds
     tiers = {"soak": given} if given else dict(mark.kwargs)
     if len(tiers) > 1 and "soak" not in option.markexpr and not option.without_bugs:
         tiers.pop("soak", None)  # every worker would make thousands of cases, only to deselect them
     name, split = ("seeds", batches) if "seeds" in metafunc.fixturenames else ("seed", list)
-    cases = [pytest.param(one, id=label(one), marks=TIERS[tier]) for tier in tiers for one in split(tiers[tier])]
+    cases = []
+    for tier, seeds in tiers.items():
+        marks = [getattr(pytest.mark, mark_name) for mark_name in TIERS[tier]]
+        cases += [pytest.param(one, id=label(one), marks=marks) for one in split(seeds)]
     metafunc.parametrize(name, cases)
 
 

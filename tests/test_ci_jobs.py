@@ -1,5 +1,6 @@
-"""The job runner of `.ci/run`, on jobs that do nothing."""
+"""The scripts of `.ci/`, on jobs that do nothing."""
 
+import os
 import re
 import subprocess
 import sys
@@ -15,7 +16,7 @@ source .ci/common.sh
 source .ci/jobs.sh
 install() { echo installing; }
 breaks() { false; echo "went on"; }
-job_good() { once setup install; skip "a check"; }
+job_good() { once setup install; may_skip "a check" sh -c "exit 75"; }
 job_other() { once setup install; }
 job_bad() { once "bad setup" breaks; }
 job_also_bad() { once "bad setup" breaks; echo "went on"; }
@@ -76,8 +77,62 @@ def test_an_unknown_job_is_refused():
     assert "There is no job 'god'" in output
 
 
-def test_the_workflow_runs_each_job_once():
+@pytest.fixture
+def resumable(tmp_path):
+    """The script with kept results, for the files in `source`. The job `interrupted` ends only the first run."""
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/code.py").write_text("old")
+    script = SCRIPT.replace("kill $$; sleep 100;", "if mkdir ../stopped; then kill $$; sleep 100; fi;")
+    return script.replace("lane 0", f"cd '{tmp_path}/source'\nkeep_results '{tmp_path}/kept'\nlane 0")
+
+
+def test_a_resumed_run_begins_only_unfinished_jobs_and_keeps_a_failure(resumable):
+    jobs = ("bad", "good", "interrupted")
+    run(*jobs, script=resumable)
+    status, results, output = run(*jobs, script=resumable.replace("false;", ""))
+    assert re.findall(r"#### (\w+) began", output) == ["interrupted"]
+    assert (status, results) == (1, {"bad": "FAILED in: bad setup (status 1)", "good": "ok", "interrupted": "ok"})
+    assert "NOT RUN: a check" in output
+
+
+def test_no_result_is_kept_for_changed_files(resumable, tmp_path):
+    run("good", script=resumable)
+    (tmp_path / "source/code.py").write_text("new")
+    assert "good began" in run("good", script=resumable)[2]
+
+
+def jobs_of(script):
+    return sorted(re.findall(r"^job_(\w+)\(\)", (ROOT / ".ci" / script).read_text(), re.MULTILINE))
+
+
+def test_a_failed_release_check_hides_no_later_job(tmp_path):
+    fakes = f"""
+        checkout='{tmp_path}' bin=$tools
+        ln -s /bin/true "$bin/python"
+        take_copy() {{ cd "$checkout"; }}
+        environment() {{ :; }}
+        get_programs() {{ :; }}
+        matrix() {{ false; }}
+    """
+    script = (ROOT / ".ci/release").read_text().replace("${BASH_SOURCE[0]}", ".ci/release")
+    status, results, _ = run(script=script.replace("select_jobs", f"{fakes}select_jobs"))
+    assert status == 1
+    assert results.pop("matrix").startswith("FAILED")
+    assert results == {job: "ok" for job in jobs_of("release") if job != "matrix"}
+
+
+def test_each_search_has_fresh_seeds_and_spends_its_budget_despite_a_failure(tmp_path, monkeypatch):
+    (tmp_path / "pytest").write_text('#!/bin/bash\necho "$@"\n[[ $* != *--seeds* ]]\n')
+    (tmp_path / "pytest").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    first, second = (subprocess.run([ROOT / ".ci/search", "10"], capture_output=True, text=True) for _ in range(2))
+    assert first.returncode == 1
+    assert sum(map(int, re.findall(r"--budget (\d+)", first.stdout))) == 600
+    assert re.findall(r"--seeds \S+", first.stdout) != re.findall(r"--seeds \S+", second.stdout)
+
+
+@pytest.mark.parametrize(("script", "occasion"), [("run", "change"), ("release", "weekly")])
+def test_the_workflow_runs_each_job_once(script, occasion):
     workflow = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())
-    commands = workflow["jobs"]["change"]["strategy"]["matrix"]["command"]
-    jobs = re.findall(r"^job_(\w+)\(\)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
-    assert sorted(job for command in commands for job in command.split()[1:]) == sorted(jobs)
+    commands = map(str.split, workflow["jobs"][occasion]["strategy"]["matrix"]["command"])
+    assert sorted(job for name, *jobs in commands if name == script for job in jobs) == jobs_of(script)

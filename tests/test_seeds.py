@@ -1,5 +1,6 @@
-"""`--seeds`, on a small suite in a process of its own."""
+"""`--seeds`, `--budget` and `each_value_once`, on a small suite in a process of its own."""
 
+import re
 import shlex
 import subprocess
 import sys
@@ -12,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[1]
 SUITE = """
 import pytest
 
-@pytest.mark.seeds(quick=[1], slow=[2], soak=[3])
+@pytest.mark.seeds(quick=[1], slow=[2], release=[4], soak=[3])
 def test_one(seed, bug_patch):
     assert seed != 8
 
@@ -24,6 +25,14 @@ def test_bug(catch):
     catch(1, lambda seed: seed == 9)
 
 def test_plain(): ...
+"""
+COMBINATIONS = """
+import pytest
+
+@pytest.mark.each_value_once
+@pytest.mark.parametrize("number", [1, 2])
+@pytest.mark.parametrize("letter", "abc")
+def test_both(letter, number): ...
 """
 
 
@@ -48,22 +57,38 @@ def printed(tmp_path, monkeypatch):
     [
         ("", "one[1] plain"),
         ("-m slow", "one[2] batch[1-2]"),
-        ("-m soak", "one[3] bug"),
-        ("--without-bugs", "one[1] one[2] one[3]"),
+        ("-m soak", "one[4] one[3] bug"),
+        ("-m 'soak and not search'", "one[4] bug"),
+        ("--without-bugs", "one[1] one[2] one[4] one[3]"),
         ("--seeds 5-6", "one[5] one[6] batch[5-6] bug"),
     ],
 )
 def test_each_tier_has_its_seeds(arguments, expected, printed):
-    lines = printed("--collect-only", *arguments.split()).splitlines()
+    lines = printed("--collect-only", *shlex.split(arguments)).splitlines()
     assert [line.partition("::test_")[2] for line in lines if "::" in line] == expected.split()
 
 
 @pytest.mark.slow
 def test_a_failure_says_how_to_repeat_it(printed):
-    output = printed("--seeds", "7-9")
+    output = printed("--seeds", "7-9", "--budget", "600", "-n2")
+    assert "2 failed, 3 passed" in output
     assert "seed 1 does not catch the planted bug; seed 9 does" in output
     [command] = (line for line in output.splitlines() if line.startswith("pytest "))
     assert "1 failed in" in printed(*shlex.split(command)[1:])
+
+
+@pytest.mark.slow
+def test_a_spent_budget_begins_no_further_case_and_the_seeds_choose_the_first(printed):
+    output = printed("--seeds", "100-199", "--budget", "0", "-m", "seeds", "-rp")
+    assert "\n1 passed" in output
+    assert "test_one[100]" not in output
+
+
+@pytest.mark.slow
+def test_the_gate_tries_each_value_and_the_release_checks_the_other_combinations(printed, tmp_path):
+    (tmp_path / "test_a.py").write_text(COMBINATIONS)
+    gate, release = (re.findall(r"\[(.-.)\]", printed("--collect-only", "-m", marks)) for marks in ("", "soak"))
+    assert (gate, release) == (["a-1", "b-2", "c-1"], ["a-2", "b-1", "c-2"])
 
 
 @pytest.mark.slow

@@ -39,6 +39,8 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
+      - if: startsWith(matrix.command, 'search')
+        run: pip install --constraint constraints.txt --editable '.[dev,integration-tests]'
       - run: .ci/${{ matrix.command }}
 
   weekly:
@@ -47,7 +49,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [soak, latest]
+        command:
+          - release matrix promise upgrades frameworks projects processes
+          - release simulations without_bugs
+          - release cold_starts seeds large_seeds
+          - search 120
+          - latest
     runs-on: ubuntu-latest
     timeout-minutes: 180
     container: *container

@@ -12,7 +12,7 @@ from tests.marks import require
 
 from .hosts import Guest, new_host
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.slow
 
 PHOTO = f"data:image/jpeg;base64,{base64.b64encode(os.urandom(300_000)).decode()}"
 CHATS = ("photo", "coffee", "reminded", "asking", "overdue", "tomorrow")
@@ -99,6 +99,7 @@ def test_chats_and_orders_return_on_a_new_host_and_nothing_runs_twice(tmp_path):
         assert host.items() == ["coffee", "sandwich", "tea"], "the shop keeps its later orders, and stores none twice"
 
 
+@pytest.mark.soak
 def test_a_project_whose_sample_shop_is_deleted_is_deployed_backed_up_and_restored(tmp_path):
     require("openai")
     with new_host(tmp_path, "b", has_shop=False) as host:

@@ -119,13 +119,13 @@ def replace_in_mid_answer(name, stack, image, model, client, tab, expect):  # no
     stack.until_healthy(name, image)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sources",
     [
-        pytest.param((origins.wheel, origins.git), id="wheel and git"),
+        pytest.param((origins.wheel, origins.git), id="wheel and git", marks=pytest.mark.soak),
         pytest.param((origins.folder,), id="folder"),
-        pytest.param((origins.editable,), id="editable"),
+        pytest.param((origins.editable,), id="editable", marks=pytest.mark.soak),
     ],
 )
 def test_the_project_is_built_and_deployed(sources, tmp_path, page, expect):  # noqa: F811

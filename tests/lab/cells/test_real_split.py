@@ -113,7 +113,7 @@ async def test_cells_act_once_through_kills_a_stale_directory_and_a_restore(tmp_
         await restore_home(cells, callers)
 
 
-@pytest.mark.seeds(soak=range(1, 9))
+@pytest.mark.seeds(release=[1], soak=range(2, 9))
 async def test_a_split_survives_random_kills(seed, tmp_path):
     rng = random.Random(seed)
     async with Cells(tmp_path, home="abc", two="def", guard="available" if seed % 2 else "majority") as cells:

@@ -170,7 +170,7 @@ async def test_a_program_that_its_supervisor_stops_has_neither_succeeded_nor_fai
         assert machines.events() == ["start", "term", "start"]
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_a_fenced_daemon_runs_only_while_its_lock_service_answers(machines, short_waits):
     locks = Locks()
     fenced = Agent("ops", guard="fenced")
@@ -199,7 +199,7 @@ async def test_a_crash_of_the_worker_fails_the_attempt(machines, short_waits):
             await handle.result(WAIT_S)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_the_daemon_runs_on_one_machine_at_a_time_through_every_fault(machines):
     write_recipes("0 3 29 2 *")
     async with machines:

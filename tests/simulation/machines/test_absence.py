@@ -130,7 +130,7 @@ def test_the_laptop_wakes_after_three_weeks_while_the_server_is_down(make_home, 
     assert run(three_weeks, make_home, seed) == []
 
 
-@pytest.mark.seeds(soak=[1, 2])
+@pytest.mark.seeds(release=[1, 2])
 def test_the_laptop_boots_after_three_weeks_while_the_server_is_down(make_home, seed):
     assert run(lambda: three_weeks(make_home, seed, is_off=True)) == []
 

@@ -58,7 +58,7 @@ def violations(seed: int, faults: tuple[Fault, ...], seconds: float, tasks: int)
     return [text for text in found if set(re.findall(r"\b([abc])\b", text.partition(": ")[2])) not in apart]
 
 
-@pytest.mark.seeds(slow=[SHOWS], soak=[29, 44, 52, 64, 72, 101])
+@pytest.mark.seeds(slow=[SHOWS], release=[29, 44, 52, 64, 72, 101])
 def test_two_that_accuse_each_other_leave_each_others_work_alone(seed: int) -> None:
     assert violations(seed, plan(seed), 12.0, 80) == []
 

@@ -13,7 +13,7 @@ FURTHER_SEEDS = [65, 110, 116, 150, 158, 228, 257, 284, 306]
 FURTHER_SEEDS += [2555, 4019, 4501, 6676, 8080, 9410, 10123, 10910, 22323, 24462]
 
 
-@pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], soak=[0, 1, 7, 15, *FURTHER_SEEDS, *range(5001, 5051)])
+@pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], release=[0, 1, 7, 15, *FURTHER_SEEDS], soak=range(5001, 5051))
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 
