@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from tests.integrations.boundaries import Mesh
 from tests.integrations.model_server import WAIT_S, ModelServer, call_tools, place_in_turn, refuse, say
-from tests.marks import require
+from tests.marks import others_soak, require
 
 import actonce
 
@@ -100,7 +100,7 @@ def test_a_takeover_does_not_ask_the_model_that_failed_again(mesh):
     assert asked == [("model 1", "first"), ("model 1", "second"), ("model 2", "first")]
 
 
-@pytest.mark.parametrize("kind", ["chat", "sync-chat"])
+@pytest.mark.parametrize("kind", others_soak(["chat", "sync-chat"], but=["chat"]))
 def test_an_approval_and_its_stream_outlive_the_replica_that_asked(mesh, kind):
     mesh.restart_killed()
     since = len(mesh.server.calls)

@@ -3,12 +3,13 @@
 import json
 
 import pytest
+from tests.marks import others_soak
 from tests.release.rig import FORMATS, LARGE_VALUE, NAMES
 
 from actonce.storage.sqlite import maintenance
 
 
-@pytest.fixture(params=FORMATS[1:], ids=lambda folder: folder.name)
+@pytest.fixture(params=others_soak(FORMATS[1:], but=[FORMATS[1], FORMATS[-1]]), ids=lambda folder: folder.name)
 def fixtures(request):
     """Format 1 has no archive."""
     return request.param
@@ -44,7 +45,9 @@ def test_the_export_restores_archived_tasks_memory_and_a_blob(rig, fixtures):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fixtures", FORMATS[2:], ids=lambda folder: folder.name)
+@pytest.mark.parametrize(
+    "fixtures", others_soak(FORMATS[2:], but=[FORMATS[2], FORMATS[-1]]), ids=lambda folder: folder.name
+)
 def test_the_export_restores_reminders_failures_and_erasures(rig, fixtures):
     maintenance.import_(rig.folder / "a", fixtures / "export.actonce", agent="kit", replica="a")
     rig.start("a", "--new")

@@ -100,7 +100,7 @@ def test_each_folder_opens_alone(rig, expected):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fixtures", others_soak(FORMATS, but=[FORMATS[0], *FORMATS[4:]]), ids=lambda one: one.name)
+@pytest.mark.parametrize("fixtures", others_soak(FORMATS, but=[FORMATS[0], FORMATS[-1]]), ids=lambda one: one.name)
 @pytest.mark.usefixtures("clock")
 def test_the_folders_continue_as_a_mesh(rig, expected):
     """In the slow tier, `test_stored_turns.py` continues meshes of formats 2 to 4."""

@@ -21,6 +21,11 @@ def served(tmp_path_factory):
         return surface.served(rig)
 
 
+@pytest.fixture(scope="module")
+def commands():
+    return surface.commands()
+
+
 @dataclass
 class Parameters:
     positional: list[str] = field(default_factory=list)
@@ -98,8 +103,8 @@ def test_names_and_signatures(released, extras):
 
 
 @pytest.mark.slow
-def test_commands_and_flags(released):
-    assert list(missing(released["commands"], surface.commands())) == []
+def test_commands_and_flags(released, commands):
+    assert list(missing(released["commands"], commands)) == []
 
 
 @pytest.mark.slow

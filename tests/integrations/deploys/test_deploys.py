@@ -19,7 +19,11 @@ def libraries():
 @pytest.mark.usefixtures("libraries")
 @pytest.mark.parametrize(
     ("app", "way"),
-    [(PAYABLES, "folder"), (CONCIERGE, "wheel"), (REFUND_DESK, "zip")],
+    [
+        pytest.param(PAYABLES, "folder", marks=pytest.mark.soak),
+        (CONCIERGE, "wheel"),
+        pytest.param(REFUND_DESK, "zip", marks=pytest.mark.soak),
+    ],
     ids=lambda value: getattr(value, "name", value),
 )
 @pytest.mark.cold_starts

@@ -77,12 +77,12 @@ def read_text(events):
     [
         ("model 1", "chat", False),
         ("search", "responses", True),
-        ("model 2", "chat", True),
+        pytest.param("model 2", "chat", True, marks=pytest.mark.soak),
         ("draw", "responses", False),
         ("model 3", "responses", True),
-        ("model 4", "chat", False),
+        pytest.param("model 4", "chat", False, marks=pytest.mark.soak),
         ("model 5", "chat", True),
-        ("model 5", "responses", False),
+        pytest.param("model 5", "responses", False, marks=pytest.mark.soak),
         ("reply", "responses", True),
     ],
 )

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.marks import others_soak
 
 from actonce.core.errors import (
     JournalDamaged,
@@ -140,7 +141,7 @@ def test_after_close_nothing_is_written_and_a_second_close_does_nothing(engine: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("acknowledged", [1, 40, 333, 1500])
+@pytest.mark.parametrize("acknowledged", others_soak([1, 40, 333, 1500], but=[1, 1500]))
 def test_a_killed_writer_loses_nothing_that_was_durable(engine: Engine, tmp_path: Path, acknowledged: int) -> None:
     for round_number in (1, 2):
         with writer("load", tmp_path) as process:

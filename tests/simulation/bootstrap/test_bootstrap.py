@@ -3,7 +3,7 @@
 import itertools
 
 import pytest
-from tests.marks import first_is_quick
+from tests.marks import first_is_quick, others_soak
 from tests.runtime.harness import run
 from tests.simulation.bootstrap.bootstrapping import PERMITS, SCENARIOS, Fleet, seeded
 from tests.simulation.bootstrap.planted_bootstrap import PLANTED
@@ -12,7 +12,7 @@ from actonce.engine.status.reporting import degraded
 from actonce.mesh.bootstrap import SeedList
 
 
-@pytest.mark.parametrize("order", first_is_quick(["".join(order) for order in itertools.permutations("cba")]))
+@pytest.mark.parametrize("order", others_soak(map("".join, itertools.permutations("cba")), but=["cba", "abc"]))
 def test_the_founders_vote_and_share_the_permits_in_any_start_order(order):
     async def scenario():
         fleet = Fleet()

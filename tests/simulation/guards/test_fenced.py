@@ -79,7 +79,15 @@ def found(hunt: Hunt, seed: int) -> list[str]:
 
 @pytest.mark.parametrize(
     "hunt",
-    [MIXED, pytest.param(MIXED_UNASKED, marks=pytest.mark.soak), SIDES, RESTARTED, CUT_OFF, CUT_OFF_EARLY, TAKEN_OVER],
+    [
+        MIXED,
+        pytest.param(MIXED_UNASKED, marks=pytest.mark.soak),
+        SIDES,
+        RESTARTED,
+        pytest.param(CUT_OFF, marks=pytest.mark.soak),
+        CUT_OFF_EARLY,
+        TAKEN_OVER,
+    ],
 )
 @pytest.mark.seeds(slow=[1], soak=[2, 3])
 def test_once(seed: int, hunt: Hunt) -> None:

@@ -5,6 +5,7 @@ from dataclasses import replace
 from itertools import permutations
 
 import pytest
+from tests.marks import others_soak
 from tests.runtime.harness import dice, run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
@@ -149,7 +150,7 @@ def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("order", list(permutations("abc")), ids="".join)
+@pytest.mark.parametrize("order", others_soak(permutations("abc"), but=[tuple("abc"), tuple("cba")]), ids="".join)
 def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(order: tuple[str, ...]) -> None:
     async def scenario() -> None:
         mesh = Mesh(3, "abc", Plan(work_s=(0.5, 0.5)))
@@ -171,7 +172,7 @@ def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(ord
 
 
 @pytest.mark.seeds(slow=[0], soak=range(1, 10))
-@pytest.mark.parametrize("gap_s", [0.0, 0.001, 0.01, 0.3])
+@pytest.mark.parametrize("gap_s", others_soak([0.0, 0.001, 0.01, 0.3], but=[0.0, 0.3]))
 def test_after_a_cold_start_every_open_task_is_taken_up_once(gap_s: float, seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc", Plan(work_s=(0.5, 1.0))), [f"m{index}" for index in range(10)]
@@ -219,7 +220,7 @@ def test_a_restart_on_an_older_journal_does_nothing_again(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("deaths", list(permutations("abc")), ids="".join)
+@pytest.mark.parametrize("deaths", others_soak(permutations("abc"), but=[tuple("abc"), tuple("cba")]), ids="".join)
 def test_cold_starts_in_every_order_on_journals_of_different_age_do_nothing_again(deaths: tuple[str, ...]) -> None:
     """They die one after the other; what one did not hear of, the next ones do. Each message comes again to each."""
 

@@ -15,7 +15,13 @@ from actonce.engine.context import Context
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("names", "amount", "within_s"),
-    [("ab", 10, 35.0), ("ab", 6, 35.0), ("abc", 7, 35.0), ("abc", 10, 35.0), ("abc", 4, 25.0)],
+    [
+        ("ab", 10, 35.0),
+        pytest.param("ab", 6, 35.0, marks=pytest.mark.soak),
+        pytest.param("abc", 7, 35.0, marks=pytest.mark.soak),
+        ("abc", 10, 35.0),
+        ("abc", 4, 25.0),
+    ],
 )
 def test_calls_above_a_fair_share_run(names: str, amount: int, within_s: float) -> None:
     """Twelve calls, windows of two seconds: one at a time takes 24 s, and a moment for each turn."""

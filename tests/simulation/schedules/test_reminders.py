@@ -327,7 +327,7 @@ def test_a_backlog_misses_nothing_and_an_idle_tick_reads_nothing(open_tasks_max,
     run(scenario)
 
 
-@pytest.mark.seeds(quick=[1], slow=[*range(2, 8), 94, 109], soak=[*range(100, 109), *range(110, 300)])
+@pytest.mark.seeds(quick=[1], slow=[94, 109], release=range(2, 8), soak=[*range(100, 109), *range(110, 300)])
 def test_reminders_under_faults(seed):
     assert run(violations, seed) == []
 

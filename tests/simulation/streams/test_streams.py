@@ -58,7 +58,7 @@ async def emit_nothing(ctx, payload):
     await anyio.sleep(0.1)
 
 
-@pytest.mark.seeds(quick=[1], slow=[2], soak=range(3, 9))
+@pytest.mark.seeds(quick=[1], release=[2], soak=range(3, 9))
 def test_readers_hold_one_generation_under_faults(seed):
     violations, counts = run_streams(seed)
     assert violations == []

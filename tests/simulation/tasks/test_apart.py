@@ -416,7 +416,9 @@ def test_a_guarded_poison_task_kills_at_most_four_processes():
     run(scenario)
 
 
-@pytest.mark.parametrize("seconds", [TURN_S + 0.01, 1.5 * TURN_S, 2 * TURN_S, 1.0, 15.0])
+@pytest.mark.parametrize(
+    "seconds", others_soak([TURN_S + 0.01, 1.5 * TURN_S, 2 * TURN_S, 1.0, 15.0], but=[TURN_S + 0.01, 15.0])
+)
 @pytest.mark.parametrize("names", ["a", "abc"])
 @pytest.mark.seeds(slow=[1], soak=range(2, 20))
 def test_a_task_that_kills_later_gets_no_other_task_quarantined(seed, names, seconds):

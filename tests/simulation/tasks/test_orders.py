@@ -299,6 +299,7 @@ def test_the_highest_priority_goes_first() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("slots", [1, 2, 32])
 @pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.each_value_once
 def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots: int) -> None:
     async def scenario() -> None:
         cluster = Office(1, names, Settings(slots=slots))
