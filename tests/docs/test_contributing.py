@@ -16,7 +16,7 @@ from actonce_transports import HttpRequest
 
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = (ROOT / ".github" / "CONTRIBUTING.md").read_text(encoding="utf-8")
-FOLDERS = ("", "runtime/actonce", "runtime/actonce/server/http", "crdt/actonce_crdt")
+FOLDERS = ("", "runtime/actonce", "runtime/actonce/server/http", "crdt/actonce_crdt", "tests/release")
 """The guide's paths begin in one of these."""
 
 
