@@ -4,7 +4,7 @@ import asyncio
 import linecache
 import zlib
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from tests.agents import new_agent
 from tests.simulation.search.evidence import Hook, hook_word, reason
@@ -63,6 +63,10 @@ def load(mesh, world):
     return namespace
 
 
+async def remember(value):
+    return value
+
+
 def make_agent(mesh, world):
     if world.name == WITNESS:
         return Agent("shop")  # as `actonce witness` makes it
@@ -76,14 +80,22 @@ def make_agent(mesh, world):
         mesh.chore_tasks.declare(agent, world, handlers["chore"])
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None
 
+    async def run_turn(number, ctx):
+        """If a fault asks for a late replay, the caller gets to see whether that came to the same result."""
+        result = await handlers[f"turn{number}"](ctx)
+        if not mesh.faults.replays_after_heal(world, number):
+            return result
+        first = await ctx.step("remember", remember, result)
+        await ctx.sleep(UNLOADING_SLEEP_S)
+        return result if result == first else {"first": first, "replayed": result}
+
     @agent.task("turn", retries=program.retries, conversation=conversation, **task_policy)
     async def turn(ctx, key):
         await world.alive()
         number = int(key.removeprefix("turn"))
         mesh.turn_began(world, number)
-        result = await (handlers["billed"](ctx, key, handlers[key]) if program.bills else handlers[key](ctx))
-        if mesh.faults.replays_after_heal(world, number):
-            await ctx.sleep(UNLOADING_SLEEP_S)
+        work = partial(run_turn, number)
+        result = await (handlers["billed"](ctx, key, work) if program.bills else work(ctx))
         mesh.note(f"{world.name} returns from {key}")
         mesh.has_returned[number].set()
         return result
