@@ -104,7 +104,7 @@ def draw_fault(rng, voters):
 def draw_plan(rng, point, voters):
     heal = rng.choices(list(Heal), (1, 4, 4, 1, 1))[0] if voters > 1 else Heal.EARLY
     has_second = rng.random() < {Heal.SUCCESSOR: 0.7, Heal.EARLY: 0.3}.get(heal, 0)
-    return Plan(
+    plan = Plan(
         point=point,
         first=draw_fault(rng, voters),
         heal=heal,
@@ -112,6 +112,8 @@ def draw_plan(rng, point, voters):
         second=draw_fault(rng, voters) if has_second else None,
         second_after=rng.choice((0, 0, 0, 1, 2, 3, 5)),
     )
+    # Others stand in for a replica that has left, so a cut would rightly run its unguarded bystander on both sides.
+    return replace(plan, second=None) if plan.first.kind is Kind.LEAVE else plan
 
 
 def with_cancel(rng, plan):
