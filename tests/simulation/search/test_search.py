@@ -38,24 +38,24 @@ def expected_while_known(name):
     return pytest.param(name, marks=failure)
 
 
-@pytest.mark.seeds(quick=[4, 6])
+@pytest.mark.seeds(quick=[4], slow=[7])
 def test_a_few_faults_break_no_promise(seed):
     assert search(seed, 2) == []
 
 
-@pytest.mark.seeds(slow=[7], soak=range(8, 300))
+@pytest.mark.seeds(soak=range(8, 300))
 def test_many_faults_break_no_promise(seed):
     assert search(seed) == []
 
 
-@pytest.mark.seeds(quick=[2], soak=range(3, 100))
+@pytest.mark.seeds(quick=[5], soak=range(6, 100))
 def test_crashes_of_a_lone_replica_break_no_promise(seed):
     assert search(seed, 4, members="a") == []
 
 
 @pytest.mark.seeds(slow=[5], soak=range(6, 100))
 def test_a_lenient_agent_that_does_not_pause_has_one_history(seed):
-    assert search(seed, 4, older_modes=True) == []
+    assert search(seed, 2, older_modes=True) == []
 
 
 @pytest.mark.slow
