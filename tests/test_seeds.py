@@ -31,7 +31,7 @@ import pytest
 
 @pytest.mark.each_value_once
 @pytest.mark.parametrize("number", [1, 2])
-@pytest.mark.parametrize("letter", "abc")
+@pytest.mark.parametrize("letter", "abcd")
 def test_both(letter, number): ...
 """
 
@@ -88,7 +88,7 @@ def test_a_spent_budget_begins_no_further_case_and_the_seeds_choose_the_first(pr
 def test_the_gate_tries_each_value_and_the_release_checks_the_other_combinations(printed, tmp_path):
     (tmp_path / "test_a.py").write_text(COMBINATIONS)
     gate, release = (re.findall(r"\[(.-.)\]", printed("--collect-only", "-m", marks)) for marks in ("", "soak"))
-    assert (gate, release) == (["a-1", "b-2", "c-1"], ["a-2", "b-1", "c-2"])
+    assert (gate, release) == (["a-1", "b-2", "c-1", "d-2"], ["a-2", "b-1", "c-2", "d-1"])
 
 
 @pytest.mark.slow

@@ -1,6 +1,6 @@
 """The mark `each_value_once`: the gate tries each value of each parameter, and other combinations are marked `soak`."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 import pytest
 
@@ -15,13 +15,18 @@ def values_of(case):
 
 
 def repetitions(cases):
-    """Return the cases that remain after choosing, again and again, the first with the most untried values."""
+    """Return the cases that remain after choosing some that try every value, each about equally often."""
+
+    def novelty(case):
+        counts = [tries[value] for value in values_of(case)]
+        return counts.count(0), -sum(counts)
+
     remaining = list(cases)
-    untried = set().union(*map(values_of, cases))
-    while untried:
-        chosen = max(remaining, key=lambda case: len(values_of(case) & untried))
+    tries = Counter({value: 0 for case in cases for value in values_of(case)})
+    while not all(tries.values()):
+        chosen = max(remaining, key=novelty)
         remaining.remove(chosen)
-        untried.difference_update(values_of(chosen))
+        tries.update(values_of(chosen))
     return remaining
 
 

@@ -72,7 +72,7 @@ def main(arguments=None):
     known = list(DIFFERENCES["releases"])
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("releases", nargs="*", metavar="RELEASE", help=f"default: {' '.join(known)}")
-    parser.add_argument("--short", action="store_true", help=f"only {LATEST}, and one case of each simulation test")
+    parser.add_argument("--short", action="store_true", help=f"only {LATEST}: its guides, and one case of each test")
     options = parser.parse_args(arguments)
     releases = options.releases or ([LATEST] if options.short else known)
     if unknown := [release for release in releases if release not in known]:

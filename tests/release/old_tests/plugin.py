@@ -33,7 +33,7 @@ sys.meta_path.insert(0, MovedModules())
 
 
 def pytest_addoption(parser):
-    parser.addoption("--first-cases", action="store_true", help="run only the first case of each simulation test")
+    parser.addoption("--first-cases", action="store_true", help="outside tests/docs, run one case of each test")
 
 
 @pytest.hookimpl(trylast=True)
@@ -43,7 +43,7 @@ def pytest_collection_modifyitems(config, items):
         return
     seen = set()
     for item in items:
-        if item.function in seen and item.nodeid.startswith("tests/simulation/"):
+        if item.function in seen and not item.nodeid.startswith("tests/docs/"):
             outcomes[item.nodeid] = None
         seen.add(item.function)
     items[:] = [item for item in items if item.nodeid not in outcomes]
