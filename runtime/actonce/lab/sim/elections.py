@@ -79,7 +79,9 @@ def guarded_kinds(cluster: Cluster) -> set[str]:
 
 def is_guarded(cluster: Cluster, task: str) -> bool:
     """Whether this task, or the task of this effect, needs grants."""
-    return task.partition("/")[0] in guarded_kinds(cluster)
+    kinds = guarded_kinds(cluster)
+    slot_prefixes = tuple(f"{kind}:" for kind in kinds if kind.startswith("cron:"))
+    return task.partition("/")[0] in kinds or task.startswith(slot_prefixes)
 
 
 def majorities(cluster: Cluster) -> dict[Register, set[Member]]:
