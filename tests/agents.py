@@ -1,11 +1,22 @@
-"""The factory of the tests' agents."""
+"""The factory of the tests' agents. tests/README.md describes its use."""
 
 from actonce import Agent
 
 README_MODES = {"guard": "majority", "replay": "exact", "on_doubt": "pause"}
 OLDER_MODES = {"guard": "available", "replay": "lenient", "on_doubt": None}
 
+# The plugin `modes.py` sets these two for each test.
+current_modes = dict(README_MODES)
+drawn_properties = {}
 
-def new_agent(name, **options):
-    """Return an agent that is guarded, exact and pausing, unless `options` names another mode."""
-    return Agent(name, **(README_MODES | options))
+
+def new_agent(name, *, guard=None, **options):
+    """Return an agent that is guarded, exact and pausing, unless the arguments or the running test name other modes."""
+    options["guard"] = guard or current_modes["guard"]
+    return Agent(name, **(current_modes | options))
+
+
+def with_drawn_properties(sink):
+    """Give a simulated sink the properties that the running test has drawn from its seed, if any, and return it."""
+    vars(sink).update(drawn_properties)
+    return sink

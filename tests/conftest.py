@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import app_digest, click_help, costs, forks, planting, sample, seeds, thinning, time_budget
+from tests import app_digest, click_help, costs, forks, modes, planting, sample, seeds, thinning, time_budget
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -41,6 +41,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(click_help)
     pluginmanager.register(costs)
     pluginmanager.register(forks)
+    pluginmanager.register(modes)
     pluginmanager.register(planting)
     pluginmanager.register(sample)
     pluginmanager.register(seeds)

@@ -1,0 +1,60 @@
+"""The marks `modes` and `draws_modes`, which choose the modes of `new_agent`. tests/README.md describes their use."""
+
+import math
+import random
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+from tests.agents import OLDER_MODES, current_modes, drawn_properties
+
+GUARDS = ("majority", "available")
+SINK_PROPERTIES = (
+    {"can_lookup": False, "dedupe_window_s": math.inf, "dedupe_concurrent": True},
+    {"can_lookup": True, "dedupe_window_s": math.inf},
+    {"can_lookup": True},
+    {"can_lookup": False, "dedupe_window_s": math.inf},
+)
+"""Each lets a replica settle a doubt without an operator."""
+OLDER_FILES = frozenset(Path(__file__).with_name("older_modes.txt").read_text().splitlines())
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "modes(guard, replay, on_doubt): the modes of the agents that this test makes")
+    config.addinivalue_line("markers", "draws_modes(but): the seed chooses the guard and the sink's properties")
+
+
+def draw(seed, subject, choices):
+    """Choose with a separate generator, so that the seed's other draws stay the same."""
+    return random.Random(f"{seed}/{subject}").choice(choices)
+
+
+def keeps_older_modes(item):
+    """Whether a case is a seed that `but` lists, or a slow, soak or seeded case of a file in `older_modes.txt`."""
+    if mark := item.get_closest_marker("draws_modes"):
+        return item.callspec.params["seed"] in mark.kwargs.get("but", ())
+    is_long = any(mark.name in ("slow", "soak", "seeds") for mark in item.iter_markers())
+    return is_long and item.nodeid.partition("::")[0] in OLDER_FILES
+
+
+def modes_of(item):
+    """Return the modes that a test names. Its own mark overrides that of its file."""
+    modes = {}
+    for mark in item.iter_markers("modes"):
+        modes = mark.kwargs | modes
+    return modes
+
+
+@pytest.fixture(autouse=True)
+def agent_modes(request):
+    item = request.node
+    modes = {}
+    properties = {}
+    if keeps_older_modes(item):
+        modes = OLDER_MODES
+    elif item.get_closest_marker("draws_modes"):
+        seed = item.callspec.params["seed"]
+        modes = {"guard": draw(seed, "guard", GUARDS)}
+        properties = draw(seed, "sink", SINK_PROPERTIES)
+    with patch.dict(current_modes, modes | modes_of(item)), patch.dict(drawn_properties, properties):
+        yield
