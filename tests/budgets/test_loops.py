@@ -4,13 +4,14 @@ import copy
 from functools import partial
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.budgets.growth import START, calls_of, calls_of_task, check_growth
 
-from actonce import Agent, Context
+from actonce import Context
 from actonce.testing import Harness
 
 TOOL_LOOP = "tool loop: Python calls"
-agent = Agent("worker")
+agent = new_agent("worker", **OLDER_MODES)
 
 
 async def model(messages):

@@ -4,9 +4,9 @@ import threading
 from unittest.mock import Mock
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import require
 
-from actonce import Agent
 from actonce.integrations.effects import effect
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,7 @@ def hooks_around(tool, run_agent):
 
     builder = StateGraph(MessagesState).add_node("tools", ToolNode([tool])).add_edge(START, "tools")
     graph = durable(builder.compile())
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     hooks = []
 
     @agent.around

@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab
 
-from actonce import Agent
 from actonce.core.settings import LAN
 
 SIGNING_SECRET = "c2lnbmluZw"
@@ -13,7 +13,7 @@ SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1)
 
 
 def make_agent():
-    agent = Agent("fuzz")
+    agent = new_agent("fuzz", **OLDER_MODES)
 
     @agent.task("echo")
     async def echo(ctx, payload):

@@ -3,6 +3,8 @@
 import itertools
 from collections import Counter
 
+from tests.agents import OLDER_MODES, new_agent
+
 import actonce
 from actonce.testing import Harness
 
@@ -21,7 +23,7 @@ def clock():
 
 
 def agent_of(handler, *, retries=0):
-    agent = actonce.Agent("app", sinks={"room": actonce.CallableSink(print)})
+    agent = new_agent("app", sinks={"room": actonce.CallableSink(print)}, **OLDER_MODES)
     agent.task("turn", retries=retries)(handler)
     return agent
 

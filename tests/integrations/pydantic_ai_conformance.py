@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 import pytest
 from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun
+from tests.agents import OLDER_MODES, new_agent
 from tests.integrations.model_server import WAIT_S
 
 import actonce
@@ -39,7 +40,7 @@ class Engine:
         self.jobs = {}
 
     async def start(self, name):
-        agent = actonce.Agent("conformance")
+        agent = new_agent("conformance", **OLDER_MODES)
 
         @agent.task("run", retries=0)
         async def run(ctx, key):

@@ -4,12 +4,13 @@ import subprocess
 from functools import partial
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.integrations.node_pages import find_node, run_script
 from tests.integrations.test_reopened_chats import act
 from tests.simulation.chats.cafe import OPTIONS
 from tests.simulation.chats.ui_pages import screen
 
-from actonce import Agent, Replica
+from actonce import Replica
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 ASKED = "They want tea. | output-error | Try the other shop. | approval-requested | Buy tea?"
@@ -31,7 +32,7 @@ async def reply(ctx, message):
 
 @pytest.fixture
 async def address(tmp_path):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     agent.task("reply")(reply)
     agent.chat("reply", show_reasoning=True, **OPTIONS)
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:

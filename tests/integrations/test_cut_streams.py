@@ -7,11 +7,11 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import pytest
+from tests.agents import new_agent
 from tests.integrations.anthropic_server import anthropic_server
 from tests.integrations.model_server import NO_TELEMETRY
 from tests.marks import require
 
-from actonce import Agent
 from actonce.integrations.metering import WholeStreams
 from actonce.testing import Harness
 
@@ -171,7 +171,7 @@ ADAPTERS = [on_langgraph, on_sync_langgraph, on_openai_agents, on_pydantic_ai]
 
 
 def answers(handler, count=1):
-    agent = Agent("assistant", replay="exact", on_doubt="pause")
+    agent = new_agent("assistant", replay="exact", on_doubt="pause", guard="available")
     agent.task("reply", retries=0, retry_for="1h")(handler)
     with Harness(agent) as bot:
         turns = [bot.submit("reply", "What do I owe?") for _ in range(count)]

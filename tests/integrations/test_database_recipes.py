@@ -7,13 +7,14 @@ import socket
 import tempfile
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.postgres import postgres, restart
 from tests.marks import others_soak, require
 from tests.processes import WAIT_S, Replicas
 from tests.release.program import CURRENT
 
-from actonce import Agent, Client, TaskFailed
+from actonce import Client, TaskFailed
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 
@@ -159,7 +160,7 @@ def test_the_guides_order_is_written_once_in_a_strict_harness(run_agent, tmp_pat
 
     engine = create_engine(f"sqlite:///{tmp_path}/shop.db")
     Order.metadata.create_all(engine)
-    guide = {"agent": Agent("shop"), "engine": engine, "Order": Order}
+    guide = {"agent": new_agent("shop", **OLDER_MODES), "engine": engine, "Order": Order}
     for _, code in blocks(DOCS / "howto" / "hooks.md"):
         if "@transaction" in code and "django" not in code:
             exec(code, guide)

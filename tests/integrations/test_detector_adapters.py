@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from typing import TypedDict
 
 import pytest
+from tests.agents import new_agent
 from tests.integrations.state_apps import OpenAI, Pydantic, state
 from tests.marks import require
 
-from actonce import Agent
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -31,7 +31,7 @@ async def approve(*calls):
 
 
 def strictly(job):
-    agent = Agent("shop", replay="exact")
+    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
     agent.task("job", retries=0, conversation=lambda payload: "ada")(job)
     with Harness(agent, strict=True) as bot:
         return bot.submit("job").result(within="1d")

@@ -3,6 +3,7 @@
 import itertools
 
 import pytest
+from tests.agents import new_agent
 from tests.marks import require
 
 import actonce
@@ -121,7 +122,7 @@ def done_by(framework):
 
 def run(framework, code, crash_at=None):
     shop = Shop(code)
-    agent = actonce.Agent("shop", replay="exact")
+    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
     agent.task("turn", retries=0)(getattr(shop, framework)())
     with Harness(agent) as bot:
         if crash_at:

@@ -5,9 +5,9 @@ import threading
 from contextvars import ContextVar
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import require
 
-from actonce import Agent
 from actonce.integrations.effects import effect
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("is_async", [True, False], ids=["async", "sync"])]
@@ -18,7 +18,7 @@ inside = ContextVar("inside")
 @pytest.fixture
 def app():
     """An agent with a hook, three tools, and the innermost call that each finds around itself in its thread."""
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     seen = {}
 
     @agent.around

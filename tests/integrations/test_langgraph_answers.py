@@ -10,6 +10,7 @@ from decimal import Decimal
 from types import SimpleNamespace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
 pytest.importorskip("langgraph")
 
@@ -23,7 +24,7 @@ from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, RetryPolicy, Send, interrupt
 from pydantic import BaseModel
 
-from actonce import Agent, TaskFailed
+from actonce import TaskFailed
 from actonce.integrations.langgraph import checkpointer, durable, effect, shown
 from actonce.integrations.langgraph.shown import is_as_shown
 
@@ -69,7 +70,7 @@ class Shop:
 
     def start(self, graph, *, waits=True, first="hi", **options):
         graph = durable(graph)
-        agent = Agent("shop")
+        agent = new_agent("shop", **OLDER_MODES)
         self.waits = waits
         self.values = [{"messages": [first]}]
 
@@ -237,7 +238,7 @@ def test_an_update_of_the_state_explains_only_its_own_values(shop, run_agent, ed
         lambda: graph.update_state(None, {"messages": [edit]}),
         lambda: graph.invoke(Command(resume=True)),
     ]
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     agent.task("chat", retries=0)(lambda ctx, index: bool(turns[index]()))
     bot = run_agent(agent)
     for index in range(3):

@@ -5,6 +5,7 @@ import threading
 from typing import Annotated, TypedDict
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
 pytest.importorskip("langgraph")
 
@@ -15,7 +16,7 @@ from langgraph.types import interrupt
 from tests.nats_cluster import WAIT_S
 from tests.real_cells import RealCells, moving
 
-from actonce import Agent, TaskFailed
+from actonce import TaskFailed
 from actonce.integrations.langgraph import durable
 from actonce.integrations.langgraph.session import marker_name
 from actonce.model.home_only import IMPORT_MARKERS
@@ -40,7 +41,7 @@ def test_an_approval_is_given_after_a_split(tmp_path):
     plain.invoke({"said": ["hello"]}, {"configurable": {"thread_id": "old"}})
 
     def bot(_):
-        agent = Agent("bot")
+        agent = new_agent("bot", **OLDER_MODES)
         graph = durable(plain)
 
         @agent.task("chat")

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
 pytest.importorskip("langchain")
 
@@ -23,7 +24,6 @@ from langgraph.types import interrupt
 from tests.integrations.crashes import approver
 from tests.integrations.langgraph_apps import ACTIONS, Script, crash_everywhere, history, turn
 
-from actonce import Agent
 from actonce.integrations.langgraph import durable, effect, mutations
 from actonce.testing import Harness
 
@@ -272,7 +272,7 @@ PANEL = {}
 
 def test_an_exact_agent_keeps_changes_to_a_part_of_the_context_that_a_global_dict_holds_too():
     graph = durable(chain(lambda state: get_runtime().context.items[0].items.append("tea")).compile())
-    agent = Agent("shop", replay="exact")
+    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
 
     @agent.task("job", conversation=lambda payload: "ada")
     async def job(ctx, payload):
@@ -298,7 +298,7 @@ def test_an_effect_returns_the_content_and_the_artifact_of_its_tool(crash):
         return "written", {"bytes": 5}
 
     graph = durable(chain(ToolNode([write])).compile())
-    agent = Agent("files")
+    agent = new_agent("files", **OLDER_MODES)
 
     @agent.task("write", conversation=lambda path: path)
     async def write_file(ctx, path: str) -> list:

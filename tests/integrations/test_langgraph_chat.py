@@ -4,6 +4,7 @@ import contextlib
 import json
 
 import pytest
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
@@ -13,7 +14,7 @@ from langgraph.types import interrupt
 from pydantic import BaseModel
 from tests.integrations.langgraph_apps import Script
 
-from actonce import Agent, TaskFailed
+from actonce import TaskFailed
 from actonce.integrations.langgraph import durable
 from actonce.testing import Harness
 
@@ -40,7 +41,7 @@ def inbox(*allowed):
 @contextlib.contextmanager
 def chat_with(graph, *, is_sync=False, approve=True):
     graph = durable(graph, stream=True, approve=approve)
-    agent = Agent("shop", guard="majority", replay="exact")
+    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
     agent.chat("reply", history="client")
 
     async def reply(ctx, message):

@@ -7,6 +7,7 @@ import itertools
 from collections import Counter, defaultdict
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import others_soak
 
 pytest.importorskip("langgraph")
@@ -20,7 +21,7 @@ from langgraph.func import entrypoint, task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 
-from actonce import Agent, TaskFailed, current_context
+from actonce import TaskFailed, current_context
 from actonce.integrations.langgraph import durable
 from actonce.testing import Harness
 
@@ -169,7 +170,7 @@ async def abatch(graph):
 
 
 def agent_for(way, graph):
-    agent = Agent("ways")
+    agent = new_agent("ways", **OLDER_MODES)
 
     async def run(ctx, _):
         return await way(graph)
@@ -236,7 +237,7 @@ def test_an_unsupported_way_raises(way, message):
 def test_a_log_stream_works_until_it_would_be_continued(way, caplog):
     builder = StateGraph(MessagesState).add_node("model", lambda _: {"messages": [("ai", "hello")]})
     graph = durable(builder.add_edge(START, "model").compile())
-    agent = Agent("logs")
+    agent = new_agent("logs", **OLDER_MODES)
 
     @agent.task("turn", retries=0)
     async def turn(ctx, _):

@@ -1,12 +1,12 @@
 """An erasure reaches the cache of LangGraph threads."""
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
 pytest.importorskip("langgraph")
 
 from langgraph.graph import START, MessagesState, StateGraph
 
-from actonce import Agent
 from actonce.integrations.langgraph import durable, history
 from actonce.testing import Harness
 
@@ -18,7 +18,7 @@ def test_an_erased_thread_leaves_the_cache():
         return {"messages": [("ai", "noted")]}
 
     graph = durable(StateGraph(MessagesState).add_node(think).add_edge(START, "think").compile())
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("chat")
     async def chat(ctx, text):

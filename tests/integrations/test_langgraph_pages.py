@@ -1,6 +1,7 @@
 """A page on a guarded, exact agent with `history="client"`: it edits, regenerates and approves, live and reopened."""
 
 import pytest
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 pytest.importorskip("langchain")
@@ -15,7 +16,6 @@ from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
 from tests.simulation.chats.ui_pages import Page, reopen, screen, without_metadata
 
-from actonce import Agent
 from actonce.integrations.langgraph import durable
 
 pytestmark = pytest.mark.slow
@@ -48,7 +48,7 @@ async def buy(item: str) -> str:
 async def open_page():
     """The handler is the guide's."""
     (code,) = [code for _, code in blocks(DOCS / "howto" / "langgraph.md") if "pass_turn_ids" in code]
-    agent = Agent("shop", guard="majority", replay="exact")
+    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
     graph = durable(create_agent(Clerk(lines=[]), [buy]), stream=True, approve=True)
     exec(code.replace('"editable"', '"reply"'), {"agent": agent, "graph": graph})
     lab = Lab(agent, "abc", SETTINGS, roster=tuple("abc"))

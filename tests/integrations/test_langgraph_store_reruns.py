@@ -4,13 +4,14 @@ import asyncio
 from typing import TypedDict
 
 import pytest
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
 from langgraph.graph import START, StateGraph
 from tests.marks import others_soak
 
-from actonce import Agent, Step, current_context
+from actonce import Step, current_context
 from actonce.integrations.langgraph import Store, durable
 
 pytestmark = pytest.mark.slow
@@ -65,7 +66,7 @@ def make_agent(layout, read, remove, replay):
 
     nodes = [load, summarise, tidy] if layout == "three nodes" else [whole]
     graph = durable(StateGraph(State).add_sequence(nodes).add_edge(START, nodes[0].__name__).compile())
-    agent = Agent("notes", replay=replay)
+    agent = new_agent("notes", replay=replay, guard="available", on_doubt=None)
 
     @agent.task("digest")
     async def digest(ctx, _):

@@ -3,6 +3,7 @@
 from collections import Counter
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
 pytest.importorskip("langgraph")
 
@@ -13,7 +14,6 @@ from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, RetryPolicy, interrupt
 from tests.integrations.langgraph_apps import Script
 
-from actonce import Agent
 from actonce.integrations.langgraph import durable
 from actonce.testing import Harness
 
@@ -42,7 +42,7 @@ def graph_of(tools, calls, **node_options):
 def events_of(graph, *, crash_at=None, answer=True, **options):
     """The values of a turn's events without its deltas, and its crash points."""
     graph = durable(graph, **{"stream": True, "approve": True, **options})
-    agent = Agent("shop", guard="majority", replay="exact")
+    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
 
     @agent.task("chat", retries=0)
     async def chat(ctx, _):
@@ -122,7 +122,7 @@ def test_a_failure_that_a_retry_repairs_is_not_shown():
 
 def test_a_failure_that_ends_the_graph_is_shown():
     graph = durable(graph_of(ToolNode([find]), [("find", {"order": 8})]), stream=True)
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
 
     @agent.task("chat")
     async def chat(ctx, _):

@@ -3,12 +3,15 @@
 import asyncio
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import others_soak, require
 from tests.runtime.harness import run
 from tests.simulation.guards.storm import Storm
 
-from actonce import Agent, current_context
+from actonce import current_context
 from actonce.lab.sim.feed import FeedSink
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 
 async def pay(number: int) -> str:
@@ -71,7 +74,7 @@ def pydantic_ai():
 
 async def miscounted_in_a_storm(framework, guard, seed, **options):
     def make(world, feed):
-        agent = Agent("desk", guard=guard, replay="exact")
+        agent = new_agent("desk", guard=guard, replay="exact", on_doubt=None)
         agent.sink("bank", FeedSink(feed, world))
         answer = framework()
 

@@ -1,9 +1,10 @@
 """A reminder runs the agent of a turn that waits for an approval, with the same history."""
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import require
 
-from actonce import Agent, Effect, FileSink, current_context
+from actonce import Effect, FileSink, current_context
 
 pytestmark = pytest.mark.slow
 
@@ -97,7 +98,7 @@ def test_the_history_keeps_both(framework, reminder, is_on_time, history, run_ag
         return "paid"
 
     run = framework(model, pay)
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     agent.sink("room", FileSink(tmp_path / "room.jsonl"))
 
     @agent.task("chat", conversation=lambda text: "ada", retries=0)

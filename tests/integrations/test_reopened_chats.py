@@ -8,10 +8,11 @@ from functools import partial
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.integrations.node_pages import find_node, run_script
 from tests.simulation.chats.ui_pages import screen, without_metadata
 
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.server.http.chats.ai_sdk_parts import ENDED_AFTER_ACTION
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio, pytest.mark.parametrize("history", ["agent", "client"])]
@@ -54,7 +55,7 @@ class Shop:
 @asynccontextmanager
 async def open_shop(folder, history):
     shop = Shop()
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     agent.task("reply", retries=0)(shop.reply)
     agent.chat("reply", history=history)
     async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as shop.replica:

@@ -5,10 +5,11 @@ import json
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.integrations.node_pages import find_node, run_script
 from tests.marks import require
 
-from actonce import Agent, Replica
+from actonce import Replica
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 
@@ -23,7 +24,7 @@ async def test_each_client_begins_chats_of_its_own_and_finds_them_in_the_list(tm
     node = find_node()
     openai = require("openai")
     require("ag_ui")
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     agent.task("reply")(reply)
     agent.chat("reply")
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", secret=b"s" * 64, new=True) as replica:

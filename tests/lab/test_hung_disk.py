@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import anyio
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import LAN, Agent, Replica
+from actonce import LAN, Replica
 from actonce.storage.blobs.store import FileBlobStore
 from actonce.storage.sqlite.store import Store
 
@@ -36,7 +37,7 @@ async def test_a_hung_disk_is_reported_until_it_answers(part, method, words, tmp
     answers.set()
     write = getattr(part, method)
     monkeypatch.setattr(part, method, lambda *args, **options: answers.wait() and write(*args, **options))
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.task("size")(lambda ctx, payload: len(payload))
     settings = replace(LAN, disk_stall_s=1.0, submit_timeout_s=120.0)
 

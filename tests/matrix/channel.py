@@ -4,7 +4,9 @@ import asyncio
 import contextlib
 from urllib.parse import quote
 
-from actonce import Agent, Replica
+from tests.agents import OLDER_MODES, new_agent
+
+from actonce import Replica
 from actonce.channels import Message
 from actonce.channels.matrix import Matrix
 
@@ -12,7 +14,7 @@ WAIT_S = 90
 
 
 def make_agent(account, allow):
-    agent = Agent("channel")
+    agent = new_agent("channel", **OLDER_MODES)
     matrix = Matrix(agent, account.url, account.token, allow=allow)
 
     @matrix.on_message

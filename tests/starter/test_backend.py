@@ -2,8 +2,9 @@
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Replica
+from actonce import Replica
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -12,7 +13,7 @@ SECRET = b"a-secret-that-is-only-for-this-test"
 
 @pytest.fixture
 async def replica(tmp_path):
-    agent = Agent("assistant")
+    agent = new_agent("assistant", **OLDER_MODES)
     agent.chat("reply")
     agent.task("reply")(lambda ctx, message: message["user"])
     async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True, secret=SECRET) as replica:

@@ -7,11 +7,12 @@ from operator import delitem
 from pathlib import Path
 
 import pytest
+from tests.agents import new_agent
 from tests.marks import require
 from tests.starter.chatting import Chat, events_of
 from tests.starter.provider import call
 
-from actonce import Agent, Effect, FileSink, Replica, Step, TaskFailed, WrongState
+from actonce import Effect, FileSink, Replica, Step, TaskFailed, WrongState
 from actonce.engine.dry_run.findings import Verdict
 from actonce.features.memory.transaction import Transaction
 from actonce.features.steps.attempt import Replay
@@ -26,7 +27,7 @@ def make_agent(*tools, beside=None):
     require("openai")
     from actonce.loop import approve, run_turn
 
-    agent = Agent("loop", replay="exact", on_doubt="pause")
+    agent = new_agent("loop", replay="exact", on_doubt="pause", guard="available")
     agent.chat("reply")
     agent.sink("out", FileSink("unused"))
     agent.task("child")(lambda ctx, payload: payload)

@@ -4,15 +4,16 @@ from contextlib import suppress
 
 import anyio
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 from tests.starter.chatting import Chat
 from tests.starter.provider import Refusal, Stream, call
 from tests.starter.users import say_as_users
 
-from actonce import Agent, ConfigError, Context, QuotaError
+from actonce import ConfigError, Context, QuotaError
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
 
 LIMIT = 12
 LOST_AFTER_S = 15
@@ -66,7 +67,7 @@ class Site(Lab):
     """Three replicas with the project's limit. A task makes calls until one is refused."""
 
     def __init__(self, limit):
-        agent = Agent("assistant", guard="majority")
+        agent = new_agent("assistant", guard="majority", replay="lenient", on_doubt=None)
         limit.declare_limit(agent)
         super().__init__(agent, "abc", roster=tuple("abc"))
         self.calls = 0

@@ -7,6 +7,7 @@ function from the user's text to the answer, which takes an approver as `approve
 import json
 from dataclasses import dataclass, field
 
+from tests.agents import new_agent
 from tests.marks import require
 
 import actonce
@@ -148,7 +149,7 @@ FRAMEWORKS = [langgraph, openai_agents, pydantic_ai]
 
 
 def strict_agent(handler, **options):
-    agent = actonce.Agent("shop", guard="majority", replay="exact")
+    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
     agent.task("reply", conversation=lambda message: message["chat"], **options)(handler)
     return agent
 

@@ -7,6 +7,7 @@ import asyncio
 import json
 from contextlib import suppress
 
+from tests.agents import new_agent
 from tests.marks import require
 from tests.runtime.harness import Lab
 from tests.simulation.chats.chatting import SETTINGS, User
@@ -184,7 +185,7 @@ class Desk:
                 finally:
                     failing.cancel()
 
-        agent = actonce.Agent("desk", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("desk", guard="majority", replay="exact", on_doubt="pause")
         agent.task("reply", conversation=lambda message: message["chat"], retries=0, on_changed="adapt")(reply)
         history = {"history": "client", "pass_turn_ids": True} if self.loop is own_loop else {}
         agent.chat("reply", interrupt_approvals=True, **history)

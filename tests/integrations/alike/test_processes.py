@@ -4,6 +4,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from tests.agents import new_agent
 from tests.integrations.alike.frameworks import FRAMEWORKS, pydantic_ai
 from tests.integrations.alike.handlers import insisting
 from tests.integrations.boundaries import Mesh
@@ -40,7 +41,7 @@ async def test_a_sync_tool_that_a_timeout_has_left_running_is_not_called_again(t
         may_end.wait(WAIT_S)
         return "charged"
 
-    agent = actonce.Agent("shop", replay="exact")
+    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
 
     @agent.task("reply", retries=0)
     async def reply(ctx, payload):

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import product
 
 import pytest
+from tests.agents import new_agent
 from tests.docs.examples import start
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, pydantic_ai
 from tests.integrations.doubts import assistants
@@ -36,7 +37,7 @@ def harness(answer, *, on_doubt="pause", retries=0, is_sync=False):
     async def reply(ctx, text):
         return await answer(text)
 
-    agent = actonce.Agent("shop", replay="exact", on_doubt=on_doubt)
+    agent = new_agent("shop", replay="exact", on_doubt=on_doubt, guard="available")
     handler = (lambda ctx, text: asyncio.run(answer(text))) if is_sync else reply
     agent.task("reply", conversation=lambda text: "ada", retries=retries)(handler)
     return Harness(agent)
@@ -132,7 +133,7 @@ async def test_a_timeout_that_abandons_the_thread_of_a_sync_tool_repeats_nothing
         threading.Event().wait(4)  # outlasts the timeout
 
     answer = build(Shop(place, lookup=lambda key: key in orders and "found"), timeout=1.5)
-    agent = actonce.Agent("shop", replay="exact", on_doubt="pause")
+    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
 
     @agent.task("reply", conversation=lambda text: "ada", retries=0)
     async def reply(ctx, text):

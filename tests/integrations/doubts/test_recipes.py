@@ -4,11 +4,12 @@ import contextlib
 import runpy
 
 import pytest
+from tests.agents import new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.doubts.services import FAULTS
 from tests.marks import others_soak
 
-from actonce import Agent, Effect, TaskFailed, idempotency_key
+from actonce import Effect, TaskFailed, idempotency_key
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -75,7 +76,7 @@ def test_a_mail_in_doubt_waits_for_an_operator(client, monkeypatch, tmp_path):
 @using("stripe")
 @pytest.mark.parametrize("point", ["during effect charge", "before return"])
 def test_a_stripe_object_keeps_its_fields_but_not_its_api_key(client, point):
-    agent = Agent("shop", replay="exact", on_doubt="pause")
+    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
     intents = client.connect().v1.payment_intents
 
     def charge():

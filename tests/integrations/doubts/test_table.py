@@ -5,10 +5,11 @@ import inspect
 import itertools
 
 import pytest
+from tests.agents import new_agent
 from tests.integrations.doubts.clients import CLIENTS
 from tests.integrations.doubts.services import FAULTS
 
-from actonce import Agent, Effect, idempotency_key
+from actonce import Effect, idempotency_key
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -59,7 +60,7 @@ def rows():
 
 
 def shop(client, shape, *, has_lookup, pauses=True):
-    agent = Agent("shop", replay="exact", **({"on_doubt": "pause"} if pauses else {}))
+    agent = new_agent("shop", replay="exact", guard="available", on_doubt="pause" if pauses else None)
     effect = Effect("order", lookup=client.lookup if has_lookup else None, refusals=client.refusals, short_key=True)
 
     def place():

@@ -7,8 +7,9 @@ import threading
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Replica, SyncClient
+from actonce import Replica, SyncClient
 from actonce.channels import Message
 
 
@@ -29,7 +30,7 @@ def only(*names):
 
 
 def echo(server, **options):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     channel = server.declare(agent, **options)
 
     @channel.on_message

@@ -3,10 +3,10 @@
 import itertools
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.real_cells import RealCells, moving
 from tests.runtime.channels.bots import ask
 
-from actonce import Agent
 from actonce.channels import Message, typed_answers
 from actonce.channels.clicks import Refusal
 from actonce.core.cells import slot_of
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 
 def shop(server):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     channel = server.declare(agent)
 
     @channel.on_message(interrupt="stop", merge=0.01)

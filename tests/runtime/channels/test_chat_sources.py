@@ -4,9 +4,10 @@ import asyncio
 import logging
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.channels.bots import ask, echo, only, running, said
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.channels import Message
 from actonce.lab.sim.batch import Order, scenario
 from actonce.lab.sim.run import run_seed
@@ -29,7 +30,7 @@ def test_people_are_answered_once_and_bots_never_and_no_token_is_logged(server, 
 
 
 def test_a_sync_handler_without_types_gets_a_long_reply_split(server, tmp_path):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     channel = server.declare(agent)
     words = [f"w{number}&*" for number in range(1000)]
 
@@ -46,7 +47,7 @@ def test_a_sync_handler_without_types_gets_a_long_reply_split(server, tmp_path):
 
 @only("discord")
 def test_a_sync_handler_waits_for_a_limit_before_its_intent(server, tmp_path):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     channel = server.declare(agent)
     server.limit_headers = {"X-RateLimit-Remaining": "0", "X-RateLimit-Reset-After": "0.5"}
     publish = channel.sink.publish
@@ -126,7 +127,7 @@ def test_slack_order_holds_beside_the_connection_of_a_frozen_replica(server, tmp
 
 @only("slack")
 def test_slack_needs_an_app_token_only_to_receive(server):
-    channel = server.declare(Agent("bot"), app_token=None)
+    channel = server.declare(new_agent("bot", **OLDER_MODES), app_token=None)
     with pytest.raises(ConfigError, match="app_token"):
         channel.on_message(lambda ctx, message: None)
 

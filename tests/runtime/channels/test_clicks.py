@@ -5,9 +5,10 @@ import contextlib
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.channels.bots import ask, only, running
 
-from actonce import Agent, TaskFailed, WaitTimeout
+from actonce import TaskFailed, WaitTimeout
 from actonce.channels import Message
 from actonce.channels.clicks import Clicks
 from actonce.core.settings import EAGER_ARCHIVE
@@ -27,7 +28,7 @@ def patient_discord(server, monkeypatch):
 
 
 def desk(server, **options):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     channel = server.declare(agent, **options)
 
     @channel.on_message(interrupt="stop")

@@ -6,10 +6,11 @@ from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.channels.bots import Operator
 from tests.runtime.channels.scripted import http, scripted
 
-from actonce import Agent, ConfigError, Replica
+from actonce import ConfigError, Replica
 from actonce.channels import AttachmentError, File, Message
 from actonce.errors import PayloadTooLarge, SinkRefused
 from actonce.matrix import Matrix
@@ -91,7 +92,7 @@ async def echo(matrix, ctx, message):
 @asynccontextmanager
 async def running(server, handle=echo, **options):
     async with scripted(server) as at:
-        agent = Agent("bot")
+        agent = new_agent("bot", **OLDER_MODES)
         matrix = Matrix(agent, at.url, TOKEN, **options)
 
         @matrix.on_message(retention="2h", interrupt="stop")
@@ -106,7 +107,10 @@ async def running(server, handle=echo, **options):
 
 @asynccontextmanager
 async def sink_at(answer, **options):
-    async with scripted(answer) as at, aclosing(Matrix(Agent("bot"), at.url, TOKEN, **options).sink) as sink:
+    async with (
+        scripted(answer) as at,
+        aclosing(Matrix(new_agent("bot", **OLDER_MODES), at.url, TOKEN, **options).sink) as sink,
+    ):
         yield sink
 
 
@@ -300,7 +304,7 @@ async def test_a_refusal_leaves_no_doubt_and_shows_no_token(body, status, is_per
 
 def test_what_cannot_work_is_refused():
     url = "http://127.0.0.1:1"
-    matrix = Matrix(Agent("bot"), url, TOKEN)
+    matrix = Matrix(new_agent("bot", **OLDER_MODES), url, TOKEN)
     for method in (matrix.ask, matrix.approver):
         with pytest.raises(ConfigError, match="next_message"):
             method(None, ROOM)
@@ -308,7 +312,7 @@ def test_what_cannot_work_is_refused():
         matrix.send(None, ROOM, "<b>a</b>" * 4000, markup=True)
     for allow in ("@alice", "#room:here", f"{ALICE},{ME}"):
         with pytest.raises(ConfigError, match="not an id"):
-            Matrix(Agent("bot"), url, TOKEN, allow=allow)
+            Matrix(new_agent("bot", **OLDER_MODES), url, TOKEN, allow=allow)
     with pytest.raises(ConfigError, match="homeserver") as swapped:
-        Matrix(Agent("bot"), TOKEN, url)
+        Matrix(new_agent("bot", **OLDER_MODES), TOKEN, url)
     assert TOKEN not in str(swapped.value)

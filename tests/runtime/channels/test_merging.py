@@ -3,8 +3,9 @@
 from functools import partial
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, ConfigError
+from actonce import CallableSink, ConfigError
 from actonce.channels.channel import Channel
 from actonce.channels.messages import Message
 
@@ -18,7 +19,7 @@ class Quiet(Channel):
 
 
 def bot(handler, **options):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     Quiet(agent, name="chat", sink=CallableSink(print)).on_message(**options)(handler)
     return agent
 

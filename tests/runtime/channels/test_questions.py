@@ -4,8 +4,9 @@ import asyncio
 import itertools
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Step, TaskFailed
+from actonce import Step, TaskFailed
 from actonce.channels import Channel, Message
 from actonce.channels.api import Api
 from actonce.channels.sink import ChatSink
@@ -30,7 +31,7 @@ class Chat(Channel):
 
 
 def bot(body):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     api = Api("http://127.0.0.1:9", service="chat", tokens=[], timeout_s=1, proxy=None, keeps=False)
     channel = Chat(agent, name="chat", sink=Sink(api))
 

@@ -4,9 +4,9 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.channels.bots import ask, only, running
 
-from actonce import Agent
 from actonce.channels import Message, typed_answers
 from actonce.channels.typed_answers import USE_BUTTONS
 from actonce.core.settings import EAGER_ARCHIVE, Settings
@@ -21,7 +21,7 @@ def quick_readers(monkeypatch):
 
 
 def shop(server):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     channel = server.declare(agent)
 
     @channel.on_message(interrupt="stop")

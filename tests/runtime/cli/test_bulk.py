@@ -5,10 +5,11 @@ import shlex
 
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.real_cells import SECRET, RealCells
 from tests.runtime.client.scripted import Scripted, reply
 
-from actonce import Agent, NonRetryable, SyncClient, TaskFailed
+from actonce import NonRetryable, SyncClient, TaskFailed
 from actonce.cli import show
 from actonce.cli.main import commands
 
@@ -16,7 +17,7 @@ COMMANDS = ("dead retry", "dead drop", "cancel")
 
 
 def make_agent(_):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
 
     @agent.task("ship")
     async def ship(ctx, payload):

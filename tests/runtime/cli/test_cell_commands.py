@@ -8,10 +8,11 @@ import anyio
 import pytest
 from click.testing import CliRunner
 from msgspec import msgpack
+from tests.agents import OLDER_MODES, new_agent
 from tests.processes import Process
 from tests.real_cells import SECRET, RealCells, moving
 
-from actonce import Agent, Effect, NonRetryable, SinkUnknown
+from actonce import Effect, NonRetryable, SinkUnknown
 from actonce.cli import splitting
 from actonce.cli.client import Client, Refused
 from actonce.cli.main import commands
@@ -30,7 +31,7 @@ STAYS = next(key for key in "abcdefgh" if slot_of(key) < 120)
 
 
 def make_agent(_):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
 
     @agent.task("ship")
     async def ship(ctx, payload):

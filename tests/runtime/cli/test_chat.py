@@ -8,14 +8,15 @@ import threading
 import pytest
 from anyio.from_thread import start_blocking_portal
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.processes import WAIT_S, Terminal
 
-from actonce import Agent, Replica, SyncClient
+from actonce import Replica, SyncClient
 from actonce.cli.chat_screen import AnswerPrinter
 from actonce.cli.main import commands
 from actonce.lab.processes import free_port
 
-agent = Agent("kevin")
+agent = new_agent("kevin", **OLDER_MODES)
 agent.chat("reply")
 draft_seen = threading.Event()
 

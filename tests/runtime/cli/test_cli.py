@@ -14,6 +14,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 from rich.console import Console
+from tests.agents import OLDER_MODES, new_agent
 
 from actonce import Agent, CallableSink, Context, Replica
 from actonce.cli.main import commands
@@ -127,7 +128,7 @@ class Asked:
 
 
 def make_agent() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("echo")
     async def echo(ctx: Context, value: Any) -> Any:

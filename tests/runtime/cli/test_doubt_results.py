@@ -3,9 +3,10 @@
 import anyio
 import pytest
 from click.testing import CliRunner
+from tests.agents import new_agent
 from tests.runtime.cli.test_cli import WAIT_S, Asked
 
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.cli.main import commands
 
 
@@ -24,7 +25,7 @@ def test_a_wrong_result_is_a_usage_error(arguments, message):
 
 @pytest.mark.anyio
 async def test_an_operator_reads_the_error_as_text_and_gives_a_result(tmp_path, monkeypatch):
-    agent = Agent("shop", replay="exact", on_doubt="pause")
+    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
 
     async def charge(euros):
         raise TimeoutError("[red]no\x1b[2J\tanswer\n")

@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 
 from actonce.cli import run as run_module
 from actonce.cli.environment import IGNORE
@@ -14,7 +15,6 @@ from actonce.core.errors import ConfigError
 from actonce.core.lock_address import parse_lock_url
 from actonce.core.settings import WAN
 from actonce.lab.mesh import Replica
-from actonce.model.agent import Agent
 from actonce_transports.nats_address import parse_nats_url
 
 
@@ -23,7 +23,7 @@ def options_of(monkeypatch, tmp_path):
     """Runs the command up to the point at which it would make the replica, and returns its keywords."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "here")
-    monkeypatch.setattr(run_module, "load_agent", lambda target: Agent(target))
+    monkeypatch.setattr(run_module, "load_agent", lambda target: new_agent(target, **OLDER_MODES))
     given = {}
 
     def record(agent, **options):

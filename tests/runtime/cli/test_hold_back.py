@@ -10,9 +10,10 @@ from types import SimpleNamespace
 import anyio
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.processes import WAIT_S
 
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.cli.main import commands
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -26,7 +27,7 @@ async def actonce(*arguments, stdin=None):
 
 @pytest.fixture
 def agent(tmp_path, monkeypatch):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("ask")
     async def ask(ctx, patience):

@@ -10,9 +10,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.sdk.trace import TracerProvider
+from tests.agents import OLDER_MODES, new_agent
 from tests.processes import SOURCES, replica_of
 
-from actonce import Agent, Replica, SyncClient
+from actonce import Replica, SyncClient
 from actonce.cli.telemetry import exporter_names, exporting_spans
 
 WAIT_S = 120
@@ -149,7 +150,7 @@ def test_the_trace_of_a_client_survives_a_kill(receiver, tmp_path, monkeypatch):
 
 @pytest.mark.anyio
 async def test_an_embedded_replica_stores_the_current_span(tmp_path):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("reply")
     async def reply(ctx, payload):

@@ -14,9 +14,10 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.agents import OLDER_MODES, new_agent
 
 import actonce.cli
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.cli import terminal
 from actonce.cli.screen import make_screen
 from actonce.core.controls import escape_controls
@@ -117,7 +118,7 @@ def test_kept_colours_let_nothing_else_through(monkeypatch):
 
 
 def test_the_logs_of_an_embedded_replica(tmp_path, caplog):
-    Replica(Agent("pond"), name="a", data=tmp_path)
+    Replica(new_agent("pond", **OLDER_MODES), name="a", data=tmp_path)
     log = logging.getLogger("actonce.sources")
     log.warning("plain %s", "text")
     log.warning("quoted %s", HOSTILE, exc_info=ValueError(HOSTILE))

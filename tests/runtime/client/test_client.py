@@ -16,10 +16,11 @@ from uuid import UUID
 
 import anyio.to_thread
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.processes import SOURCES
 
 import actonce
-from actonce import Agent, Client, ClientHandle, Replica, SyncClient, SyncClientHandle
+from actonce import Client, ClientHandle, Replica, SyncClient, SyncClientHandle
 from actonce.client import network, router
 
 pytestmark = pytest.mark.anyio
@@ -28,7 +29,7 @@ SECRET = b"0123456789abcdef\n"
 
 
 def make_agent():
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("echo")
     async def echo(ctx, value):

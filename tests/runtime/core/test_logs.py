@@ -6,8 +6,9 @@ import logging
 import math
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, JsonLogFormatter, Replica, TaskFailed
+from actonce import JsonLogFormatter, Replica, TaskFailed
 
 log = logging.getLogger("bot")
 
@@ -24,7 +25,7 @@ def lines():
 
 @pytest.mark.anyio
 async def test_records_name_their_task_and_replica(lines, tmp_path):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("async")
     async def in_loop(ctx, payload):

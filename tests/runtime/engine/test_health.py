@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.guards.test_majority import change, lab_of
 from tests.runtime.harness import Lab, run, turns
 
@@ -19,7 +20,7 @@ HOUR_S = 3600.0
 
 
 def an_agent() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("noop")
     async def noop(ctx: object, payload: object) -> None: ...

@@ -11,6 +11,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, Later, run
 
 from actonce.engine.context import Context
@@ -98,7 +99,7 @@ def cases() -> Iterator[tuple[str, Call, list[Any]]]:
 
 
 def make_agent(refused: list[str], went_well: set[str]) -> Agent:
-    agent = Agent("clumsy")
+    agent = new_agent("clumsy", **OLDER_MODES)
     agent.quota("llm", 1_000_000, "1m", tokens=1_000_000)
 
     @agent.task("next")

@@ -5,6 +5,7 @@ import json
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.engine import listed
 from tests.runtime.harness import Lab, run
 
@@ -12,7 +13,6 @@ from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
 from actonce.engine.status import reporting
-from actonce.model.agent import Agent
 from actonce.sinks.sink import CallableSink
 from actonce.tasks.control_state import Target
 from actonce_crdt import TaskState
@@ -26,7 +26,7 @@ class Work:
     """Tasks that post, wait, or fail."""
 
     def __init__(self) -> None:
-        self.agent, self.go = Agent("kevin"), asyncio.Event()
+        self.agent, self.go = new_agent("kevin", **OLDER_MODES), asyncio.Event()
         self.agent.sink("room", CallableSink(posted))
         self.agent.task("post")(self.post)
         self.agent.task("waits")(self.waits)

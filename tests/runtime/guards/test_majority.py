@@ -7,6 +7,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.engine import listed
 from tests.runtime.harness import Lab, run
 
@@ -20,6 +21,8 @@ from actonce.model.agent import Agent
 from actonce.server.replica import Replica
 from actonce_crdt import Claim
 
+pytestmark = pytest.mark.modes(**OLDER_MODES)
+
 FIRST_OF_A = "k0"
 """Key of a task that a owns."""
 MANUAL = replace(LAN, autopilot=False)
@@ -27,7 +30,7 @@ LEASE_S = LAN.suspicion_s + LAN.grace_s
 
 
 def payer() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("pay", guard="majority")
     async def pay(ctx: Context, work_s: float) -> str:
@@ -190,7 +193,7 @@ def test_a_declared_name_that_was_never_seen_is_named() -> None:
 
 def test_an_older_mesh_gets_its_roster_also_if_its_replicas_start_a_minute_apart() -> None:
     async def scenario() -> None:
-        lab = Lab(Agent("kevin"), "abc")
+        lab = Lab(new_agent("kevin"), "abc")
         await lab.form()
         for name in "abc":
             lab.kill(name)
@@ -401,4 +404,4 @@ def test_a_witness_votes_and_runs_nothing() -> None:
 
 def test_an_unknown_guard_is_refused() -> None:
     with pytest.raises(ConfigError, match="guard='quorum': use 'available' or 'majority'"):
-        Agent("kevin").task("pay", guard="quorum")  # type: ignore[arg-type]
+        new_agent("kevin").task("pay", guard="quorum")  # type: ignore[arg-type]

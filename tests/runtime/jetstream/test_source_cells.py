@@ -4,11 +4,12 @@ import queue
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.nats_cluster import WAIT_S
 from tests.real_cells import RealCells, moving
 from tests.runtime.jetstream.streams import connected, pause, publish
 
-from actonce import Agent, WrongState
+from actonce import WrongState
 from actonce.cli.check_cells import CellCheck
 from actonce.jetstream import JetStreamSource
 
@@ -20,7 +21,7 @@ def test_a_stream_is_handled_once_and_in_order_during_a_split(tmp_path):
     histories = queue.Queue()
 
     def bot(cells):
-        agent = Agent("bot")
+        agent = new_agent("bot", **OLDER_MODES)
         JetStreamSource(agent, cells.nats.url("inbox"), kind="chat", partitions=2)
 
         @agent.task("chat")
@@ -55,7 +56,7 @@ def test_a_home_cell_reads_its_share_of_a_stream_and_refuses_only_a_split(tmp_pa
     heard = queue.Queue()
 
     def bot(cells):
-        agent = Agent("bot")
+        agent = new_agent("bot", **OLDER_MODES)
         agent.task("chat")(lambda ctx, text: heard.put(text))
         JetStreamSource(agent, cells.nats.url("inbox"), kind="chat", partitions=2, meshes=2)
         return agent
@@ -74,7 +75,7 @@ def test_a_home_cell_reads_its_share_of_a_stream_and_refuses_only_a_split(tmp_pa
 
 @pytest.mark.parametrize(("cells", "cures"), [(1, []), (2, ["leave out mesh= and meshes="])])
 def test_the_check_names_a_shared_stream_if_there_is_to_be_a_split(cells, cures):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     JetStreamSource(agent, "nats://127.0.0.1/inbox", kind="chat", meshes=2)
     check = CellCheck(agent, cells, per_cell_limits=False)
     check.run([], "", None)

@@ -14,10 +14,11 @@ from typing import Any
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.processes import Process
 from tests.release.program import CURRENT
 
-from actonce import Agent, Context, Replica
+from actonce import Context, Replica
 from actonce.cli import demo as cli_demo
 from actonce.cli.demo import REPLICAS_MAX
 from actonce.cli.main import commands
@@ -102,7 +103,7 @@ def test_takeover_counts_from_the_fall_to_the_next_claim_of_another() -> None:
 
 @pytest.mark.anyio
 async def test_the_story_of_a_real_replica_can_be_read(tmp_path: Path) -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("echo")
     async def echo(ctx: Context, value: Any) -> Any:

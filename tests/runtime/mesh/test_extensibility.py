@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import msgpack
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.release.test_wire_formats import MESSAGES, METADATA, name_of
 from tests.runtime.harness import Lab, run
 
@@ -14,7 +15,6 @@ from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.session import CHUNK_BYTES, PeerSession
 from actonce.mesh.wire.base import MessageBase
 from actonce.mesh.wire.messages import Ack, Chunk, Push, decode, encode
-from actonce.model.agent import Agent
 
 
 class Later(MessageBase, frozen=True, tag=109):
@@ -79,7 +79,7 @@ def test_a_version_1_peer_gets_no_later_message_or_field():
 
 def test_an_unknown_message_leaves_the_link_up():
     async def scenario():
-        lab = Lab(Agent("kevin"), "ab")
+        lab = Lab(new_agent("kevin", **OLDER_MODES), "ab")
         await lab.form()
         session = lab.engine("a").gossip.sessions["b"]
         session.send(Later(b"news"))

@@ -1,15 +1,15 @@
 """An announcement that found a full queue is said again, and before anything that would count under the old one."""
 
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
 from actonce.mesh.wire.messages import Announce, Heartbeat, decode
-from actonce.model.agent import Agent
 
 
 def test_a_word_that_found_a_full_queue_is_said_again_before_any_heartbeat() -> None:
     async def scenario() -> None:
-        lab = Lab(Agent("kevin"), "ab")
+        lab = Lab(new_agent("kevin", **OLDER_MODES), "ab")
         await lab.form()
         a, known = lab.engine("a"), lab.engine("b").membership.peers["a"]
         link, beats, full = a.gossip.sessions["b"].link, list[float](), True

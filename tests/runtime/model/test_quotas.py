@@ -7,6 +7,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import ConfigError, GateClosed
@@ -14,13 +15,12 @@ from actonce.engine.context import Context
 from actonce.features.quotas.escrow import Account
 from actonce.features.quotas.pool import COOL_KEPT_S, Pool
 from actonce.features.quotas.resource_state import WALL_AHEAD_S, ResourceState, SteadyWallClock
-from actonce.model.agent import Agent
 from actonce.model.quotas import Resource
 from actonce_crdt import Gift, QuotaState
 
 
 def declare(**quota: Any) -> Any:
-    return Agent("kevin").quota("llm", **quota)
+    return new_agent("kevin", **OLDER_MODES).quota("llm", **quota)
 
 
 def test_several_limits_at_once() -> None:
@@ -103,7 +103,7 @@ def test_bad_declarations(quota: dict[str, Any], says: str) -> None:
 
 
 def test_names_are_checked() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.quota("llm", 5)
     with pytest.raises(ConfigError, match="declared twice"):
         agent.quota("llm", 6)
@@ -126,7 +126,7 @@ def test_bad_estimates(asked: dict[str, Any], says: str) -> None:
 
 
 def test_a_window_shorter_than_a_heartbeat_is_refused_with_the_reason() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.quota("llm", 5, "100ms")
 
     async def scenario() -> None:
@@ -138,7 +138,7 @@ def test_a_window_shorter_than_a_heartbeat_is_refused_with_the_reason() -> None:
 
 def test_a_handler_that_is_over_gets_no_turn() -> None:
     """A plain one goes on in its thread when its time is up, while the next attempt makes the same calls."""
-    agent, contexts = Agent("kevin"), list[Context]()
+    agent, contexts = new_agent("kevin", **OLDER_MODES), list[Context]()
     agent.quota("llm", 60)
 
     @agent.task("ask")

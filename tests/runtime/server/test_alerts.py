@@ -9,6 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.scraping import scrape
 from tests.simulation.cells.chatting import Chats
@@ -16,6 +17,8 @@ from tests.simulation.telemetry.metered import make_agent
 from tests.test_tidy import ROOT, headings
 
 from actonce import Replica
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 RULES = ROOT / "runtime/deploy/alerts.yml"
 RUNBOOK = "runtime/docs/operations/runbook.md"

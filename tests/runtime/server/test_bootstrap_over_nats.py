@@ -4,9 +4,10 @@ import asyncio
 from contextlib import AsyncExitStack
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.locks.servers import nats_server, running
 
-from actonce import Agent, Replica
+from actonce import Replica
 
 WAIT_S = 120
 
@@ -20,7 +21,7 @@ def broker(tmp_path):
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_four_replicas_found_one_mesh_of_three_voters(broker, tmp_path):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("pay", guard="majority")
     async def pay(ctx, amount):

@@ -5,10 +5,11 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.nats_cluster import WAIT_S, NatsCluster
 from tests.runtime.jetstream.streams import eventually
 
-from actonce import LAPTOP, Agent, ConfigError, Replica
+from actonce import LAPTOP, ConfigError, Replica
 
 SECRET = b"a secret of thirty-two bytes ..."
 PATIENT = replace(LAPTOP, submit_timeout_s=WAIT_S)
@@ -20,7 +21,7 @@ def anyio_backend():
 
 
 def echo_agent():
-    agent = Agent("kevin.bot")
+    agent = new_agent("kevin.bot", **OLDER_MODES)
     agent.task("echo")(lambda ctx, payload: payload)
     return agent
 

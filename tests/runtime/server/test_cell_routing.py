@@ -5,10 +5,11 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.nats_cluster import NatsCluster
 from tests.simulation.cells.chatting import MOVING, STAYING
 
-from actonce import Agent, Client, Replica, StreamReset, SyncClient
+from actonce import Client, Replica, StreamReset, SyncClient
 from actonce.cli.splitting import open_split
 from actonce.core.http_protocol import http_token
 from actonce.lab.processes import free_port
@@ -25,7 +26,7 @@ class Reply:
 
 
 def make_agent(has_split, was_stopped):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("chat", conversation=lambda message: message["chat"])
     async def chat(ctx, message) -> Reply:

@@ -9,12 +9,13 @@ from dataclasses import replace
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.server.test_replica import sees
 from tests.transports.certificates import Authority
 from tests.transports.middle import Middle, Mode, claim_old_release, trusting_context
 
 import actonce
-from actonce import Agent, Client, Replica, SyncClient, Tls
+from actonce import Client, Replica, SyncClient, Tls
 from actonce.cli.main import commands
 from actonce.core.auth import certificate_proof
 from actonce.core.auth.tls_options import checked_tls
@@ -31,7 +32,7 @@ WAIT_S = 60
 
 
 def replica(folder, name="a", **options):
-    agent = Agent("pond")
+    agent = new_agent("pond", **OLDER_MODES)
 
     @agent.task("echo")
     async def echo(ctx, payload):

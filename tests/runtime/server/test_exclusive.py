@@ -8,10 +8,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.processes import WAIT_S, Process
 
-from actonce import Agent, Client, ConfigError, Replica, TaskFailed
+from actonce import Client, ConfigError, Replica, TaskFailed
 from actonce.core.lock_service import LockConflict, LockUnreachable, Register
 from actonce.lab.processes import Network, Rig
 from actonce.server.process import exclusive
@@ -29,7 +30,7 @@ wait
 """
 """Exits with status 0 on SIGTERM. Its child has left the process group, and holds the lock until SIGKILL."""
 
-agent = Agent("ops", guard="majority")
+agent = new_agent("ops", guard="majority", replay="lenient", on_doubt=None)
 
 
 @agent.task("serve", executor="process", exclusive=True, timeout=None, retries=0)
@@ -142,7 +143,7 @@ async def serving(command="exec ./gateway.sh", declared=agent):
     ],
 )
 def test_a_declaration_that_cannot_be_exclusive_is_refused(options, cure):
-    declared = Agent("ops")
+    declared = new_agent("ops", **OLDER_MODES)
     for declare, first in ((declared.task, "serve"), (declared.cron, "@daily"), (declared.every, "1h")):
         with pytest.raises(ConfigError, match=cure):
             declare(first, **options)(serve)
@@ -173,7 +174,7 @@ async def test_a_program_that_its_supervisor_stops_has_neither_succeeded_nor_fai
 @pytest.mark.slow
 async def test_a_fenced_daemon_runs_only_while_its_lock_service_answers(machines, short_waits):
     locks = Locks()
-    fenced = Agent("ops", guard="fenced")
+    fenced = new_agent("ops", guard="fenced", replay="lenient", on_doubt=None)
     fenced.lock(locks)
     fenced.task("serve", executor="process", exclusive=True, timeout=None, retries=0)(serve)
     async with serving(declared=fenced):

@@ -3,16 +3,17 @@
 import threading
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.nats_cluster import WAIT_S
 from tests.real_cells import SECRET, RealCells, moving
 
-from actonce import Agent, TaskFailed
+from actonce import TaskFailed
 from actonce.engine.dry_run.findings import Verdict
 from actonce.server.dry_run import check_mesh
 
 pytestmark = pytest.mark.slow
 
-agent = Agent("bot")
+agent = new_agent("bot", **OLDER_MODES)
 spawned = threading.Event()
 
 

@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.http_protocol import http_token
@@ -47,7 +48,7 @@ class Api:
 
 
 def make_agent() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:

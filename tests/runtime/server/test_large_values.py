@@ -7,10 +7,11 @@ import subprocess
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.release.program import CURRENT
 from tests.release.rig import FORMATS, Rig
 
-from actonce import Agent, KeyReused, PayloadTooLarge, Replica
+from actonce import KeyReused, PayloadTooLarge, Replica
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 
 LARGEST = PAYLOAD_BYTES_MAX - 5
@@ -19,7 +20,7 @@ LARGEST = PAYLOAD_BYTES_MAX - 5
 
 @pytest.mark.anyio
 async def test_large_values_pass_through_the_api_http_and_webhooks(tmp_path):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.webhook("events", kind="echo")
 
     @agent.task("echo")

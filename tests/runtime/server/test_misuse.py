@@ -12,9 +12,10 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.engine.listed import posts
 
-from actonce import Agent, CallableSink, Context, Replica, SyncContext
+from actonce import CallableSink, Context, Replica, SyncContext
 from actonce.core.errors import (
     ConfigError,
     NoSuchTarget,
@@ -30,7 +31,7 @@ pytestmark = pytest.mark.anyio
 WAIT_S = 20
 
 
-agent = Agent("clumsy")
+agent = new_agent("clumsy", **OLDER_MODES)
 
 
 @agent.task("echo")
@@ -148,7 +149,7 @@ async def test_who_reads_the_log_sees_why_an_effect_was_given_up(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.WARNING, logger="actonce.handlers")
-    one = Agent("clumsy")
+    one = new_agent("clumsy", **OLDER_MODES)
 
     async def publish(body: Any, key: str) -> Any:
         raise NameError("name 'chanel' is not defined")
@@ -169,7 +170,7 @@ async def test_who_reads_the_log_sees_why_an_effect_was_given_up(
 async def test_what_a_sink_did_is_done_whatever_it_returns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """As the object that a chat library makes of a message."""
     caplog.set_level(logging.WARNING, logger="actonce.handlers")
-    one, sent = Agent("clumsy"), list[str]()
+    one, sent = new_agent("clumsy", **OLDER_MODES), list[str]()
 
     async def publish(body: Any, key: str) -> Any:
         sent.append(body)
@@ -266,11 +267,11 @@ class Half:
 )
 def test_declarations_that_can_never_work(declare: Callable[[Any], object], sentence: str) -> None:
     with pytest.raises(ConfigError, match=sentence):
-        declare(Agent("clumsy"))
+        declare(new_agent("clumsy", **OLDER_MODES))
 
 
 async def test_many_schedules_and_too_many_kinds(tmp_path: Path) -> None:
-    one = Agent("busy")
+    one = new_agent("busy", **OLDER_MODES)
     for number in range(1_000):
         one.every("1h", name=f"schedule-{number:04}")(echo)
     async with replica(tmp_path, agent=one) as running:
@@ -287,7 +288,7 @@ async def test_an_object_whose_call_is_async(tmp_path: Path) -> None:
         async def __call__(self, ctx: Context, payload: Any) -> Any:
             return payload
 
-    one = Agent("objects")
+    one = new_agent("objects", **OLDER_MODES)
     one.task("echo")(Echo())
     async with replica(tmp_path, agent=one) as running:
         assert await (await running.submit("echo", "said")).result(WAIT_S) == "said"

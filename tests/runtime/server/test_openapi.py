@@ -7,9 +7,10 @@ import sys
 import anyio
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import require
 
-from actonce import Agent, CallableSink, Replica, SinkUnknown, TaskFailed
+from actonce import CallableSink, Replica, SinkUnknown, TaskFailed
 from actonce.core.http_protocol import http_token
 from actonce.server.http.api import TABLE
 from actonce.server.http.openapi import describe
@@ -46,7 +47,7 @@ def test_every_reference_resolves_and_names_are_unique():
 
 def make_agent():
     """Its tasks give every listing a row. The names are the examples of the description."""
-    agent = Agent("described")
+    agent = new_agent("described", **OLDER_MODES)
     agent.quota("llm", 1000, "1m")
     agent.chat("reply", manage=True)
     agent.webhook("github", kind="reply", id_field="id")

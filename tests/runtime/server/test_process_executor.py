@@ -12,13 +12,14 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.release.program import CURRENT
 from tests.release.rig import Rig
 from tests.runtime.harness import Lab, run
 from tests.runtime.server import process_agent
 from tests.runtime.server.process_agent import Price, agent, posts
 
-from actonce import LAN, Agent, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
+from actonce import LAN, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
 from actonce.server.process import attempt
 from actonce.server.process.link import Callback
 from actonce.server.process.messages import Function, Invoke
@@ -249,7 +250,7 @@ def test_a_script_that_embeds_a_replica(tmp_path, guard, expected):
 
 @pytest.mark.anyio
 async def test_a_handler_that_no_worker_could_import_is_refused_at_the_start(tmp_path):
-    local = Agent("kevin")
+    local = new_agent("kevin", **OLDER_MODES)
     local.every("1h", name="tidy", executor="process")(lambda ctx, payload: None)
     with pytest.raises(ConfigError, match="top level of a Python file"):
         await start(tmp_path, local).__aenter__()

@@ -5,9 +5,9 @@ import json
 import sys
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.http_protocol import http_token
 from actonce.server.http import routes
 from actonce.server.http.api import TABLE, HttpApi
@@ -66,7 +66,7 @@ def request(line, body=b"", token=None, content_type="application/json"):
 
 
 async def start(table):
-    lab = Lab(Agent("greeter"), "a")
+    lab = Lab(new_agent("greeter", **OLDER_MODES), "a")
     await lab.form()
     api = HttpApi(lab.engine("a"), SECRET, table=table)
 

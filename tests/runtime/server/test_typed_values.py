@@ -8,14 +8,15 @@ from uuid import UUID
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, PayloadInvalid, Replica, TaskFailed, follow_jsonl
+from actonce import PayloadInvalid, Replica, TaskFailed, follow_jsonl
 from actonce.core.errors import ConfigError
 from actonce.engine.status.partition_report import canonical
 from actonce.lab.sim.adopt import left_out, work_of
 
 WAIT_S = 60
-agent = Agent("shop")
+agent = new_agent("shop", **OLDER_MODES)
 agent.webhook("scans", kind="scan", id_header="X-Id")
 
 
@@ -102,7 +103,7 @@ async def test_bad_lines_of_a_file_go_to_the_dead_letters(tmp_path):
     file = tmp_path / "scans.jsonl"
     good = b'"data": "", "price": 1}'
     file.write_bytes(b'{"torn\n\xff\n{}\n{"id": 1}\n{"id": "\\ud83d", %b\n{"id": 2, %b\n' % (good, good))
-    reader = Agent("reader")
+    reader = new_agent("reader", **OLDER_MODES)
     reader.task("scan", conversation=lambda scan: str(scan.price))(scan)
     reader.poll("1s", kind="scan", name="scans")(follow_jsonl(file, id_field="id"))
     async with (

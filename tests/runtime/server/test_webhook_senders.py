@@ -9,12 +9,13 @@ from urllib.parse import urlencode
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.core.test_signatures import VECTORS
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, LOCAL, SECRET
 from tests.runtime.server.test_webhooks import EVENT, STRUCTURED
 
-from actonce import Agent, ConfigError, Replica
+from actonce import ConfigError, Replica
 from actonce.cli.main import commands
 from actonce.core.http_protocol import hook_token, http_token
 from actonce.server.http.api import HttpApi
@@ -27,7 +28,7 @@ SIGNING = "a signing secret"
 
 
 def make_agent(**hooks):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     for path, options in hooks.items():
         agent.webhook(path, kind="event", **options)
 
@@ -92,7 +93,7 @@ def test_the_conversation_of_a_signed_event_may_depend_on_its_headers():
 
     async def scenario():
         options = {"signature": "github", "secret": SIGNING, "headers": "X-GitHub-Event", "conversation": conversation}
-        agent = Agent("kevin")
+        agent = new_agent("kevin", **OLDER_MODES)
         agent.webhook("hub", kind="event", **options)
         keys = []
 

@@ -10,10 +10,11 @@ from dataclasses import replace
 from queue import SimpleQueue
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.storage.archives import archived, batch_of, execute, opened, recovered_from, stored_rows, task_row
 from tests.runtime.storage.documents import written
 
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.core.errors import JournalFailed
 from actonce.core.journal import UPDATE, Row
 from actonce.core.settings import EAGER_ARCHIVE
@@ -89,7 +90,7 @@ def finished_task(number, payload):
 
 
 def replica_on(folder):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("reply")
     async def reply(ctx, payload):

@@ -4,15 +4,16 @@ import random
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.storage.sqlite import maintenance
 
 
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_every_turn_reads_whole_after_a_restore(tmp_path):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     agent.chat("reply", history="client")
     payloads = {}
 

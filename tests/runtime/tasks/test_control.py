@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, Api
 
@@ -14,7 +15,7 @@ from actonce_crdt import ControlState, Switch
 
 
 def make_agent() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("reply")
     async def reply(ctx: Context, payload: Any) -> Any:
@@ -96,7 +97,7 @@ def test_an_order_for_a_kind_that_is_not_there_any_more_can_be_ended() -> None:
         control.issue(Target(kind="reply"), "pause", "wrong prompt", lambda ordered: None)
         await lab.lapse(0.1)
         lab.kill("a")
-        lab._make_agent = lambda world, feed: Agent("kevin")
+        lab._make_agent = lambda world, feed: new_agent("kevin", **OLDER_MODES)
         lab.start("a")
         standing = lab.engine("a").controls
         assert [switch.key for switch in standing.all] == ["kind:reply"]

@@ -5,6 +5,7 @@ import dataclasses
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.ownership import owner
@@ -12,7 +13,7 @@ from actonce.core.settings import LAN, PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
 from actonce.features.sources.listeners import SourceContext
-from actonce.model.agent import Agent, GuardName
+from actonce.model.agent import GuardName
 from actonce_crdt import Claim, Task, pack_value
 
 TWO_SLOTS = dataclasses.replace(LAN, slots=2)
@@ -23,7 +24,7 @@ class Handlers:
     """One kind of task that fails as often as its payload says, another that waits to be told."""
 
     def __init__(self) -> None:
-        self.agent = Agent("kevin")
+        self.agent = new_agent("kevin", **OLDER_MODES)
         self.attempts: list[int] = []
         self.begun: list[str] = []
         self.cancelled: list[str] = []
@@ -191,7 +192,7 @@ def test_a_replica_that_slept_does_not_fail_a_task_that_was_taken_over() -> None
     """Its handler fails as it wakes, for a lost connection, before it has heard that another replica has the task."""
 
     async def scenario() -> None:
-        agent, begun = Agent("kevin"), list[str]()
+        agent, begun = new_agent("kevin", **OLDER_MODES), list[str]()
 
         @agent.task("call", retries=0)
         async def call(ctx: Context, payload: Any) -> str:

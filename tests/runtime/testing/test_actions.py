@@ -4,14 +4,15 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import LAN, Agent, CallableSink, ConfigError, Effect, ReplicaFailed, SinkUnknown
+from actonce import LAN, CallableSink, ConfigError, Effect, ReplicaFailed, SinkUnknown
 from actonce.testing import Harness
 
 
 @pytest.fixture
 def agent():
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     agent.sink("room", CallableSink(print, lookup=print))
 
     @agent.task("chat", conversation=lambda text: "ada", interrupt=lambda text: text == "stop")

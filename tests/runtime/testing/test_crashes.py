@@ -4,8 +4,9 @@ import asyncio
 from collections import Counter
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, ConfigError, Effect, TaskFailed
+from actonce import CallableSink, ConfigError, Effect, TaskFailed
 from actonce.testing import Harness
 
 POINTS = [
@@ -22,7 +23,7 @@ POINTS = [
 
 
 def shop(calls, style="async", *, version=1, can_lookup=True, **options):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     agent.sink("room", CallableSink(lambda body, key: None, lookup=(lambda key: None) if can_lookup else None))
     charge = Effect("charge", lookup=lambda key: "charged" if calls["charge"] else None)
 
@@ -101,7 +102,7 @@ def test_a_post_in_doubt_is_not_sent_again_until_an_operator_says_so():
 
 
 def test_changed_steps_fail_a_waiting_task_after_a_deploy():
-    changed = Agent("shop")
+    changed = new_agent("shop", **OLDER_MODES)
 
     @changed.task("order")
     async def reordered(ctx, _):
@@ -115,7 +116,7 @@ def test_changed_steps_fail_a_waiting_task_after_a_deploy():
 
 
 def test_nothing_of_a_crashed_handler_acts_and_its_locks_are_free():
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     agent.sink("room", CallableSink(lambda body, key: None))
     lock = asyncio.Lock()
     calls = Counter()
@@ -139,7 +140,7 @@ def test_nothing_of_a_crashed_handler_acts_and_its_locks_are_free():
 
 
 def test_waits_in_branches_and_for_messages_have_points():
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
 
     @agent.task("chat", conversation=lambda text: "ada")
     async def chat(ctx, _):

@@ -14,9 +14,9 @@ from unittest import mock
 import anyio
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
 from actonce import (
-    Agent,
     CallableSink,
     ConfigError,
     FileSink,
@@ -47,7 +47,7 @@ def agent():
     def never(body, key):
         raise AssertionError("the agent's own sink was called")
 
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     agent.sink("room", CallableSink(never))
     return agent
 
@@ -418,7 +418,7 @@ def test_bad_input_is_refused(run, refunds):
     with pytest.raises(ConfigError):
         bot.skip("-1d")
     with pytest.raises(ConfigError, match="belongs to agent 'bot'"):
-        bot.deploy(Agent("other"))
+        bot.deploy(new_agent("other", **OLDER_MODES))
     with pytest.raises(ConfigError, match="start="):
         Harness(refunds, start="2030-01-07 08:00")
     task.signal("approval", 1)

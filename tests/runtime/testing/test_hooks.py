@@ -8,8 +8,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, ConfigError, Effect, NonRetryable, Step, TaskFailed, hooked
+from actonce import CallableSink, ConfigError, Effect, NonRetryable, Step, TaskFailed, hooked
 
 inside = ContextVar("inside", default=None)
 
@@ -25,7 +26,7 @@ async def where_async():
 
 
 def locating():
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
 
     @agent.around
     def locate(call):
@@ -39,7 +40,7 @@ def locating():
 
 
 def recording(events):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
 
     @agent.around
     def record(call):
@@ -100,7 +101,7 @@ def test_a_sync_handler_and_its_functions_run_inside_the_hook(run_agent):
 
 
 def test_hooks_nest_in_their_order_and_are_told_of_the_task(run_agent):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     events = []
 
     @agent.around
@@ -162,7 +163,7 @@ class Frozen(Exception):
 @pytest.mark.parametrize("reaction", ["swallows", "replaces", "yields again", "passes"])
 @pytest.mark.parametrize("is_async", [True, False])
 def test_the_error_of_a_function_stands(run_agent, call, reaction, is_async):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     calls = Counter()
 
     @agent.around
@@ -195,7 +196,7 @@ def test_the_error_of_a_function_stands(run_agent, call, reaction, is_async):
 
 def failing_once(type, when, error=ConnectionError):
     """An agent whose hook fails in the first call of this type, and the calls that its functions get."""
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     calls = Counter()
 
     @agent.around
@@ -271,7 +272,7 @@ def test_a_hook_can_forbid_an_effect(run_agent):
 
 @pytest.mark.parametrize("cleanup", [None, OSError])
 def test_a_hook_cannot_hide_a_timeout_or_a_cancellation(run_agent, cleanup):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
     went_on = []
 
     @agent.around
@@ -298,7 +299,7 @@ def test_a_hook_cannot_hide_a_timeout_or_a_cancellation(run_agent, cleanup):
 
 
 def test_a_hook_can_limit_the_time_of_a_call(run_agent):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
 
     @agent.around
     async def limit(call):
@@ -316,7 +317,7 @@ def test_a_hook_can_limit_the_time_of_a_call(run_agent):
 
 
 def test_a_hook_that_yields_twice_fails_the_call(run_agent):
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
 
     @agent.around
     def twice(call):
@@ -334,7 +335,7 @@ def test_a_deploy_that_adds_a_hook_lets_waiting_tasks_go_on(run_agent):
         return [*paid, await ctx.wait_for("go")]
 
     events = []
-    agents = Agent("bot"), recording(events)
+    agents = new_agent("bot", **OLDER_MODES), recording(events)
     for agent in agents:
         agent.task("job")(job)
     bot = run_agent(agents[0])
@@ -352,7 +353,7 @@ def no_argument():
 @pytest.mark.parametrize("hook", [print, no_argument, contextlib.contextmanager(no_argument), where_async])
 def test_what_is_no_hook_is_refused(hook):
     with pytest.raises(ConfigError, match="is no hook"):
-        Agent("bot").around(hook)
+        new_agent("bot", **OLDER_MODES).around(hook)
 
 
 def test_outside_a_task_a_function_is_its_own_hooked_form():

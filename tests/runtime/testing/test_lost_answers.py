@@ -5,13 +5,16 @@ import re
 import threading
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, CallableSink, ConfigError, Effect, TaskFailed, WrongState
+from actonce import CallableSink, ConfigError, Effect, TaskFailed, WrongState
 from actonce.testing import Harness
 
 
 def announcer(**options):
-    agent = Agent("shop", replay="exact", on_doubt="pause", sinks={"room": CallableSink(print, **options)})
+    agent = new_agent(
+        "shop", replay="exact", on_doubt="pause", sinks={"room": CallableSink(print, **options)}, guard="available"
+    )
 
     @agent.task("say", retries=0)
     async def say(ctx, texts):
@@ -28,7 +31,7 @@ async def answer_in_a_thread(virtual_s):
 
 
 def till(effect, charge):
-    agent = Agent("shop", replay="exact", on_doubt="pause")
+    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
 
     @agent.task("pay", retries=0)
     async def pay(ctx, euros):
@@ -117,7 +120,7 @@ def test_the_clock_waits_for_the_lookup_of_a_cancelled_task():
 
 
 def test_the_clock_waits_for_a_call_that_outlasts_its_handler():
-    agent = Agent("shop", replay="exact", on_doubt="pause")
+    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
 
     @agent.task("pay")
     async def pay(ctx, _):

@@ -4,13 +4,14 @@ import asyncio
 import itertools
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, TaskFailed
+from actonce import TaskFailed
 from actonce.testing import Harness
 
 
 def agent_of(handler, runs):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
 
     @agent.task("job", retries=0)
     async def job(ctx, payload):

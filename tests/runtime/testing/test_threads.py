@@ -4,8 +4,8 @@ import asyncio
 import threading
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent
 from actonce.features.waits.api import HandlerStopped
 from actonce.testing import Harness
 from actonce.testing.threads import ThreadCalls
@@ -15,7 +15,7 @@ STARTS = {"step": lambda ctx, work: ctx.step("work", work), "to_thread": lambda 
 
 def abandon(work, start, bot_does=lambda bot: None):
     """Run a task that ends while its thread is in `work`."""
-    agent = Agent("bot")
+    agent = new_agent("bot", **OLDER_MODES)
 
     @agent.task("hurry")
     async def hurry(ctx, _):

@@ -4,8 +4,9 @@ import asyncio
 
 import anyio
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, Replica
+from actonce import Replica
 from actonce.engine.dry_run.findings import Verdict
 from actonce.server.dry_run import check_mesh
 
@@ -13,7 +14,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 
 async def test_such_tasks_fit(tmp_path):
-    agent = Agent("notes", replay="exact", on_doubt="pause")
+    agent = new_agent("notes", replay="exact", on_doubt="pause", guard="available")
     reached = asyncio.Semaphore(0)
 
     async def hang_up():

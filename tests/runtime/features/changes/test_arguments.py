@@ -21,11 +21,14 @@ from types import ModuleType
 
 import pytest
 from pydantic import SecretStr
+from tests.agents import OLDER_MODES, new_agent
 from tests.simulation.replay.deploying import release
 
-from actonce import Agent, Step, TaskFailed
+from actonce import Step, TaskFailed
 from actonce.engine.status import reporting
 from actonce.testing import Harness
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 
 class Status(Enum):
@@ -81,7 +84,7 @@ class Connection:
 
 
 def agent_of(job, replay):
-    agent = Agent("shop", replay=replay)
+    agent = new_agent("shop", replay=replay, guard="available", on_doubt=None)
     agent.task("job")(job)
     return agent
 

@@ -5,10 +5,13 @@ from dataclasses import dataclass, field
 
 import pytest
 from pydantic import SecretStr
+from tests.agents import OLDER_MODES, new_agent
 from tests.simulation.replay.deploying import release
 
-from actonce import Agent, TaskFailed
+from actonce import TaskFailed
 from actonce.testing import Harness
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 CATALOGUES = {}
 ORDERS = {}
@@ -41,7 +44,7 @@ def empty_globals():
 @pytest.mark.parametrize("replay", ["lenient", "exact"])
 @pytest.mark.parametrize("imported", [["berlin"], []], ids=["made on import", "made on first use"])
 def test_a_replay_leaves_no_old_price_in_a_global_cache(replay, imported, monkeypatch, caplog):
-    agent = Agent("shop", replay=replay)
+    agent = new_agent("shop", replay=replay, guard="available", on_doubt=None)
 
     @agent.task("order")
     async def order(ctx, payload):
@@ -67,7 +70,7 @@ def test_a_replay_leaves_no_old_price_in_a_global_cache(replay, imported, monkey
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["to any task", "to its child after a restart"])
 def test_a_task_hands_on_the_order_that_it_has_put_into_a_global_dict(restarts):
-    agent = Agent("shop")
+    agent = new_agent("shop")
 
     @agent.task("order")
     async def order(ctx, payload):

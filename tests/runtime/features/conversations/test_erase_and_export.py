@@ -3,12 +3,13 @@
 import asyncio
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Client, PayloadInvalid, Replica, TaskFailed, evict_on_erasure
+from actonce import Client, PayloadInvalid, Replica, TaskFailed, evict_on_erasure
 from actonce.engine.status import memory as memory_report
 from actonce.testing import Harness
 
-agent = Agent("kevin")
+agent = new_agent("kevin", **OLDER_MODES)
 
 
 @agent.task("chat", retries=0)

@@ -6,14 +6,17 @@ from functools import partial
 import anyio.to_thread
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
 from tests.simulation.conversations.conversing import HOUR_S, Chat
 
-from actonce import LAN, Agent, PayloadInvalid, Replica
+from actonce import LAN, PayloadInvalid, Replica
 from actonce.cli.main import commands
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.memory.scopes import scope_of
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 
 def test_turns_over_http():
@@ -165,7 +168,7 @@ def test_an_idle_conversation_expires_whatever_its_owners_clock_says(settings):
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_the_python_api_and_the_commands(tmp_path):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("chat")
     async def chat(ctx, texts):

@@ -5,10 +5,11 @@ from uuid import UUID
 
 import anyio
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.conversations.conversing import Chat
 
-from actonce import Agent, Concurrency, ConfigError, Item, KeyReused, NeedsUpgrade, PayloadInvalid
+from actonce import Concurrency, ConfigError, Item, KeyReused, NeedsUpgrade, PayloadInvalid
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.engine.status.selection import Selection
@@ -17,6 +18,8 @@ from actonce.tasks.claims import Claims
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_terms import with_conversation
 from actonce_crdt import unpack_value
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 
 def test_a_failing_turn_writes_nothing_and_keeps_the_head_only_for_its_retries():
@@ -85,7 +88,7 @@ def test_conversations_run_in_parallel_and_have_their_own_memory():
 
 
 def test_a_sync_handler_has_every_type_beside_the_agents_memory():
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     longest = "n" * 200
 
     @agent.task("chat", conversation=lambda message: message)
@@ -113,7 +116,7 @@ def test_a_sync_handler_has_every_type_beside_the_agents_memory():
 
 
 def test_a_task_without_a_conversation_is_told_how_to_get_one():
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("plain", retries=0)
     async def plain(ctx, payload):
@@ -193,7 +196,7 @@ def test_a_key_cannot_move_to_another_conversation():
 
 
 def agent_with(**options):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.task("chat", **options)(lambda ctx, message: None)
     return agent
 

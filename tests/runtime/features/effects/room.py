@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.errors import ActonceError
 from actonce.engine.context import Context
-from actonce.model.agent import Agent, OnDoubt
+from actonce.model.agent import OnDoubt
 from actonce_crdt import Json
 
 
@@ -48,7 +49,7 @@ class Room:
 
 def make_lab(room: Room, names: str = "a", *, on_doubt: OnDoubt = "resend", retries: int = 0) -> Lab:
     """`post` posts its payload, once for each part of it; a part [key, body] has a key."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.sink("room", room)
 
     @agent.task("post", on_doubt=on_doubt, retries=retries)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run, turns
 
@@ -16,7 +17,7 @@ from actonce.core.ownership import owner
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.engine.status.states import was_doubt
-from actonce.model.agent import Agent, OnDoubt
+from actonce.model.agent import OnDoubt
 from actonce_crdt import Claim, Intent, Json, Receipt, State, pack_value
 
 EFFECT = "post/k/#1"
@@ -140,7 +141,7 @@ def test_no_intent_is_written_while_contact_is_stale() -> None:
     """Whoever has taken the task over meanwhile would find it, and have a doubt where there is none."""
 
     async def scenario() -> None:
-        room, agent, go = Room(), Agent("kevin"), asyncio.Event()
+        room, agent, go = Room(), new_agent("kevin", **OLDER_MODES), asyncio.Event()
         agent.sink("room", room)
 
         @agent.task("waits")
@@ -309,7 +310,7 @@ def test_what_one_sink_may_have_is_not_sent_to_another() -> None:
     async def scenario() -> None:
         one, other = Room(*[SinkUnknown("lost")] * 5), Room()
         one.dedupe_window_s, other.can_lookup = math.inf, True
-        agent, sinks = Agent("kevin"), iter(["one", "other"])
+        agent, sinks = new_agent("kevin", **OLDER_MODES), iter(["one", "other"])
         agent.sink("one", one)
         agent.sink("other", other)
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.engine.listed import posts, tasks
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.features.effects.test_api import EFFECT, taken_over
@@ -15,7 +16,6 @@ from actonce.core.breaker import FAILURES_MAX
 from actonce.core.errors import NoSuchTask, SinkRefused, SinkUnknown, WrongState
 from actonce.engine.status.reporting import explain, status
 from actonce.features.effects.doubts import Open
-from actonce.model.agent import Agent
 from actonce_crdt import Claim, Doubt, Intent, pack_value
 
 TASK = "post/k"
@@ -369,7 +369,7 @@ def test_another_attempt_sends_the_body_that_was_recorded_first() -> None:
 
     async def scenario() -> None:
         room = Room(*[SinkRefused("busy")] * 5)
-        agent, bodies = Agent("kevin"), iter(["one", "two"])
+        agent, bodies = new_agent("kevin", **OLDER_MODES), iter(["one", "two"])
         agent.sink("room", room)
 
         @agent.task("odd", retries=1)

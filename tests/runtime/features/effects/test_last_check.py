@@ -1,6 +1,8 @@
 """The gate is checked after all else that precedes a send."""
 
-from actonce import Agent, CallableSink
+from tests.agents import OLDER_MODES, new_agent
+
+from actonce import CallableSink
 from actonce.model.run import Gate
 from actonce.testing import Harness
 
@@ -27,7 +29,7 @@ def test_a_post_waits_if_the_gate_closes_while_the_engine_is_told_of_it(monkeypa
     monkeypatch.setattr(Gate, "enter", enter_and_freeze)
     monkeypatch.setattr(Gate, "is_open", is_open_unless_just_frozen)
     sinks = {"room": CallableSink(send)}
-    agent = Agent("bot", sinks=sinks)
+    agent = new_agent("bot", sinks=sinks, **OLDER_MODES)
 
     @agent.task("reply")
     async def reply(ctx, payload):

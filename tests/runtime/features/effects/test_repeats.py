@@ -4,6 +4,7 @@ import contextlib
 from types import SimpleNamespace
 
 import pytest
+from tests.agents import new_agent
 
 import actonce
 from actonce import EffectInDoubt as Unknown
@@ -102,7 +103,7 @@ def charges_with(catch):
         charges.append(actonce.idempotency_key())
         raise actonce.SinkUnknown("no answer")
 
-    agent = actonce.Agent("shop", replay="exact")
+    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
 
     @agent.task("pay", retries=0)
     async def pay(ctx, payload):

@@ -5,8 +5,9 @@ import importlib
 from dataclasses import dataclass
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, Effect, Replica
+from actonce import Effect, Replica
 from actonce.testing import Harness
 
 IN_A_WORKER = """
@@ -48,7 +49,7 @@ class Paid:
 
 def results_of(value, returns=None, **options):
     """Return what the first run and a replay get. Both pass it on to a step."""
-    agent = Agent("shop", replay="exact", **options)
+    agent = new_agent("shop", guard="available", **({"on_doubt": None} | options))
     seen = []
 
     @agent.task("pay")

@@ -9,8 +9,9 @@ from pathlib import Path
 import anyio
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, ConfigError, Effect, Replica, SinkUnknown, Step, idempotency_key
+from actonce import CallableSink, ConfigError, Effect, Replica, SinkUnknown, Step, idempotency_key
 from actonce.integrations.effects import effect
 from actonce.storage.sqlite.backup import export_journal, import_journal
 from actonce.storage.sqlite.store import FILE_NAME
@@ -38,7 +39,7 @@ async def listed(replica, path="/doubts"):
 @pytest.mark.slow
 @pytest.mark.parametrize(("mode", "has_lookup"), [(None, True), ("pause", True), ("pause", False)])
 async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode, has_lookup):
-    agent = Agent("shop", on_doubt=mode)
+    agent = new_agent("shop", on_doubt=mode, guard="available", replay="lenient")
     rows, calls, told, unlocked = [], [], [], threading.Event()
     asked = threading.Semaphore(0)
 
@@ -70,7 +71,7 @@ async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode
 
 @pytest.mark.slow
 async def test_a_step_that_abandons_its_action_in_a_thread_is_replayed(tmp_path):
-    agent = Agent("shop", on_doubt="pause")
+    agent = new_agent("shop", on_doubt="pause", guard="available", replay="lenient")
     charges, unlocked = [], threading.Event()
 
     def charge():
@@ -96,7 +97,7 @@ class DeclinedError(Exception):
     pass
 
 
-in_worker = Agent("shop", on_doubt="pause")
+in_worker = new_agent("shop", on_doubt="pause", guard="available", replay="lenient")
 
 
 @in_worker.task("pay", executor="process")
@@ -130,7 +131,7 @@ async def test_a_worker_process_pauses_too(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize(("mode", "has_lookup"), [(None, True), ("pause", True), ("pause", False)])
 async def test_a_task_that_was_open_in_a_backup_and_its_child_do_not_act_again(tmp_path, mode, has_lookup):
-    agent = Agent("shop", guard="majority", on_doubt=mode)
+    agent = new_agent("shop", guard="majority", on_doubt=mode, replay="lenient")
     booked = []
     lookup = (lambda key: key in booked) if has_lookup else None
     agent.sink("tables", CallableSink(lambda day, key: booked.append(key), lookup=lookup))
@@ -164,7 +165,7 @@ async def test_a_task_that_was_open_in_a_backup_and_its_child_do_not_act_again(t
 
 
 async def test_a_lenient_agent_blocks_only_a_real_repeat_and_lists_it(tmp_path):
-    agent = Agent("events")
+    agent = new_agent("events", **OLDER_MODES)
     sent = []
 
     @effect
@@ -192,7 +193,7 @@ async def test_a_lenient_agent_blocks_only_a_real_repeat_and_lists_it(tmp_path):
 
 @modes
 def test_retry_for_waits_out_the_5xx_of_a_sink_that_deduplicates(mode):
-    agent = Agent("shop", on_doubt=mode)
+    agent = new_agent("shop", on_doubt=mode, guard="available", replay="lenient")
     outage = [SinkUnknown("502")] * 12
 
     async def place(body, key):

@@ -4,8 +4,9 @@ import asyncio
 from dataclasses import dataclass
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, ConfigError, Failure, TaskFailed, UnknownKind
+from actonce import CallableSink, ConfigError, Failure, TaskFailed, UnknownKind
 from actonce.testing import Harness
 
 
@@ -15,7 +16,7 @@ class Booking:
 
 
 def travel(**options):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.sink("room", CallableSink(print, dedupe_window_s=3600))
 
     @agent.task("book", retries=1, timeout=5, **options)
@@ -98,7 +99,7 @@ def test_a_hook_that_fails_is_a_dead_letter_without_a_hook(run_agent):
 def test_a_retried_hook_undoes_nothing_once_the_task_has_succeeded(run_agent):
     harness = run_agent(travel())
     harness.submit("book", Booking("raise twice"))
-    fixed = Agent("kevin")
+    fixed = new_agent("kevin", **OLDER_MODES)
     fixed.task("book")(lambda ctx, booking: "booked")
     fixed.on_failure("book")(lambda ctx, failure: "undone")
     harness.deploy(fixed)
@@ -108,7 +109,7 @@ def test_a_retried_hook_undoes_nothing_once_the_task_has_succeeded(run_agent):
 
 
 def test_a_waiting_hook_keeps_the_failed_task_and_takes_typed_answers(run_agent):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("book", conversation=lambda booking: "ada", retries=0, retention="1h")
     async def book(ctx, booking: Booking):
@@ -128,7 +129,7 @@ def test_a_waiting_hook_keeps_the_failed_task_and_takes_typed_answers(run_agent)
 
 
 def test_a_declared_schedule_can_have_a_hook(run_agent):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.every("1h", retries=0)
     async def digest(ctx, occurrence):
@@ -147,7 +148,7 @@ def test_a_hook_needs_a_kind_without_one(kind, says):
 
 
 def family():
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("node", retries=0)
     async def node(ctx, attached: list[bool]):

@@ -4,8 +4,9 @@ import asyncio
 from unittest.mock import Mock
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, PastEffect, SinkRefused, SinkUnknown
+from actonce import CallableSink, PastEffect, SinkRefused, SinkUnknown
 from actonce.features.endings import service
 from actonce_crdt import unpack_value
 
@@ -13,7 +14,7 @@ from actonce_crdt import unpack_value
 @pytest.fixture(params=["hook", "turn"])
 def fail(request, run_agent):
     """Runs a turn that does some work and fails. Returns the harness, and the failure that each run has seen."""
-    agent = Agent("travel")
+    agent = new_agent("travel", **OLDER_MODES)
     agent.sink("room", CallableSink(print))
     seen = []
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from itertools import count
 from typing import Any
 
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.settings import EAGER_ARCHIVE, Settings
@@ -20,7 +21,7 @@ class MemoryLab(Lab):
     def __init__(
         self, names: str = "a", settings: Settings = EAGER_ARCHIVE, version: int = VERSION, agent: Agent | None = None
     ) -> None:
-        self.agent = agent or Agent("kevin")
+        self.agent = agent or new_agent("kevin", **OLDER_MODES)
         self._bodies: list[Body] = []
         self._keys = count()
 

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.features.memory.reading import names, recall
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, Api
@@ -19,7 +20,7 @@ from actonce_crdt import State
 
 def agent_of(*bodies: Any) -> Agent:
     """Tasks "0", "1", ...: each does that with the memory and returns what that returns."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     for number, body in enumerate(bodies):
 
         def make(body: Any) -> Any:
@@ -197,7 +198,7 @@ def test_only_version_1_limits_memory_to_8_mib(version: int, fits: bool) -> None
 
 def test_concurrent_writers_conflict_until_one_has_seen_both() -> None:
     async def scenario() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin", **OLDER_MODES)
 
         @agent.task("write")
         def write(ctx: SyncContext, payload: Any) -> Any:
@@ -264,7 +265,7 @@ def test_a_value_says_where_it_comes_from() -> None:
 
 @pytest.mark.parametrize("plain", [False, True])
 def test_a_step_cannot_write_since_it_does_not_run_again(plain: bool) -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     def write(memory: MemoryView) -> str:
         says = "step 'think' cannot write to memory: return the value"

@@ -4,8 +4,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Context, Replica
+from actonce import Context, Replica
 from actonce.core.errors import MemoryInvalid
 
 pytestmark = pytest.mark.anyio
@@ -13,7 +14,7 @@ WAIT_S = 20
 
 
 async def test_a_program_reads_what_its_handlers_remember(tmp_path: Path) -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
 
     @agent.task("note")
     async def note(ctx: Context, text: str) -> None:

@@ -3,13 +3,15 @@
 import asyncio
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
 
-from actonce import Agent
 from actonce.model.writes import Revision
 from actonce_crdt import Version
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 NOTES = "- Ann lives in Bern\n- The fee is 40\n- The rent is 700"
 EDITS = [{"Bern": "Oslo", "40": "50", "700": "800"}, {"40": "50", "700": "900"}]
@@ -17,7 +19,7 @@ MERGED = ["- Ann lives in Oslo", "- The fee is 50", "- The rent is 800", "- The 
 
 
 def editor(**options):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("edit", **options)
     async def edit(ctx, changes):

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.features.memory.test_memory import agent_of, outcomes
 from tests.runtime.harness import Lab, run, turns
 from tests.runtime.server.test_http_api import JSON, Api
@@ -18,7 +19,6 @@ from actonce.features.memory import service as memory
 from actonce.features.memory.api import MemoryText, MemoryView
 from actonce.mesh.session import CHUNK_BYTES
 from actonce.mesh.wire.messages import Edit, TextAsk, encode
-from actonce.model.agent import Agent
 from actonce_crdt import EMPTY_UPDATE
 
 
@@ -71,7 +71,7 @@ def test_a_handler_that_fails_has_written_nothing() -> None:
 
 def test_two_handlers_at_once_both_count() -> None:
     async def scenario() -> None:
-        agent, looked, go_on = Agent("kevin"), asyncio.Event(), asyncio.Event()
+        agent, looked, go_on = new_agent("kevin", **OLDER_MODES), asyncio.Event(), asyncio.Event()
 
         @agent.task("edit")
         async def edit(ctx: Context, payload: Any) -> None:

@@ -6,9 +6,10 @@ from datetime import datetime, timedelta
 from itertools import count
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.marks import require
 
-from actonce import LAN, Agent, Concurrency, FileSink, ScheduleInvalid, Step, current_context
+from actonce import LAN, Concurrency, FileSink, ScheduleInvalid, Step, current_context
 from actonce.testing import Harness
 
 START = "2026-10-14T12:00:00Z"
@@ -23,7 +24,7 @@ HI = Reminder("hi")
 
 
 def harness(chat, **settings):
-    agent = Agent("assistant")
+    agent = new_agent("assistant", **OLDER_MODES)
     agent.sink("room", FileSink("unused.jsonl"))
     agent.task("chat", conversation=lambda message: "ada")(chat)
 
@@ -126,7 +127,7 @@ def test_occurrences_behind_a_waiting_turn_are_no_messages(overlap, runs):
 
 
 def test_occurrences_obey_a_concurrency_limit():
-    agent = Agent("reports")
+    agent = new_agent("reports", **OLDER_MODES)
 
     @agent.task("remind", concurrency=Concurrency(1, key=lambda payload: payload["user"]))
     async def remind(ctx, payload):

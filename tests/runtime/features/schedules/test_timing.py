@@ -5,10 +5,10 @@ from itertools import islice
 from zoneinfo import ZoneInfo
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.features.schedules.test_calls import attempt, harness
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.times import read_time_s
 from actonce.model.schedule import EveryDays, slot_text
 from actonce.testing import Harness
@@ -102,7 +102,7 @@ def test_a_daily_time_that_the_clocks_skip_or_repeat_fires_once_a_day():
 
 
 def test_declared_schedules(caplog):
-    agent = Agent("clock")
+    agent = new_agent("clock", **OLDER_MODES)
     slots = []
 
     async def note(ctx, occurrence):
@@ -122,7 +122,7 @@ def test_declared_schedules(caplog):
 @pytest.mark.parametrize(("version", "zone"), [(3, "EST"), (4, "America/New_York")])
 def test_the_scheduler_reads_a_declared_zone_as_the_oldest_replica_does(version, zone):
     async def scenario():
-        agent = Agent("clock")
+        agent = new_agent("clock", **OLDER_MODES)
         agent.cron("0 9 * * *", name="east", tz="EST")(chat)
         lab = Lab(agent, "a", version=version)
         await lab.form()

@@ -3,8 +3,9 @@
 import json
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Replica, follow_jsonl
+from actonce import Replica, follow_jsonl
 from actonce.core.errors import PollInvalid
 from actonce.features.sources import jsonl
 from actonce.features.sources.listeners import RetentionWindow
@@ -155,7 +156,7 @@ async def test_a_replica_gives_the_retention_of_the_kind(path, tmp_path, monkeyp
     windows = []
     read_on = jsonl.read_on
     monkeypatch.setattr(jsonl, "read_on", lambda *given, **more: windows.append(given[-1]) or read_on(*given, **more))
-    agent = Agent("pond")
+    agent = new_agent("pond", **OLDER_MODES)
     agent.task("order", retention="1h")(lambda ctx, order: order["id"])
     agent.poll("1s", kind="order", name="orders")(follow_jsonl(path, "id"))
     path.write_text('{"id": 1}')

@@ -12,8 +12,9 @@ from typing import Any
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, Context, Replica, SourceContext, follow_jsonl
+from actonce import Context, Replica, SourceContext, follow_jsonl
 
 pytestmark = pytest.mark.anyio
 WAIT_S = 20
@@ -24,7 +25,7 @@ class Sources:
     """What two replicas of one agent hear, poll and get, and what their handlers did."""
 
     def __init__(self, folder: Path) -> None:
-        self.agent = Agent("kevin")
+        self.agent = new_agent("kevin", **OLDER_MODES)
         self.heard, self.cancelled = Counter[str](), Counter[str]()
         self.done: list[str] = []
         self.came, self.deaf = asyncio.Event(), asyncio.Event()

@@ -3,9 +3,9 @@
 import asyncio
 from collections import Counter
 
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, Later, run
 
-from actonce import Agent
 from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import unpack_value
 
@@ -29,7 +29,7 @@ class Script:
     """`await script.crash()` in the handler kills and restarts the replica, the first `times` that it is reached."""
 
     def __init__(self):
-        self.agent = Agent("kevin")
+        self.agent = new_agent("kevin", **OLDER_MODES)
         self.calls = Counter()
         self.crashes = 0
         self.lab = None

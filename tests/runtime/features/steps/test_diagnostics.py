@@ -5,9 +5,10 @@ from dataclasses import replace
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.features.steps.observed_agent import KINDS, agent
 
-from actonce import LAN, Agent, Replica, TaskFailed
+from actonce import LAN, Replica, TaskFailed
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.steps import api
 from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, TRACEBACK_BYTES_MAX
@@ -109,7 +110,7 @@ async def test_nothing_is_written_that_an_earlier_release_would_take_for_a_step(
 
 
 async def test_tracebacks_are_limited_and_no_run_inherits_a_note(tmp_path):
-    stubborn = Agent("stubborn")
+    stubborn = new_agent("stubborn", **OLDER_MODES)
     inherited = []
 
     @stubborn.task("retry", retries=TRACEBACK_ATTEMPTS_MAX + 2)

@@ -3,8 +3,8 @@
 import cProfile
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent
 from actonce.features.replay import identity
 from actonce.features.steps import attempt
 from actonce.testing import Harness
@@ -18,7 +18,7 @@ def batch(euros):
 @pytest.mark.parametrize("is_in_step", [False, True])
 @pytest.mark.parametrize("begins_at_version_4", [False, True])
 def test_effects_in_another_order_get_their_own_results(monkeypatch, begins_at_version_4, is_in_step):
-    agent = Agent("shop")
+    agent = new_agent("shop", **OLDER_MODES)
     amounts = [4, 40]
     charged = []
 
@@ -48,7 +48,7 @@ def test_effects_in_another_order_get_their_own_results(monkeypatch, begins_at_v
 
 def calls_in_identity(rounds):
     """Of a tool loop and its rerun."""
-    agent = Agent("worker")
+    agent = new_agent("worker", **OLDER_MODES)
 
     async def model(messages):
         return {"role": "assistant", "content": f"thought {len(messages)}"}

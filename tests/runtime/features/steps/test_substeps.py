@@ -3,12 +3,13 @@
 import itertools
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, TaskFailed
+from actonce import CallableSink, TaskFailed
 
 
 def agent_of(handler):
-    agent = Agent("app", sinks={"room": CallableSink(print)})
+    agent = new_agent("app", sinks={"room": CallableSink(print)}, **OLDER_MODES)
     agent.task("work", retries=0)(handler)
     return agent
 

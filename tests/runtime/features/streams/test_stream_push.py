@@ -6,8 +6,9 @@ from contextlib import aclosing
 import anyio
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import ActonceError, Agent, Client, Replica, StreamReset
+from actonce import ActonceError, Client, Replica, StreamReset
 from actonce.core.http_protocol import http_token
 from actonce.features.streams.readers import StreamReaders
 from actonce_transports.listener_http import HttpConnection
@@ -22,7 +23,7 @@ class Talk:
     def __init__(self):
         self.words = asyncio.Queue()
         self.pushed = []
-        self.agent = Agent("kevin")
+        self.agent = new_agent("kevin", **OLDER_MODES)
 
         @self.agent.task("talk", conversation=lambda payload: "ada")
         async def talk(ctx, payload):

@@ -9,8 +9,9 @@ from contextlib import asynccontextmanager
 import anyio
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, NoSuchTask, PayloadInvalid, PayloadTooLarge, Replica, ReplicaFailed, Step, StreamReset
+from actonce import NoSuchTask, PayloadInvalid, PayloadTooLarge, Replica, ReplicaFailed, Step, StreamReset
 from actonce.core.http_protocol import http_token
 from actonce.core.streams import EVENT_BYTES_MAX
 from actonce.features.streams import readers
@@ -24,7 +25,7 @@ TEXTS = ["one\n\nevent: end\ndata: {}\n\n", "\r\x1b[2J\x85\u2028", {"größe": [
 
 @asynccontextmanager
 async def serving(handler, folder):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", **OLDER_MODES)
     agent.task("talk")(handler)
     headers = {"authorization": f"Bearer {http_token(SECRET)}"}
     with anyio.fail_after(WAIT_S):

@@ -7,8 +7,9 @@ from dataclasses import replace
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import LAN, Agent, NoSuchTask, Replica, WrongState
+from actonce import LAN, NoSuchTask, Replica, WrongState
 from actonce.cli.main import commands
 
 pytestmark = pytest.mark.anyio
@@ -24,7 +25,7 @@ def unloaded():
 
 @pytest.fixture
 async def replica(tmp_path, unloaded):
-    agent = Agent("desk")
+    agent = new_agent("desk", **OLDER_MODES)
 
     @agent.task("approve")
     def approve(ctx, payload):
