@@ -25,6 +25,17 @@ ARCHITECTURE = "runtime/docs/internals/architecture.md"
 HIDDEN_SOURCE = {".ci", ".github"}
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".txt", ".cfg", ".ini", ".json", ".yml", ".yaml", ".sh", ""}
 
+# These need the constructor and its defaults, or hold programs as users write them.
+PLAIN_AGENTS = (
+    "tests/docs/",
+    "tests/release/",
+    "tests/runtime/model/test_agent.py",
+    "tests/runtime/server/test_typing.py",
+    "tests/simulation/archive/archive_agent.py",
+    "tests/simulation/guards/test_whole_agent.py",
+    "tests/simulation/search/agents.py",
+)
+
 # Which of our packages each package may import, beside itself.
 PACKAGES = {
     "actonce_crdt": set[str](),
@@ -359,6 +370,20 @@ def imported_tests(root: Path) -> Iterator[str]:
                 yield f"{name}:{line}: imports {imported}; move it out of the test module"
 
 
+def agents_without_the_factory(root: Path) -> Iterator[str]:
+    """Tests and simulations make their agents with `new_agent`. Other modules may stand for a user's own files."""
+    for name, source in modules(root, ("tests",)):
+        is_test = "/test_" in name or name.startswith("tests/simulation/")
+        if not is_test or name.startswith(PLAIN_AGENTS) or "Agent(" not in source:
+            continue
+        constructors = {"actonce.Agent"}
+        if any(fnmatch(imported, "actonce*.Agent") for _, imported in imports(name, source)):
+            constructors.add("Agent")
+        for node in ast.walk(ast.parse(source, filename=name)):
+            if isinstance(node, ast.Call) and ast.unparse(node.func) in constructors:
+                yield f"{name}:{node.lineno}: make the agent with `new_agent` of tests/agents.py"
+
+
 def left_behind(root: Path) -> Iterator[str]:
     rules = {
         "a path of one machine": re.compile(r"/(?<![.\w]/)(home|root|tmp|work)/[a-z]"),
@@ -408,6 +433,7 @@ RULES: tuple[Rule, ...] = (
     private_uses,
     sleeping_tests,
     imported_tests,
+    agents_without_the_factory,
     left_behind,
     dead_links,
 )
@@ -483,6 +509,8 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),
     (imported_tests, {"tests/simulation/a/test_a.py": "from .test_b import x"}, "test_a.py:1: imports"),
     (imported_tests, {"tests/test_a.py": "from tests.simulation.a import test_b"}, "tests.simulation.a.test_b;"),
+    (agents_without_the_factory, {"tests/test_a.py": "from actonce import Agent\nAgent('a')"}, "test_a.py:2: "),
+    (agents_without_the_factory, {"tests/simulation/a.py": "import actonce\nactonce.Agent('a')"}, "new_agent"),
     (left_behind, {"crdt/README.md": "see " + "/" + "home/someone/x"}, "a path of one machine"),
     (left_behind, {".ci/run": f"# {TO_DO}: later"}, "work left open"),
     (left_behind, {"constraints.txt": "--index-" + "url x"}, "an index host"),

@@ -6,17 +6,20 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, TypeVar
 
+from tests.agents import current_modes
+
 from actonce.core.settings import LAN, Settings
 from actonce.core.values.payloads import pack_payload
 from actonce.core.world import nothing
 from actonce.engine.engine import Engine
+from actonce.guards.autopilot import VOTERS_MIN
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.run import MakeAgent
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.tasks.inbox import Submitted
-from actonce_crdt import VERSION, Done, Json, TaskState, unpack_value
+from actonce_crdt import VERSION, VOTERS_MAX, Done, Json, TaskState, unpack_value
 
 Result = TypeVar("Result")
 WAIT_S = 60.0
@@ -66,12 +69,30 @@ class Lab(Cluster):
         """Launch, and wait until the replicas see each other. They may not act yet."""
         self.launch(names)
         await self.sure(lambda: self.all_see(len(names or self.names)))
+        await self.seat_voters()
 
     async def form(self, names: Sequence[str] | None = None) -> Engine:
         """Launch, and wait until the replicas act in one view. Returns the first."""
         self.launch(names)
         await self.sure(self.is_formed)
+        await self.seat_voters()
         return self.engine((names or self.names)[0])
+
+    async def seat_voters(self) -> None:
+        """Make the live members of a guarded agent voters at once. The autopilot would wait for two seconds."""
+        if self.roster or current_modes["guard"] != "majority":
+            return  # the test has chosen its own roster or guards
+        members = [engine for engine in self.live() if not engine.follow]
+        if not VOTERS_MIN <= len(members) <= VOTERS_MAX:
+            return
+        if not any(spec.guard == "majority" for spec in members[0].agent.tasks.values()):
+            return
+        electorates = [engine.electorate for engine in members]
+        for electorate in electorates:
+            electorate.declared = tuple(engine.me.name for engine in members)
+        await self.sure(lambda: all(one.is_stable and len(one.version.voters) == len(members) for one in electorates))
+        for electorate in electorates:
+            electorate.declared = ()
 
     def all_see(self, size: int) -> bool:
         return all(len(engine.membership.view.members) == size for engine in self.live())

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import SETTLE_S, Lab, dice
 
 from actonce.core.ownership import owner
@@ -64,7 +65,7 @@ class Mesh(Lab):
         """
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent, plan = Agent("kevin"), self.plan
+        agent, plan = new_agent("kevin"), self.plan
         agent.sink("room", plan.make_sink(feed, world))
 
         @agent.task("reply", on_doubt=plan.on_doubt)

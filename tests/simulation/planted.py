@@ -15,6 +15,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent, with_drawn_properties
 
 import actonce.engine.wiring
 import actonce.mesh.membership
@@ -67,8 +68,8 @@ class ConnectingSink(FeedSink):
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
     """Works for a random part of what the payload says, in seconds, and posts once."""
-    agent = Agent("kevin")
-    agent.sink("room", ConnectingSink(feed, world))
+    agent = new_agent("kevin")
+    agent.sink("room", with_drawn_properties(ConnectingSink(feed, world)))
     feed.delay_s = TRAVEL_S
 
     @agent.task("reply")

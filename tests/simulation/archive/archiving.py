@@ -4,9 +4,9 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.core.values.payloads import pack_payload
 from actonce.lab.sim.feed import FeedSink
@@ -18,14 +18,15 @@ EXPIRING = replace(EAGER_ARCHIVE, retention_s=1.0, forget_after_s=2.0)
 class Archiving(Lab):
     """Tasks of kind `reply` make one step and one post. Those of kind `flaky` then fail while `broken` is set."""
 
-    def __init__(self, names="abc", settings=EAGER_ARCHIVE, seed=1):
+    def __init__(self, names="abc", settings=EAGER_ARCHIVE, seed=1, *, guard=None):
         super().__init__(self._agent, names, settings, seed)
+        self.guard = guard
         self.runs = Counter()
         self.steps = Counter()
         self.broken = True
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
 
         async def think(task):

@@ -127,7 +127,7 @@ async def a_long_copy_does_not_end_in_starting_alone():
 
 
 async def replicas_that_are_catching_up_serve_their_archive():
-    mesh = Archiving()
+    mesh = Archiving(guard="available")
     await behind(mesh, "c")
     mesh.kill("a")
     mesh.kill("b")
@@ -139,7 +139,7 @@ async def replicas_that_are_catching_up_serve_their_archive():
 
 
 async def both_sides_keep_acting_while_they_copy():
-    mesh = Archiving("ab")
+    mesh = Archiving("ab", guard="available")
     await mesh.meet()
     mesh.cut("a", "b")
     mesh.cut("b", "a")

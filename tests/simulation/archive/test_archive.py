@@ -53,6 +53,7 @@ def test_a_start_reads_no_finished_history(monkeypatch):
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 9))
+@pytest.mark.draws_modes
 def test_mixed_faults(seed):
     mixed = planted.scenario(8.0, 30, (0.02, 0.3), mix=Mix(between_s=(0.3, 1.5)), settings=EAGER_ARCHIVE, cancels=0.1)
     assert run_seed(seed, mixed, planted.make_agent).violations == []

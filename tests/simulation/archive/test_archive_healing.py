@@ -10,6 +10,8 @@ from tests.simulation.archive.archiving import Archiving, keys
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.mesh import archive_sync, compaction
 
+pytestmark = pytest.mark.modes(guard="available")
+
 PATIENT = replace(EAGER_ARCHIVE, archive_after_s=1.0, compact_absent_after_s=600.0)
 LINKS_OF_C = ("ac", "ca", "bc", "cb")
 PAUSE_S = compaction.SILENCE_WAITS * PATIENT.archive_after_s

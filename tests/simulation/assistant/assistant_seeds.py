@@ -10,9 +10,9 @@ from dataclasses import replace
 from itertools import combinations
 
 import anyio
+from tests.agents import new_agent, with_drawn_properties
 from tests.simulation.assistant.assisting import acting_runs
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import FeedSink
@@ -47,8 +47,8 @@ class Trial:
         self.cluster = self.run.cluster
 
     def agent(self, world, feed):
-        agent = Agent("kevin")
-        agent.sink("room", FeedSink(feed, world))
+        agent = new_agent("kevin", guard=self.guard)
+        agent.sink("room", with_drawn_properties(FeedSink(feed, world)))
 
         async def think():
             if self.limit is not None and len(runs := acting_runs(self.cluster, "chat")) > self.limit:

@@ -5,9 +5,10 @@ from dataclasses import replace
 from itertools import count
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.conversations.conversing import HOUR_S, Chat, _ranking
 
-from actonce import Agent, Concurrency, Effect
+from actonce import Concurrency, Effect
 from actonce.core.settings import LAN
 from actonce.engine.commands import Commands
 from actonce.engine.status.states import outcome_state
@@ -36,7 +37,7 @@ class Assistant(Chat):
         self.jobs = []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.options.get("guard"))
         agent.sink("room", FeedSink(feed, world))
 
         async def work(seconds):
@@ -70,7 +71,7 @@ class Assistant(Chat):
             await work(failure.payload.get("hook_s", 0.01))
             await ctx.post("room", [failure.cause, *(one["n"] for one in failure.messages)])
 
-        @agent.task("job", concurrency=PER_USER, guard=self.options.get("guard", "available"))
+        @agent.task("job", concurrency=PER_USER)
         async def job(ctx, payload):
             users = [unpack_value(run.payload)["user"] for run in acting_runs(self, "job")]
             self.most_at_once = max(self.most_at_once, users.count(payload["user"]))

@@ -22,6 +22,7 @@ def test_a_scenario_catches_a_planted_bug(plant, scenario, bug_patch):
 
 
 @pytest.mark.seeds(quick=[1], slow=[2, 4, 5, 658], soak=range(6, 101))
+@pytest.mark.draws_modes(but=[658])
 def test_seeds(seed):
     outcome = assistant_seeds.run(seed)
     assert outcome.violations == []

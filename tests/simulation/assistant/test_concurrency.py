@@ -3,14 +3,15 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, Concurrency, ConfigError, PayloadInvalid, TaskFailed
+from actonce import Concurrency, ConfigError, PayloadInvalid, TaskFailed
 
 PER_USER = Concurrency(2, key=lambda job: job["user"])
 
 
 def worker(concurrency, seen=None):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     running = []
 
     @agent.task("job", concurrency=concurrency, retries=0)

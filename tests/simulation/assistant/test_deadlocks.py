@@ -4,10 +4,11 @@ import asyncio
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent, Concurrency, PayloadInvalid, WaitTimeout
+from actonce import Concurrency, PayloadInvalid, WaitTimeout
 from actonce.engine.status import reporting
 from actonce.features.waits.deadlocks import TASKS_MAX
 from actonce_crdt import Note, read_note, unpack_value
@@ -22,7 +23,7 @@ async def gather(ctx, children):
 
 def nested(how=gather, **kinds):
     """A payload lists the children to gather, each with `kind`, its own `children`, and further terms."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def handle(ctx, job):
         await anyio.sleep(job.get("sleep", 0))
@@ -130,6 +131,7 @@ WORKING = {
 
 @pytest.mark.parametrize("names", first_is_quick(MESHES))
 @pytest.mark.parametrize("program", WORKING)
+@pytest.mark.modes(guard="available")
 def test_what_ends_by_itself_is_not_refused(program, names):
     keyed = {"concurrency": Concurrency(1, key=lambda job: job["user"])}
     agent = nested(two={"concurrency": 2}, keyed=keyed, chat={"interrupt": lambda job: True})
@@ -230,7 +232,7 @@ def test_a_cycle_is_ended_after_a_takeover(victim):
 
 @pytest.mark.parametrize("is_sync", [False, True])
 def test_a_caught_refusal_is_replayed(run_agent, is_sync):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("research", concurrency=1)
     async def research(ctx, depth):

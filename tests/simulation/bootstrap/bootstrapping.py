@@ -5,6 +5,7 @@ import random
 from collections import Counter
 
 from msgspec import msgpack
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.journal import BOOTSTRAP, VIEW
@@ -12,7 +13,6 @@ from actonce.engine.status.reporting import degraded, may_act
 from actonce.guards import roster
 from actonce.mesh.bootstrap import Acceptance
 from actonce.mesh.catch_up import Settled
-from actonce.model.agent import Agent
 
 PERMITS = 30
 
@@ -21,7 +21,7 @@ class Fleet(Lab):
     """Replicas with identical options. `seeds` are the names in their join list."""
 
     def __init__(self, names="abc", *, seeds=None, expect=3, seed=1, reclaim=None):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard="available")
         agent.quota("llm", limit=PERMITS, per=2.0, reclaim=reclaim)
         agent.task("pay", guard="majority")(self._pay)
         super().__init__(agent, names, seed=seed)

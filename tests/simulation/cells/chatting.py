@@ -7,9 +7,9 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.cells.deployment import AGENT, Deployment
 
-from actonce import Agent
 from actonce.core.cells import HOME_SLOT, slot_of
 from actonce.core.errors import NoSuchTask, NotInCell, NotSettled, Overloaded, WrongState
 from actonce.core.values.payloads import pack_payload
@@ -29,7 +29,7 @@ STAYING = people(2, range(120))
 
 
 class Chats(Deployment):
-    def __init__(self, *, guard="available", **options):
+    def __init__(self, *, guard=None, **options):
         super().__init__(self._agent, **options)
         self.guard = guard
         self.rng = random.Random(self.seed)
@@ -37,7 +37,7 @@ class Chats(Deployment):
         self.longest_s = 0.0
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT, guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("chat", conversation=lambda message: message["chat"], guard=self.guard)

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 
-from actonce import Agent
 from actonce.client.network import Message
 from actonce.core.http_protocol import http_token
 from actonce.lab.sim.cluster import simulate
@@ -45,7 +45,7 @@ class Shop(Deployment):
         self.network = SimNetwork(self, "user")
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
         agent.sink("room", FeedSink(feed, world))
         is_outdated = world.name in self.outdated
 

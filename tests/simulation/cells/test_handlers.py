@@ -6,11 +6,12 @@ from dataclasses import replace
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import dice
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, Deployment
 
-from actonce import Agent, WaitTimeout
+from actonce import WaitTimeout
 from actonce.core.cells import slot_of
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.engine.commands import Commands
@@ -33,7 +34,7 @@ class Family(Deployment):
         self.attempts = set()
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("job")
@@ -88,6 +89,7 @@ class Family(Deployment):
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 40))
+@pytest.mark.draws_modes
 def test_a_fan_out_during_a_split_and_a_crash_runs_each_child_once(seed):
     people = [*MOVING[1:], STAYING[1]]
     texts = [f"{people[number % 4]} {number}" for number in range(24)]

@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.simulation.cells.chatting import MOVING, STAYING, Chats, people
 from tests.simulation.cells.deployment import AGENT, SimCell
 
-from actonce import Agent, ConfigError, QuotaTimeout
+from actonce import ConfigError, QuotaTimeout
 from actonce.core.cells import Phase
 from actonce.core.errors import WrongState
 from actonce.core.settings import LAN
@@ -40,7 +41,7 @@ class Limited(Chats):
         self.calls = []
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
         self.spec = agent.quota("llm", flight=0.5, **self.quota)
         feed.provider.calls = self.calls
 

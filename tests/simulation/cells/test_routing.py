@@ -10,12 +10,13 @@ from urllib.parse import quote
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 from tests.simulation.chats.keeping import holders
 
-from actonce import Agent, NonRetryable, StreamReset
+from actonce import NonRetryable, StreamReset
 from actonce.client.cells import CellSession
 from actonce.client.http_backend import HttpBackend
 from actonce.client.network import Message
@@ -49,7 +50,7 @@ class Site(Deployment):
         self.failing = set()
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
         agent.sink("room", FeedSink(feed, world))
 
         async def answer(ctx, message):
@@ -244,6 +245,7 @@ def talk_during_a_split(seed, ways=("openai", "chat", "plain")):
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 40))
+@pytest.mark.draws_modes
 def test_callers_without_keys_or_retries_see_only_a_pause(seed):
     talk_during_a_split(seed)
 

@@ -6,11 +6,11 @@ from collections import Counter
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import dice
 from tests.simulation.cells.chatting import MOVING, STAYING, people
 from tests.simulation.cells.deployment import AGENT, Deployment
 
-from actonce import Agent
 from actonce.core.cells import slot_of
 from actonce.core.errors import NotSettled, WrongState
 from actonce.features.cells.split import DRAIN_S, DRAINING, PAUSE_S
@@ -34,7 +34,7 @@ class Busy(Deployment):
         self.ended = set()
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
 
         @agent.task("chat", timeout=3600)
         async def chat(ctx, calls):
@@ -113,6 +113,7 @@ async def under_slow_calls(seed, count=40):
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 30))
+@pytest.mark.draws_modes
 def test_a_split_waits_for_slow_calls_and_repeats_none(seed):
     moving_s, staying_s = simulate(lambda: under_slow_calls(seed))
     assert moving_s < MODEL_S + SWITCH_S

@@ -4,11 +4,11 @@ import asyncio
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import dice
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, Deployment
 
-from actonce import Agent
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import is_moved
@@ -29,7 +29,7 @@ class Queue(Deployment):
         self.readers = set()
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("chat", conversation=lambda text: text.split()[1])
@@ -59,6 +59,7 @@ class Queue(Deployment):
 
 @pytest.mark.seeds(quick=[1], slow=[2], soak=range(3, 40))
 @pytest.mark.parametrize("source", ["listener", "poll"])
+@pytest.mark.modes(guard="available")
 def test_each_item_reaches_its_cell_once_and_in_order(source, seed):
     async def scenario():
         queue = Queue(source, seed=seed)

@@ -83,6 +83,7 @@ async def with_kills(seed):
 
 
 @pytest.mark.seeds(quick=range(1, 2), soak=range(2, 200))
+@pytest.mark.draws_modes
 def test_a_split_survives_kills_of_either_side_the_command_and_the_directory(seed):
     simulate(lambda: with_kills(seed))
 

@@ -1,15 +1,15 @@
 """What a cell would refuse is found in a mesh's data, also in its archive."""
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.dry_run.cell_data import stored_refusals
 
 
 def make_agent():
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.task("part")(lambda ctx, payload: None)
 
     @agent.task("chat", conversation=lambda user: user)

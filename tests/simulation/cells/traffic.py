@@ -7,11 +7,11 @@ from collections import Counter
 from contextlib import asynccontextmanager, suppress
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.cells.chatting import people
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment, SimCell
 from tests.simulation.cells.network import SimNetwork
 
-from actonce import Agent
 from actonce.client.http_backend import HttpBackend
 from actonce.client.network import Fault, NoAnswer
 from actonce.client.operations import Operations, TaskOperations
@@ -62,7 +62,7 @@ class Traffic(Deployment):
         """The replicas, and perhaps the command, that reach only each other over HTTP. Users reach all."""
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT, guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("chat", conversation=lambda message: message["chat"], guard=self.guard)

@@ -3,10 +3,9 @@
 import asyncio
 from datetime import timedelta
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 from tests.simulation.chats.chatting import SETTINGS, User
-
-from actonce import Agent
 
 OPTIONS = {"history": "client", "pass_turn_ids": True, "pass_page_data": True, "interrupt_approvals": True}
 
@@ -56,10 +55,10 @@ async def ring(ctx, text):
     return text
 
 
-async def open_cafe(names="a", *, guard="available", seed=1, **options):
+async def open_cafe(names="a", *, guard=None, seed=1, **options):
     """Returns the bot, and a user with the token of Ada."""
     cafe = Cafe()
-    agent = Agent("cafe", guard=guard)
+    agent = new_agent("cafe", guard=guard)
     agent.task("reply", retries=0)(cafe.reply)
     agent.task("reminder")(ring)
     agent.chat("reply", **OPTIONS | options)

@@ -8,9 +8,9 @@ from dataclasses import replace
 from functools import cache
 from urllib.parse import parse_qsl
 
+from tests.agents import new_agent
 from tests.runtime.harness import VERSION, Lab
 
-from actonce import Agent
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import LAN
 from actonce.server.http.api import HttpApi
@@ -75,7 +75,7 @@ def rambling(*texts):
 
 
 async def start(handler, names="a", *, settings=SETTINGS, version=VERSION, **options):
-    agent = Agent("shop")
+    agent = new_agent("shop")
     agent.task("reply", retries=0, interrupt=lambda payload: "stop" in str(payload))(handler)
     agent.chat("reply", **options)
     lab = Lab(agent, names, settings, version=version)

@@ -4,17 +4,16 @@ import asyncio
 import base64
 from dataclasses import replace
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 from tests.simulation.chats.chatting import SETTINGS, User
-
-from actonce import Agent
 
 SECRET_WORD = "passport-X7741"
 PHOTO = "data:image/png;base64," + base64.b64encode(b"a photo of " + bytes(range(256)) * 200).decode()
 
 
-def make_agent(*, retention="forever", reminder_retention="forever", kind="reply", guard="available", **options):
-    agent = Agent("diary", guard=guard)
+def make_agent(*, retention="forever", reminder_retention="forever", kind="reply", guard=None, **options):
+    agent = new_agent("diary", guard=guard)
     agent.chat(kind, **{"history": "client", "manage": True, **options})
 
     @agent.task("reminder", retention=reminder_retention)

@@ -3,11 +3,10 @@
 import asyncio
 from itertools import count
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 from tests.simulation.chats.chatting import SETTINGS, User, read_events
 from tests.simulation.chats.ui_pages import Page
-
-from actonce import Agent
 
 _ids = count()
 
@@ -41,7 +40,7 @@ class Shop:
 
 async def open_shop(names="a", *, shop=None, declare=None, **options):
     shop = shop or Shop()
-    agent = Agent("shop")
+    agent = new_agent("shop")
     agent.task("reply", retries=0)(shop.reply)
     agent.chat("reply", **{"history": "client", **options})
     if declare is not None:

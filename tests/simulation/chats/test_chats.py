@@ -4,10 +4,11 @@ import asyncio
 from dataclasses import dataclass
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import echo, rambling, refund, start, text_of
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.server.http.chats.conversation import UNDISCLOSED
 
 CALL = {"type": "tool_call", "id": "1", "name": "look"}
@@ -258,11 +259,11 @@ def test_functions_that_raise(caplog):
 @pytest.mark.parametrize("options", [{"payload": lambda text: text}, {"answer": echo}, {"key_header": "a b"}])
 def test_bad_options_are_refused(options):
     with pytest.raises(ConfigError):
-        Agent("shop").chat("reply", **options)
+        new_agent("shop").chat("reply", **options)
 
 
 def test_a_chat_needs_a_handler():
-    agent = Agent("shop")
+    agent = new_agent("shop")
     agent.chat("reply")
     with pytest.raises(ConfigError, match="needs a handler"):
         agent.check()

@@ -5,11 +5,11 @@ from datetime import timedelta
 from itertools import cycle
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
 from tests.simulation.chats.ui_pages import Page
 
-from actonce import Agent
 from actonce.engine.status.health import troubles
 from actonce.mesh.clock_vote import ClockVote
 from actonce.tasks.turn_queues import TurnQueues
@@ -41,7 +41,7 @@ async def reminder(ctx, text):
 
 
 async def start(names="abc", **offsets_s):
-    agent = Agent("shop")
+    agent = new_agent("shop")
     agent.task("reply", retries=0)(reply)
     agent.task("reminder")(reminder)
     agent.chat("reply", history="client")

@@ -4,12 +4,13 @@ import asyncio
 import json
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import answer, chats, person, read_events
 from tests.simulation.chats.keeping import PHOTO, SECRET_WORD, holders, start
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.core.user_keys import chat_key, user_prefix
 from actonce.features.conversations.purge import Purge
 from actonce.server.http.origins import Origins
@@ -219,7 +220,7 @@ def test_without_the_option_nobody_renames_or_deletes_and_the_refusal_names_it()
 
     run(scenario)
     with pytest.raises(ConfigError, match="manage='yes': use True or False"):
-        Agent("diary").chat("reply", manage="yes")
+        new_agent("diary").chat("reply", manage="yes")
 
 
 @pytest.mark.parametrize(("scope", "status"), [("chat", 200), ("submit", 200), ("read", 403)])

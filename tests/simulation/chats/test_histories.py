@@ -5,10 +5,11 @@ import json
 from datetime import timedelta
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import Shop, content, read_events, start
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.server.http.chats.messages import ACTED_NOTICE, BUSY_NOTICE
 
 NAMED = {"x-conversation-id": "ada"}
@@ -344,4 +345,4 @@ def test_the_responses_api_gets_a_hint():
 @pytest.mark.parametrize("options", [{"history": True}, {"history": "client", "text": str}, {"stop_on_close": "no"}])
 def test_bad_options_are_refused(options):
     with pytest.raises(ConfigError, match=next(iter(options))):
-        Agent("shop").chat("reply", **options)
+        new_agent("shop").chat("reply", **options)

@@ -4,12 +4,13 @@ import asyncio
 import logging
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import answer, chats, person
 from tests.simulation.chats.keeping import PHOTO, make_agent, start
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.cli.show import status_lines
 from actonce.storage.retention import Retention
 
@@ -99,7 +100,7 @@ def test_a_removed_kind_still_expires_if_the_agent_keeps_nothing_forever():
 def test_a_mistaken_retention_is_refused_with_the_spelling_of_forever():
     for mistaken in ("never", "Forever", float("inf"), 0):
         with pytest.raises(ConfigError, match=r"is not a duration.*retention='forever'"):
-            Agent("diary").task("reply", retention=mistaken)
+            new_agent("diary").task("reply", retention=mistaken)
 
 
 def test_a_chat_is_listed_while_it_has_a_turn_memory_or_a_reminder():
@@ -131,6 +132,7 @@ async def notices(operator):
     return status["notices"]
 
 
+@pytest.mark.modes(guard="available")
 def test_chats_that_expire_by_default_get_a_notice_with_the_cure_also_after_a_restart(caplog):
     async def scenario():
         operator = await start(retention=None)

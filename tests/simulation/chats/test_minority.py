@@ -8,12 +8,12 @@ from types import SimpleNamespace
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.cells.chatting import MOVING
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 
-from actonce import Agent
 from actonce.client.http_backend import HttpBackend
 from actonce.client.network import Message
 from actonce.client.operations import Operations, TaskOperations
@@ -42,7 +42,7 @@ class Shop(Deployment):
         self.network = SimNetwork(self, "user")
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT, guard="majority" if self.guarded == "agent" else "available")
+        agent = new_agent(AGENT, guard="majority" if self.guarded == "agent" else "available")
         agent.sink("orders", FeedSink(feed, world))
 
         async def answer(ctx, message):

@@ -5,12 +5,12 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, read_events
 from tests.simulation.chats.ui_pages import Page, screen
 from tests.simulation.chats.watched_pages import WatchedPage
 
-from actonce import Agent
 from actonce.server.http.chats.conversation import UNAVAILABLE
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
 
@@ -23,7 +23,7 @@ class Cafe:
         self.half = ""
         self.bought = 0
         self.counts = set()
-        self.agent = Agent("cafe", **options)
+        self.agent = new_agent("cafe", **options)
         self.agent.task("reply", retry_for=retry_for)(self.reply)
         self.agent.task("remind")(self.remind)
         self.agent.chat("reply", history="client", pass_turn_ids=True)

@@ -3,12 +3,13 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.chats.cafe import open_cafe, sign_in
 from tests.simulation.chats.chatting import read_events
 from tests.simulation.chats.ui_pages import reopen
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.features.chats.questions import digest
 
 PHOTO = {"type": "file", "mediaType": "image/png", "url": "data:image/png;base64," + "QUJD" * 30_000}
@@ -89,4 +90,4 @@ def test_data_that_cannot_be_passed_on_is_refused_and_nothing_is_stored(metadata
 
 def test_the_option_needs_the_default_payload():
     with pytest.raises(ConfigError, match="drop payload="):
-        Agent("cafe").chat("reply", pass_page_data=True, payload=lambda chat, text: text)
+        new_agent("cafe").chat("reply", pass_page_data=True, payload=lambda chat, text: text)

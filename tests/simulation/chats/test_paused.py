@@ -4,11 +4,12 @@ import asyncio
 from contextlib import aclosing
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, person
 from tests.simulation.chats.watched_pages import WatchedPage
 
-from actonce import Agent, Effect, SinkRefused, idempotency_key
+from actonce import Effect, SinkRefused, idempotency_key
 
 
 class Shop:
@@ -19,7 +20,7 @@ class Shop:
         self.is_down = False
 
     async def open(self, names="a"):
-        agent = Agent("cafe", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("cafe", guard="majority", replay="exact", on_doubt="pause")
         agent.task("reply", retry_for="2h")(self.reply)
         agent.chat("reply", history="client")
         self.lab = Lab(agent, names, SETTINGS, roster=tuple(names))

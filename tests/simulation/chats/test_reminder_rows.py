@@ -5,14 +5,13 @@ import json
 from contextlib import aclosing
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, text_of
 
-from actonce import Agent
-
 
 async def start(kind, result, *, shares_a_value=False):
-    agent = Agent("shop")
+    agent = new_agent("shop")
 
     @agent.task("remind", retries=0)
     async def remind(ctx, message):

@@ -100,6 +100,7 @@ def test_whoever_asks_to_be_forgotten_gets_the_answer_and_then_nothing(at):
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_the_revocations_of_both_sides_of_a_partition_count():
     async def scenario():
         operator = await start(echo, "ab")

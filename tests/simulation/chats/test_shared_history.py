@@ -10,13 +10,13 @@ from itertools import chain
 
 import pydantic
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.cells.deployment import AGENT, Deployment
 from tests.simulation.cells.deployment import SECRET as CELLS_SECRET
 from tests.simulation.chats.chatting import SETTINGS, Shop, User, content, read_events, start
 
 import actonce_crdt.state
-from actonce import Agent
 from actonce.core.cells import slot_of
 from actonce.core.errors import WrongState
 from actonce.core.http_protocol import http_token
@@ -353,7 +353,7 @@ def test_a_full_disk_refuses_the_turn_once():
 
 async def two_cells(model, **options):
     def make_agent(world, feed):
-        agent = Agent(AGENT)
+        agent = new_agent(AGENT)
         agent.task("reply")(model.reply)
         agent.chat("reply", history="client")
         return agent

@@ -3,17 +3,16 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
-
-from actonce import Agent
 
 MESSAGE = {"role": "user", "id": "1", "content": "hang"}
 
 
 async def start_shop(causes):
     """Each text but "hi" hangs: in the turn, in an effect, or in a grandchild."""
-    agent = Agent("shop")
+    agent = new_agent("shop")
     agent.chat("reply", stop_on_close=True)
 
     async def hang():

@@ -4,11 +4,12 @@ import asyncio
 from copy import deepcopy
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.chats.cafe import open_cafe, sign_in, task_of
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.features.chats.activity import read_activity
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
 from actonce.server.http.chats.rewrites import CANNOT_UNDO
@@ -245,4 +246,4 @@ def test_copies_of_an_edit_make_one_turn_and_are_not_refused_once_it_has_acted()
 
 def test_the_option_needs_the_history_of_the_client():
     with pytest.raises(ConfigError, match="use history='client'"):
-        Agent("cafe").chat("reply", pass_turn_ids=True)
+        new_agent("cafe").chat("reply", pass_turn_ids=True)

@@ -223,10 +223,12 @@ async def traces_after_a_partition():
     return traces(lab)
 
 
+@pytest.mark.modes(guard="available")
 def test_an_erasure_reaches_the_chats_that_began_on_the_other_side_of_a_partition():
     assert run(traces_after_a_partition) == []
 
 
+@pytest.mark.modes(guard="available")
 def test_a_replica_that_keeps_those_chats_is_caught(bug_patch):
     bug_patch.setattr(Erasures, "_erase_own_chats", lambda self, owner: None)
     assert run(traces_after_a_partition)

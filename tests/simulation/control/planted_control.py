@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.planted import Patch, only
 
 from actonce.core.settings import LAN
@@ -28,7 +29,7 @@ SETTINGS = replace(LAN, drain_s=0.5)
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
     """`talks` posts again and again, and never stops by itself when it is cancelled between two posts."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin", guard="available")
     agent.sink("room", FeedSink(feed, world))
 
     @agent.task("talks")

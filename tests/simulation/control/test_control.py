@@ -6,6 +6,7 @@ import asyncio
 import re
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.control.office import AGENT, Office, broken
 from tests.simulation.control.planted_control import POSTS, make_agent
@@ -225,7 +226,7 @@ def test_sources_stand_still_and_go_on_where_they_were(mode: str) -> None:
 
 
 def ticking(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.every("5s", missed="skip")
     async def ticks(ctx: Context, slot: Json) -> None: ...

@@ -11,8 +11,9 @@ from dataclasses import replace
 from functools import partial
 
 import anyio
+from tests.agents import new_agent, with_drawn_properties
 
-from actonce import Agent, WaitTimeout
+from actonce import WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.plan import Burst, Join, Mix, Skew, draw
@@ -23,8 +24,8 @@ NAMES = "abc"
 
 
 def chat_agent(guard, world, feed):
-    agent = Agent("kevin")
-    agent.sink("room", FeedSink(feed, world))
+    agent = new_agent("kevin", guard=guard)
+    agent.sink("room", with_drawn_properties(FeedSink(feed, world)))
 
     async def think():
         await anyio.sleep(world.rng.uniform(0.0, 0.15))

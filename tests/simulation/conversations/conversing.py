@@ -9,10 +9,11 @@ from dataclasses import replace
 from itertools import count
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken
 from tests.simulation.mesh import GIVEN_UP_S
 
-from actonce import Agent, WaitTimeout
+from actonce import WaitTimeout
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.memory.scopes import scope_of
@@ -35,7 +36,7 @@ class Chat(Lab):
         self.started = []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.options.get("guard"))
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("chat", **self.options)
@@ -71,6 +72,7 @@ class Chat(Lab):
             self.key = next(str(key) for key in count() if _ranking(f"chat/{key}", self.nodes) == ranking)
         self.launch(names)
         await self.acting()
+        await self.seat_voters()
         if self.roster:
             await self.sure(lambda: all(engine.electorate.votes for engine in self.live()))
         await asyncio.sleep(0.3)

@@ -5,11 +5,12 @@ from collections import defaultdict
 from dataclasses import replace
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import broken, dice
 from tests.simulation.mesh import GIVEN_UP_S
 from tests.simulation.schedules.reminders import ADA, Reminders
 
-from actonce import Agent, WaitTimeout
+from actonce import WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.memory.scopes import scope_of
 from actonce.lab.sim.feed import FeedSink
@@ -19,14 +20,14 @@ from actonce_crdt import place, unpack_value
 class Waiting(Reminders):
     """Turns and reminders have one handler. Each appends its text to two lists, and does what its "do" says."""
 
-    def __init__(self, *names, guard="available", **options):
+    def __init__(self, *names, guard=None, **options):
         super().__init__(*names, guard=guard, roster=tuple("abc") if guard == "majority" else (), **options)
         self.views = defaultdict(list)
         """What each run of a turn that got past its wait had read, after what the turn's step had recorded."""
         self.sent = {}
 
     def _agent(self, world, feed):
-        agent = Agent("assistant")
+        agent = new_agent("assistant", guard=self._guard)
         agent.sink("room", FeedSink(feed, world))
 
         async def think(view):

@@ -24,6 +24,7 @@ def test_the_voters_alone_keep_one_history(order, monkeypatch):
 
 
 @pytest.mark.parametrize(("ahead_s", "merged"), [(0.0, [1, 2, 3, 4]), (30.0, [2, 4, 1, 3])])
+@pytest.mark.modes(guard="available")
 def test_after_a_partition_each_side_keeps_its_order_and_the_clocks_interleave_them(ahead_s, merged):
     async def scenario():
         chat = Chat()
@@ -64,6 +65,7 @@ OWNER_WITH_A_SLOW_CLOCK = (330, 346)
 
 
 @pytest.mark.seeds(quick=[1], slow=[2, 5, *OWNER_WITH_A_SLOW_CLOCK], soak=[3, 4, *range(6, 19)])
+@pytest.mark.draws_modes(but=OWNER_WITH_A_SLOW_CLOCK)
 def test_seeds(seed):
     outcome = conversation_seeds.run(seed)
     assert outcome.violations == []

@@ -3,8 +3,9 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, FileSink, TaskFailed, WaitTimeout
+from actonce import FileSink, TaskFailed, WaitTimeout
 
 ADA = ("chat", "ada")
 
@@ -14,7 +15,7 @@ def begin(run_agent, tmp_path):
     """Starts a bot with an hourly reminder, the history [1, 2, 3], and an open turn."""
 
     def start(turn, remind, kind="remind", every="1h"):
-        agent = Agent("bot")
+        agent = new_agent("bot")
         agent.sink("room", FileSink(tmp_path / "room.jsonl"))
         agent.task("remind", retries=0)(remind)
 
@@ -131,6 +132,7 @@ def test_the_turn_removes_only_what_it_has_seen(begin, remove, left):
 
 @pytest.mark.parametrize("reads_in_step", [False, True])
 @pytest.mark.parametrize("memory", [lambda ctx: ctx.conversation, lambda ctx: ctx.conversation.map("m")])
+@pytest.mark.modes(replay="lenient")
 def test_both_change_one_value(begin, memory, reads_in_step):
     calls = []
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken
 
 import actonce.features.effects.endpoints
@@ -53,7 +54,7 @@ class Sinks(Lab):
         self.ill_at = ill_at
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("well", FeedSink(feed, world))
         agent.sink("ill", (Absent if world.name in self.ill_at else FeedSink)(feed, world))
 
@@ -133,7 +134,7 @@ class Limited(FeedSink):
 
 
 def agent_of(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("limited", Limited(feed, world))
     agent.sink("well", FeedSink(feed, world))
 

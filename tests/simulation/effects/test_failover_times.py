@@ -3,8 +3,9 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, CallableSink
+from actonce import CallableSink
 from actonce.lab.sim.cluster import Cluster, simulate
 
 TAKEOVER_S = 2
@@ -29,7 +30,7 @@ async def lose_sender(declaration):
             await world.alive()
             return "receipt"
 
-        agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("shop", guard="majority", replay="exact", on_doubt="pause")
         agent.sink("bank", CallableSink(publish, publish_timeout_s=5, **declaration))
 
         @agent.task("pay")

@@ -8,6 +8,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, dice, run
 from tests.simulation.planted import Patch, only
 
@@ -27,7 +28,7 @@ BOTH_ACT = 2
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
     """Two posts a task."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin", guard="available")
     agent.sink("room", FeedSink(feed, world))
 
     @agent.task("reply")

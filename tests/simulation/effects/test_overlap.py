@@ -2,10 +2,10 @@
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce import (
-    Agent,
     CallableSink,
     ConfigError,
     Effect,
@@ -69,7 +69,9 @@ class Bank(Lab):
         async def function():
             return await self.charge(world.name, idempotency_key())
 
-        agent = Agent("kevin", replay="exact", **({"on_doubt": "pause"} if self.mode == "pause" else {}))
+        agent = new_agent(
+            "kevin", guard="available", replay="exact", on_doubt="pause" if self.mode == "pause" else None
+        )
         agent.sink(
             "bank", CallableSink(publish, dedupe_window_s=self.window, publish_timeout_s=TIMEOUT_S, **self.options)
         )

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent, CallableSink, Effect, EffectFailed, SinkRefused, Step, idempotency_key
+from actonce import CallableSink, Effect, EffectFailed, SinkRefused, Step, idempotency_key
 from actonce.core.errors import PayloadTooLarge, WrongState
 from actonce.features.effects.doubts import error_of
 from actonce.features.effects.pauses import Pauses
@@ -59,7 +60,7 @@ class Bank(Lab):
         return 7 if self.visible.get(key, math.inf) <= self.loop.time() else []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("kevin", guard="majority", replay="exact", on_doubt="pause")
         lookup = self.find if self.has_lookup else None
         sink = CallableSink(
             self.charge, lookup=lookup, dedupe_window_s=self.window, publish_timeout_s=3, lookup_lag_s=self.lag_s

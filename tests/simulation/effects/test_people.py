@@ -11,6 +11,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.simulation.planted import only
 
 from actonce import CallableSink
@@ -33,7 +34,7 @@ def payload(number: int) -> int:
 
 def outcome(seed: int, rule: OnDoubt, *, window_s: float = 0.0) -> Outcome:
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin", on_doubt=None)
         agent.sink("room", FeedSink(feed, world, can_lookup=False, dedupe_window_s=window_s))
         feed.delay_s = (0.01, 0.08)
 
@@ -73,7 +74,7 @@ def test_what_is_refused_again_is_sent_again(seeds: range) -> None:
 def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_channel: bool) -> None:
     sink = CallableSink(print)
     vars(sink)["never_pauses"] = is_channel
-    agent = Agent("kevin", replay="exact", on_doubt="pause")
+    agent = new_agent("kevin", replay="exact", on_doubt="pause")
     agent.sink("room", sink)
 
     @agent.task("reply")
@@ -91,7 +92,7 @@ def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_chan
 
 
 def test_a_person_answers_for_a_paused_effect_of_an_agent_without_sinks():
-    agent = Agent("kevin", replay="exact", on_doubt="pause")
+    agent = new_agent("kevin", replay="exact", on_doubt="pause")
 
     @agent.task("reply")
     async def reply(ctx, number):

@@ -16,6 +16,8 @@ from actonce.features.effects.stalls import Stalls
 from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import Doubt
 
+pytestmark = pytest.mark.modes(guard="available", on_doubt=None)
+
 SHORT_S = 5.0
 LONG_S = LAN.silent_sender_wait_s + 5.0
 

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, dice
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
@@ -28,7 +28,7 @@ class Assistant(Lab):
         self.started = []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.options.get("guard"))
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("chat", conversation=lambda message: message["chat"], retries=0, **self.options)

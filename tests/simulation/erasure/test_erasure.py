@@ -47,6 +47,7 @@ def test_a_child_is_erased_after_its_turn_has_expired():
 
 
 @pytest.mark.seeds(quick=[1], slow=[66], soak=[2, 3, 4, 5, *range(100, 400)])
+@pytest.mark.draws_modes(but=[66])
 def test_nothing_returns_under_faults(seed):
     run(erasing.under_faults, seed)
 
@@ -66,6 +67,7 @@ def test_a_replica_that_reads_an_erasure_right_after_a_stall_confirms_it():
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_follower_erases_and_an_empty_disk_spares_later_turns():
     async def scenario():
         lab = Assistant(settings=EAGER_ARCHIVE)

@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN, Settings
@@ -22,7 +23,7 @@ MEMBERS = ("a", "b", "c")
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", FeedSink(feed, world))
     agent.quota("llm", 10, "1m")
     agent.cron("*/5 * * * *", name="often")(tick)
@@ -58,6 +59,7 @@ class Flock(Lab):
     async def form(self) -> None:
         self.launch(self.members)
         await self.sure(lambda: self.all_see(len(self.members)), 10.0)
+        await self.seat_voters()
         for name in self.followers:
             self.start(name)
             await asyncio.sleep(0.05)

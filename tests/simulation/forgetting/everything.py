@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.features.memory.reading import recall
 from tests.simulation.forgetting.forgetting import Forgetful, small_steps
 from tests.simulation.forgetting.shadow import Shadow, differences
@@ -100,7 +101,7 @@ class Everything(Forgetful):
     # The agent
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", ConnectingSink(feed, world))
         agent.quota("llm", 20, 2.0, flight=0.5)
         feed.delay_s = TRAVEL_S

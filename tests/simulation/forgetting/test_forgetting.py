@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.engine import listed
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab
@@ -23,7 +24,6 @@ from actonce.engine.status import reporting
 from actonce.engine.status.health import troubles
 from actonce.lab.sim.cluster import simulate
 from actonce.mesh import compaction as compactor
-from actonce.model.agent import Agent
 from actonce.tasks.readiness import Terms
 from actonce_crdt import stamp_wall_s
 from actonce_crdt.horizon import state as horizon
@@ -92,6 +92,7 @@ def after_long(check: Callable[[Long], None], seed: int = 1) -> None:
     simulate(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> None:
     def check(long: Long) -> None:
         assert long.begun("both") == 1
@@ -121,6 +122,7 @@ def test_without_floors_it_would(bug_patch: Patch) -> None:
     after_long(check)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_late_task_runs_when_a_person_says_so() -> None:
     async def scenario() -> None:
         long = Long(2)
@@ -217,7 +219,7 @@ def test_all_is_forgotten_wherever_passes_begin_and_end(monkeypatch: Patch) -> N
 
 
 def test_a_parent_that_failed_finds_its_children_done_when_it_is_tried_again() -> None:
-    agent, room = Agent("kevin"), Room()
+    agent, room = new_agent("kevin"), Room()
     agent.sink("room", room)
 
     @agent.task("child")
@@ -247,7 +249,7 @@ def test_a_parent_that_failed_finds_its_children_done_when_it_is_tried_again() -
 
 
 def test_a_task_that_failed_finds_what_it_comes_after_when_it_is_tried_again() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("first")
     async def first(ctx: Context, payload: Any) -> Any:
@@ -300,6 +302,7 @@ async def has_floor(mesh: Mesh, above_s: float = 0.0) -> bool:
     )
 
 
+@pytest.mark.modes(guard="available")
 def test_a_clock_that_is_behind_makes_no_task_late() -> None:
     """Nor one that is asked for while the others, who do not hear of it, forget more."""
 
@@ -335,6 +338,7 @@ def test_a_clock_that_was_ahead_makes_no_task_late() -> None:
     simulate(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_clock_that_is_ahead_forgets_nothing_for_those_who_are_cut_off() -> None:
     async def scenario() -> None:
         mesh = Mesh(10, "ab", settings=SOON)

@@ -7,6 +7,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.forgetting.forgetting import FORGET_AFTER_S, RETENTION_S, SOON
 from tests.simulation.schedules.clockwork import Clockwork
@@ -17,6 +18,8 @@ from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
+
+pytestmark = pytest.mark.modes(on_doubt=None)
 
 STUCK_S = RETENTION_S + 8 * FORGET_AFTER_S
 SLEEPING = "stuck/m"
@@ -36,7 +39,7 @@ class Slow(FeedSink):
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", Slow(feed, world, can_lookup=False))
 
     @agent.task("stuck", on_doubt="ask")

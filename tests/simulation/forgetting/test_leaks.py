@@ -13,6 +13,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.marks import others_soak
 from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FORGET_AFTER_S, RETENTION_S, SOON
@@ -49,7 +50,7 @@ class Touchy(FeedSink):
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", Touchy(feed, world))
     agent.quota("llm", 1_000, 1.0, flight=0.5)
 

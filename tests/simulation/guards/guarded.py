@@ -3,6 +3,7 @@
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.ownership import Member, owner
@@ -25,7 +26,7 @@ class Guarded(Lab):
         self.guard, self.fails, self.kills, self.fails_after_s = guard, True, 0, 0.0
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin", locks="etcd://simulated")
+        agent = new_agent("kevin", guard=self.guard, locks="etcd://simulated")
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("tries", guard=self.guard, retries=0)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.planted import TRAVEL_S, ConnectingSink, Patch, only
 
 from actonce.engine.context import Context
@@ -35,7 +36,7 @@ def agent_maker(*, can_lookup: bool, timeout_s: float = 1.2 * TRAVEL_S[1]) -> Ca
     """Two posts a task, with work before each, at a feed that deduplicates nothing."""
 
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard="available")
         agent.lock("etcd://simulated")
         sink = ConnectingSink(feed, world, can_lookup=can_lookup)
         sink.publish_timeout_s = timeout_s

@@ -8,6 +8,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.simulation.disks import planted_disks
 from tests.simulation.planted import ConnectingSink
 
@@ -38,7 +39,7 @@ CLAIMS, CLAIMS_EACH_S = 2, 0.05
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
     """`pay` needs a majority, `reply` does not. Both work for a part of what the payload says, and post once."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin", guard="available")
     agent.sink("room", ConnectingSink(feed, world))
     feed.delay_s = TRAVEL_S
 

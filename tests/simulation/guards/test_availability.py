@@ -5,9 +5,9 @@ from unittest import mock
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, dice, run
 
-from actonce import Agent
 from actonce.guards.availability import Availability
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.network import SimLink
@@ -33,7 +33,7 @@ class Shop(Lab):
             await anyio.sleep(WORK_S)
             await ctx.post("out", number)
 
-        agent = Agent("shop", replay="exact", on_doubt="pause")
+        agent = new_agent("shop", guard="available", replay="exact", on_doubt="pause")
         agent.sink("out", FeedSink(feed, world))
         for guard in () if world.name == "w" else self.guards:
             agent.task(guard, guard=guard)(order)

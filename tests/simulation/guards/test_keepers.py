@@ -4,9 +4,9 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.guards.keepers import ASK_ALL_S, Keepers
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.messages import decode
@@ -17,7 +17,7 @@ SLOW_S = 0.04
 
 
 def stepper():
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def nothing():
         pass

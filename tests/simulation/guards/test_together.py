@@ -10,6 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import broken, run
 from tests.simulation.guards.guarded import Guarded, first_of
 from tests.simulation.planted import only
@@ -107,7 +108,7 @@ def stepwise(guard: GuardName) -> Callable[[SimWorld, Feed], Agent]:
     """Three steps, a post after each."""
 
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin", locks="etcd://simulated")
+        agent = new_agent("kevin", guard=guard, locks="etcd://simulated")
         agent.sink("room", FeedSink(feed, world))
 
         async def model(prompt: str) -> str:

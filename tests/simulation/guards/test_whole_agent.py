@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.guards.storm import Storm
 
@@ -50,7 +51,7 @@ class Room(Channel):
 
 def shop(guard, messages):
     def make(world, feed):
-        agent = Agent("shop", guard=guard, replay="exact")
+        agent = new_agent("shop", guard=guard, replay="exact")
         agent.sink("out", FeedSink(feed, world))
         room = Room(agent, FeedSink(feed, world), messages)
 
@@ -127,7 +128,7 @@ def nothing(ctx, payload):
 
 
 def test_it_is_the_guard_of_every_declaration_that_names_none():
-    agent = Agent("shop", guard="majority")
+    agent = new_agent("shop", guard="majority")
     agent.task("plain")(nothing)
     agent.task("free", guard="available")(nothing)
     agent.on_failure("plain")(nothing)
@@ -158,20 +159,23 @@ def reminding(agent, **options):
 
 @pytest.mark.parametrize("guard", ["majority", "fenced"])
 def test_a_harness_sets_the_reminder_of_a_guarded_agent_without_a_roster_or_lock_service(guard):
-    with Harness(reminding(Agent("shop", guard=guard))) as bot:
+    with Harness(reminding(new_agent("shop", guard=guard))) as bot:
         bot.submit("reply", "ada").result()
         bot.skip("2h")
         assert [task.state for task in bot.tasks("remind")] == ["done"]
 
 
 def test_a_harness_refuses_a_reminder_that_lacks_the_guard_of_its_chat():
-    with Harness(reminding(Agent("shop"), guard="majority")) as bot, pytest.raises(TaskFailed, match="'majority'"):
+    with (
+        Harness(reminding(new_agent("shop", guard="available"), guard="majority")) as bot,
+        pytest.raises(TaskFailed, match="'majority'"),
+    ):
         bot.submit("reply", "ada").result()
 
 
 @pytest.mark.parametrize(("guard", "warnings"), [("available", 1), ("majority", 0)])
 def test_an_unguarded_child_of_a_guarded_task_gets_one_warning(guard, warnings, caplog):
-    agent = Agent("shop", guard=guard)
+    agent = new_agent("shop", guard=guard)
     agent.task("ship")(nothing)
 
     @agent.task("buy", guard="majority")
@@ -186,7 +190,7 @@ def test_an_unguarded_child_of_a_guarded_task_gets_one_warning(guard, warnings, 
 
 def test_the_survivor_of_two_voters_says_that_a_witness_is_missing():
     async def scenario():
-        agent = Agent("shop", guard="majority")
+        agent = new_agent("shop", guard="majority")
         agent.task("plain")(nothing)
         lab = Lab(agent, "ab", roster=("a", "b"))
         await lab.form()

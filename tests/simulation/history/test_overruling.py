@@ -4,9 +4,10 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import LAN, Lab, run
 
-from actonce import Agent, NonRetryable
+from actonce import NonRetryable
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.endings.overruling import Overruling
 from actonce.lab.sim.feed import FeedSink
@@ -29,7 +30,7 @@ class Blog(Lab):
         self.effect = "charge"
 
     def agent_on(self, world, feed):
-        agent = Agent("blog", replay=self.replay)
+        agent = new_agent("blog", guard="available", replay=self.replay)
         agent.sink("feed", FeedSink(feed, world))
 
         async def topic():

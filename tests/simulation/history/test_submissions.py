@@ -3,16 +3,16 @@
 from itertools import product
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.errors import NotSettled
 from actonce.tasks.inbox import Submitted
 from actonce_crdt import pack_value
 
 
 def make_lab(names):
-    agent = Agent("shop", guard="majority")
+    agent = new_agent("shop", guard="majority")
 
     async def handle(ctx, payload):
         return "done"

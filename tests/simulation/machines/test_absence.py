@@ -6,10 +6,11 @@ from dataclasses import replace
 
 import httpx
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.lab.machines import guide
 from tests.runtime.harness import Lab, run
 
-from actonce import LAPTOP, Agent
+from actonce import LAPTOP
 from actonce.lab.sim.feed import FeedSink
 
 WEEK_S = 7 * 86_400
@@ -34,7 +35,7 @@ class Home(Lab):
 
     def _agent(self, world, feed):
         if world.name == "witness":
-            return Agent("kevin")
+            return new_agent("kevin", **OLDER_MODES)
         agent = runpy.run_path(str(self._file))["agent"]
         agent.sinks["room"] = FeedSink(feed, world)
         return agent

@@ -1,9 +1,10 @@
 """What an operator reads while a guarded agent pays through a cut."""
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent, CallableSink
+from actonce import CallableSink
 from actonce.cli import report
 from actonce.cli.show import status_lines
 from actonce.engine.queries import Queries
@@ -24,7 +25,7 @@ def test_a_deduplicated_resend_is_explained_and_needs_no_operator():
         async def order(ctx, payload):
             await ctx.post("bank", 40)
 
-        agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("shop", guard="majority", replay="exact", on_doubt="pause")
         agent.sink("bank", CallableSink(pay, dedupe_window_s="24h", dedupe_concurrent=True))
         agent.task("order")(order)
         return agent
@@ -55,7 +56,7 @@ def test_a_deduplicated_resend_is_explained_and_needs_no_operator():
 
 def test_a_newcomer_that_has_reached_others_is_told_to_wait():
     async def scenario():
-        lab = Lab(Agent("shop"), "ab")
+        lab = Lab(new_agent("shop"), "ab")
         lab.start("a")
         lab.start("b")
         await lab.lapse(0.5)

@@ -3,14 +3,14 @@
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.journal import UPDATE
 from actonce.lab.sim.disk import Disk
 from actonce.mesh.strangers import Strangers
 
-agent = Agent("shop")
+agent = new_agent("shop", guard="available")
 
 
 @agent.task("pay")

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.roster.replacing import LIMIT, Fleet
 
-from actonce import Agent
 from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
 from actonce.engine.queries import Queries
@@ -21,7 +21,7 @@ class WithWitness(Fleet):
 
     def start(self, name, *, new=False):
         self.nodes[name].witness = name == "w"
-        self._make_agent = (lambda world, feed: Agent("kevin")) if name == "w" else self._agent
+        self._make_agent = (lambda world, feed: new_agent("kevin", **OLDER_MODES)) if name == "w" else self._agent
         return super().start(name, new=new)
 
     def failover(self, name):
@@ -73,7 +73,7 @@ def test_it_votes_on_a_kind_that_a_deploy_has_guarded():
 async def runs_after_a_month():
     """Run two keys, lose the member's disk after a month, and submit both keys again."""
     runs = []
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def handle(ctx, name):
         runs.append(name)
@@ -83,7 +83,7 @@ async def runs_after_a_month():
     lab = Lab(agent, "aw", replace(LAN, forget_after_s=4.0))
     lab.start("a", new=True)
     lab.nodes["w"].witness = True
-    lab._make_agent = lambda world, feed: Agent("kevin")
+    lab._make_agent = lambda world, feed: new_agent("kevin", **OLDER_MODES)
     lab.start("w")
     await lab.sure(lambda: lab.all_see(2))
     for kind in agent.tasks:
@@ -102,10 +102,12 @@ async def runs_after_a_month():
     return runs
 
 
+@pytest.mark.modes(guard="available")
 def test_it_keeps_each_task_as_long_as_the_members_do():
     assert run(runs_after_a_month) == ["lasting", "brief", "brief"]
 
 
+@pytest.mark.modes(guard="available")
 def test_a_witness_with_the_default_retention_is_caught(bug_patch):
     bug_patch.setattr(Retention, "adopt", lambda *arguments, **options: None)
     assert run(runs_after_a_month).count("lasting") == 2

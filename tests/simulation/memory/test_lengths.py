@@ -5,9 +5,9 @@ import random
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.features.memory import store
 
@@ -15,7 +15,7 @@ SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1, unload_af
 
 
 def make_agent():
-    agent = Agent("lists")
+    agent = new_agent("lists")
 
     @agent.task("edit", retries=0)
     async def edit(ctx, edits):

@@ -10,6 +10,7 @@ from typing import Any
 import anyio
 import pytest
 from msgspec.structs import replace
+from tests.agents import new_agent
 from tests.runtime.features.memory.reading import recall
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
@@ -32,7 +33,7 @@ from actonce_crdt import Cell, Done, Tally
 
 def remembering_agent(world: SimWorld, feed: Feed) -> Agent:
     """Each task adds one to a counter, its id to a set, a map and a list, and writes a register that it has read."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", FeedSink(feed, world))
 
     def note(memory: MemoryView, task: str) -> None:
@@ -125,9 +126,10 @@ def test_no_write_disappears_and_none_counts_twice(scenario: Scenario, seed: int
     assert outcome.violations == [], outcome.plan
 
 
+@pytest.mark.modes(guard="available")
 def test_a_replica_that_slept_writes_nothing_for_a_task_that_was_taken_over() -> None:
     async def scenario() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("count")
         async def count(ctx: Context, payload: Any) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.engine.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import recall
@@ -30,12 +31,14 @@ from actonce_crdt import ClearState, Done, Tally, Void, unpack_value
 from actonce_crdt.memory import state as memory_state
 from actonce_crdt.memory.spans import count_below
 
+pytestmark = pytest.mark.modes(guard="available")
+
 Patch = pytest.MonkeyPatch
 SETTINGS = pytest.mark.parametrize("settings", [LAN, EAGER_ARCHIVE], ids=["document", "archive"])
 
 
 def counting_agent() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     runs = iter(range(10_000))
 
     @agent.task("count")
@@ -290,7 +293,7 @@ def test_a_returning_replica_brings_nothing_deleted_back(away: str) -> None:
 
 
 def busy_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("note")
     async def note(ctx: Context, number: int) -> None:

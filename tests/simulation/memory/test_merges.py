@@ -8,6 +8,7 @@ from typing import Any
 import anyio
 import pytest
 from msgspec.structs import replace
+from tests.agents import new_agent
 from tests.runtime.features.memory.reading import recall
 from tests.runtime.harness import Lab
 from tests.simulation.planted import only
@@ -40,7 +41,7 @@ class Merging:
         self.shown: list[tuple[str, str, list[Any]]] = []
 
     def agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.merge("tags/*", name="tags")
         async def union(ctx: Context, conflict: Conflict) -> Any:
@@ -168,6 +169,7 @@ def two_cut_off_writers(seed: int = 1, field: str = "") -> tuple[Merging, list[A
 
 
 @pytest.mark.parametrize("field", ["", "f"], ids=["register", "field of a map"])
+@pytest.mark.modes(guard="available")
 def test_two_cut_off_writers_are_merged_once_and_all_read_it(field: str) -> None:
     made, read = two_cut_off_writers(field=field)
     assert read == ([{"f": ["left", "right"]}] if field else [["left", "right"]])
@@ -219,7 +221,7 @@ def test_whoever_takes_the_merge_over_sees_the_same_and_it_counts_once() -> None
 
 def test_a_plain_function_may_merge_and_one_that_fails_leaves_the_conflict() -> None:
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.merge("tags/*", retries=1)
         def longest(ctx: SyncContext, conflict: Conflict) -> Any:

@@ -3,11 +3,11 @@
 import random
 
 import pytest
+from tests.agents import new_agent
 from tests.marks import others_soak
 from tests.runtime.harness import run
 from tests.simulation.erasure.erasing import MARKER, Assistant
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.engine.commands import Commands
 
@@ -54,7 +54,7 @@ async def read(ctx, order):
 
 class Readers(Assistant):
     def _agent(self, world, feed):
-        agent = Agent("readers", replay="exact")
+        agent = new_agent("readers", replay="exact")
         agent.task("write")(write)
         agent.task("read")(read)
 

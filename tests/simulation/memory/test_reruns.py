@@ -6,9 +6,10 @@ Some need the new values, such as a retry with a new token. Others need the valu
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 from tests.marks import others_soak, require
 
-from actonce import Agent, CallableSink, Step
+from actonce import CallableSink, Step
 from actonce.testing import Harness
 
 
@@ -24,7 +25,7 @@ async def do(ctx, code):
 @pytest.fixture(params=others_soak(["exact", "lenient"], but=["exact"]))
 def start(request, run_agent):
     def start(job, setup="", merge=None, strict=False, **options):
-        agent = Agent("probe", replay=request.param)
+        agent = new_agent("probe", replay=request.param)
         agent.sink("out", CallableSink(lambda body, key: 1))
         agent.task("job", **options)(job)
         agent.task("do")(do)
@@ -368,7 +369,7 @@ def test_a_resumed_tidy_up_keeps_newer_notes(start, reads_in_a_step):
 
 
 def test_a_strict_test_names_the_line_that_clears_what_a_retry_has_read_anew():
-    agent = Agent("probe", replay="exact")
+    agent = new_agent("probe", replay="exact")
 
     @agent.task("add")
     async def add(ctx, part):

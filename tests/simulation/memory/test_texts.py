@@ -9,6 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.simulation.planted import only
 
 from actonce import Agent, Context, SyncContext
@@ -34,7 +35,7 @@ PART = re.compile(r"\[[^]]*\]|.", re.DOTALL)
 
 def editing_agent(world: SimWorld, feed: Feed) -> Agent:
     """Each task puts one run "[task@replica]" between two parts of a text, and adds and deletes filling."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", FeedSink(feed, world))
 
     def edit(memory: MemoryView, task: str) -> None:

@@ -14,13 +14,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
 
+from tests.agents import new_agent
 from tests.runtime.harness import dice, run
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 from tests.simulation.chats.chatting import User
 from tests.simulation.outages.provider import SETTINGS, refusal
 
-from actonce import Agent, Step
+from actonce import Step
 from actonce.client.http_backend import HttpBackend
 from actonce.client.operations import Operations, TaskOperations
 from actonce.client.session import Session
@@ -69,7 +70,7 @@ class Crowd(Deployment):
     # The shop
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT, guard=self.guard)
+        agent = new_agent(AGENT, guard=self.guard, replay="lenient", on_doubt=None)
         model = Step("model", retries=2)
 
         async def ask(task, text):

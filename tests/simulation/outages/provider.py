@@ -5,9 +5,9 @@ from dataclasses import replace
 from itertools import pairwise
 
 import httpx
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.model.outages import outage_of
 
@@ -44,7 +44,7 @@ class Provider:
 
 def asking(provider, step="model", **options):
     """An agent whose task `ask` makes one call."""
-    agent = Agent("asking")
+    agent = new_agent("asking")
 
     @agent.task("ask", **{"retry_for": "2h", **options})
     async def ask(ctx, prompt):

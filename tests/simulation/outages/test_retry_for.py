@@ -3,15 +3,16 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 from tests.simulation.outages.provider import Provider, asking, refusal
 
-from actonce import Agent, CallableSink, ConfigError, Effect, NonRetryable, SinkRefused, Step, TaskFailed
+from actonce import CallableSink, ConfigError, Effect, NonRetryable, SinkRefused, Step, TaskFailed
 from actonce.testing import Harness
 
 
 def failing(*errors, **options):
     """An agent whose task raises these errors, one in each attempt, and then returns its attempt."""
-    agent = Agent("failing")
+    agent = new_agent("failing")
 
     @agent.task("work", **{"retry_for": "2h", **options})
     async def work(ctx, payload):
@@ -108,7 +109,7 @@ def test_bugs_before_and_after_an_outage_share_the_retries(bugs, state):
 
 def test_a_bug_after_an_outage_fails_within_seconds():
     provider = Provider()
-    agent = Agent("buggy")
+    agent = new_agent("buggy")
     bugs = []
 
     @agent.task("ask", retry_for="2h")
@@ -128,7 +129,7 @@ def test_a_bug_after_an_outage_fails_within_seconds():
 
 
 def test_the_timeout_of_the_task_is_no_outage_but_that_of_a_step_is():
-    agent = Agent("slow")
+    agent = new_agent("slow")
 
     @agent.task("work", retry_for="2h", retries=0, timeout="20s")
     async def work(ctx, limit):
@@ -148,7 +149,7 @@ def test_non_retryable_ends_a_task_even_if_it_was_raised_from_an_outage():
 @pytest.mark.parametrize("is_in_step", [True, False])
 def test_a_second_outage_gets_the_whole_time_again(is_in_step):
     first, second = Provider(), Provider()
-    agent = Agent("twice")
+    agent = new_agent("twice")
 
     @agent.task("ask", retry_for="10m")
     async def ask(ctx, prompt):
@@ -166,7 +167,7 @@ def test_a_second_outage_gets_the_whole_time_again(is_in_step):
 
 def test_an_outage_of_a_model_and_its_fallback_is_over_when_the_first_answers():
     first, fallback, later = Provider(), Provider(), Provider()
-    agent = Agent("falling-back")
+    agent = new_agent("falling-back")
 
     @agent.task("ask", retry_for="3m")
     async def ask(ctx, prompt):
@@ -188,7 +189,7 @@ def test_an_outage_of_a_model_and_its_fallback_is_over_when_the_first_answers():
 
 def test_a_step_that_runs_in_each_attempt_does_not_prolong_the_time():
     provider = Provider()
-    agent = Agent("fresh")
+    agent = new_agent("fresh")
 
     @agent.task("ask", retry_for="5m")
     async def ask(ctx, prompt):
@@ -203,7 +204,7 @@ def test_a_step_that_runs_in_each_attempt_does_not_prolong_the_time():
 
 def test_a_recorded_error_that_a_replay_raises_again_is_waited_out_and_its_step_runs_again():
     provider = Provider(retry_after=600)
-    agent = Agent("replaying")
+    agent = new_agent("replaying")
 
     @agent.task("ask", retry_for="2h", retries=0)
     async def ask(ctx, prompt):
@@ -226,7 +227,7 @@ def test_a_recorded_error_that_a_replay_raises_again_is_waited_out_and_its_step_
 
 
 def ordering(provider, effect):
-    agent = Agent("ordering")
+    agent = new_agent("ordering")
 
     @agent.task("ask", retry_for="2h")
     async def ask(ctx, prompt):
@@ -235,6 +236,7 @@ def ordering(provider, effect):
     return agent
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_an_effect_that_may_have_acted_is_not_repeated_and_its_recorded_error_is_not_waited_out():
     provider = Provider()
     with Harness(ordering(provider, "order")) as bot:
@@ -242,6 +244,7 @@ def test_an_effect_that_may_have_acted_is_not_repeated_and_its_recorded_error_is
     assert len(provider.calls["hi"]) == 1
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_an_effect_that_may_be_resent_waits_an_outage_out():
     provider = Provider()
     with Harness(ordering(provider, Effect("order", on_doubt="resend"))) as bot:
@@ -264,7 +267,7 @@ def test_a_post_waits_for_a_sink_unless_its_refusal_is_permanent(permanent, conv
         orders.append(request)
         return "receipt"
 
-    agent = Agent("posting")
+    agent = new_agent("posting")
     agent.sink("orders", CallableSink(publish))
 
     @agent.task("order", retry_for="2h", conversation=conversation)
@@ -330,7 +333,7 @@ def test_an_attempt_in_an_outage_adds_no_entries_to_its_task():
 
 
 def test_every_declaration_with_retries_takes_retry_for():
-    agent = Agent("all")
+    agent = new_agent("all")
 
     async def handler(ctx, payload): ...
 

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.simulation.planted import TRAVEL_S, ConnectingSink, only
 
 from actonce.core.settings import LAN
@@ -42,7 +43,7 @@ def agent_maker(*, can_lookup: bool) -> MakeAgent:
     """Work, with a step in every third task; then one post, or two."""
 
     def make(world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", ConnectingSink(feed, world, can_lookup=can_lookup))
         feed.delay_s = TRAVEL_S
 

@@ -13,6 +13,8 @@ from actonce.mesh.death_proof import DeathProver
 from actonce.mesh.isolation import Isolation
 from actonce.mesh.membership import Membership
 
+pytestmark = pytest.mark.modes(guard="available")
+
 KEYS = [f"m{number}" for number in range(6)]
 
 

@@ -11,6 +11,7 @@ from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, 
 
 
 @pytest.mark.seeds(quick=[1, 2], soak=[*range(3, 15), *range(16, 102)])
+@pytest.mark.draws_modes(but=range(3, 102, 4))
 def test_nothing_is_lost_and_nothing_is_doubled(seed: int) -> None:
     outcome, counts = run(connected.one_day, seed)
     assert connected.violations(outcome, counts) == []

@@ -19,6 +19,7 @@ NEW_VIEW_S = 0.05
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 12))
 @pytest.mark.parametrize("names", ["a", "ab", "abc", "abcde"])
+@pytest.mark.draws_modes
 def test_every_message_is_answered_once(names: str, seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, names), [f"m{index}" for index in range(20)]
@@ -32,6 +33,7 @@ def test_every_message_is_answered_once(names: str, seed: int) -> None:
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 5))
+@pytest.mark.modes(guard="available")
 def test_a_message_that_reached_all_is_answered_by_its_owner_without_a_word_between_them(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc")
@@ -48,6 +50,7 @@ def test_a_message_that_reached_all_is_answered_by_its_owner_without_a_word_betw
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_proof_of_death_is_acted_on_at_once() -> None:
     async def scenario() -> None:
         mesh = Mesh(1, "abc", Plan(work_s=(0.2, 0.2)))
@@ -65,6 +68,7 @@ def test_proof_of_death_is_acted_on_at_once() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_on_another_host_an_end_and_two_refusals_are_proof() -> None:
     async def scenario() -> None:
         mesh = Mesh(2, "abc", Plan(work_s=(0.2, 0.2)))
@@ -82,6 +86,7 @@ def test_on_another_host_an_end_and_two_refusals_are_proof() -> None:
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 5))
+@pytest.mark.draws_modes
 def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.2, 0.2)))
@@ -210,6 +215,7 @@ async def _older_journal(seed: int) -> Mesh:
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 10))
+@pytest.mark.modes(guard="available")
 def test_a_restart_on_an_older_journal_does_nothing_again(seed: int) -> None:
     async def scenario() -> None:
         mesh = await _older_journal(seed)
@@ -291,6 +297,7 @@ def test_what_one_acknowledged_survives_its_disk() -> None:
 
 
 @pytest.mark.parametrize(("cut_s", "excused"), [(0.0, False), (3.0, True)])
+@pytest.mark.modes(guard="available")
 def test_a_double_is_excused_by_a_long_partition_and_not_by_a_death(cut_s: float, excused: bool) -> None:
     async def scenario() -> None:
         mesh = Mesh(1, "abc")

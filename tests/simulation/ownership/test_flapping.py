@@ -9,6 +9,8 @@ from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.mesh.suspicion import REENTRY_DOUBLINGS_MAX
 
+pytestmark = pytest.mark.modes(guard="available")
+
 WAIT_S = 3.0
 """The limit that concepts/partitions.md gives."""
 RECORDS = ("ab", "cb", "ba", "bc")

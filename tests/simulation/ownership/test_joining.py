@@ -34,6 +34,7 @@ async def joining_on_one_side(seed: int) -> Mesh:
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 6))
+@pytest.mark.draws_modes
 def test_a_joiner_does_not_act_beside_a_member_that_it_never_met(seed: int) -> None:
     run(joining_on_one_side, seed)
 
@@ -61,6 +62,7 @@ async def introduced_by_one_that_dies(seed: int) -> Mesh:
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 6))
+@pytest.mark.modes(guard="available")
 def test_a_joiner_waits_for_a_member_that_it_knows_from_a_dead_one(seed: int) -> None:
     run(introduced_by_one_that_dies, seed)
 

@@ -11,6 +11,8 @@ from actonce.core.settings import LAN
 from actonce.mesh.membership import Membership
 from actonce.tasks.merge_holds import MergeHolds
 
+pytestmark = pytest.mark.modes(guard="available")
+
 
 async def cut_off_while_tasks_start(seed: int, *, reconnect: bool = True) -> tuple[Mesh, list[str]]:
     """c is alone, and a and b run long tasks that it has not heard of."""

@@ -10,6 +10,8 @@ from tests.simulation.ownership.gate import StoppedAtTheGate, paused_at_the_gate
 
 from actonce.core.settings import LAN, Settings
 
+pytestmark = pytest.mark.modes(guard="available")
+
 SHORT_S = GIVEN_UP_S - LAN.heartbeat_s - LAN.tick_s - 0.05
 """A silence that nobody takes for a death, whenever in the rhythm of heartbeats it begins."""
 

@@ -17,6 +17,8 @@ from actonce.core.ownership import View, next_epoch
 from actonce.lab.sim.checkers import SAFETY
 from actonce_crdt import Claim
 
+pytestmark = pytest.mark.modes(guard="available")
+
 SLOW_SYNC_S = (0.4, 0.4)
 STOPPED_S = 2.2
 

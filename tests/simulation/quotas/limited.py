@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from tests.agents import new_agent
 
 import actonce.features.quotas.resource_state
 import actonce.features.quotas.transfers
@@ -35,7 +36,7 @@ def limited_agent(travel_s: tuple[float, float] = (0.001, 0.1), flight: float = 
     """Each task calls the provider with one request and the tokens that its payload says, estimated or used."""
 
     def make(world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         feed.provider.delay_s = travel_s
         agent.quota("llm", flight=flight, **quota)
         agent.sink("room", FeedSink(feed, world))

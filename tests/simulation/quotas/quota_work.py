@@ -8,6 +8,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.errors import GateClosed, QuotaTimeout
@@ -18,7 +19,7 @@ from actonce.features.quotas.api import Spending
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.limit_checkers import over
 from actonce.lab.sim.world import SimWorld
-from actonce.model.agent import Agent, TaskSpec
+from actonce.model.agent import TaskSpec
 from actonce.model.quotas import Resource
 from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
@@ -28,7 +29,7 @@ class Work:
     """An agent whose one handler does what a test says."""
 
     def __init__(self, sync: bool = False, **quota: Any) -> None:
-        self.agent = Agent("kevin")
+        self.agent = new_agent("kevin")
         self.agent.quota("llm", flight=1.0, **quota)
         self.do: Callable[[Any, Any], Any] = lambda ctx, payload: None
         self.agent.task("do", retries=0)(self.plain if sync else self.handler)

@@ -14,6 +14,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from tests.agents import new_agent
 from tests.simulation.planted import only
 from tests.simulation.quotas.limited import SETTINGS, about_limits
 
@@ -106,7 +107,7 @@ class Day:
         travel_s, quota = LIMITS[self.limits]
 
         def make(world: SimWorld, feed: Feed) -> Agent:
-            agent = Agent("kevin")
+            agent = new_agent("kevin")
             feed.provider.delay_s = travel_s
             agent.quota("llm", **{"flight": 0.5, **quota})
             agent.sink("room", FeedSink(feed, world))

@@ -7,6 +7,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.quotas.quota_work import Work, form_later_in_the_day, long_days, quick
 
@@ -15,7 +16,6 @@ from actonce.engine.context import Context
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status import reporting
 from actonce.lab.sim.disk import Disk
-from actonce.model.agent import Agent
 
 
 def test_one_learns_of_a_cool_down_and_all_obey_it() -> None:
@@ -330,7 +330,7 @@ def test_a_mesh_that_begins_with_the_document_of_a_lost_one_has_its_rights(monke
 
 
 def test_a_quota_that_a_later_version_of_the_agent_declares_has_its_rights() -> None:
-    bare = Agent("kevin")
+    bare = new_agent("kevin")
     bare.task("do")(Work(limit=1).handler)
     agents = {"a": bare, "b": bare}
 
@@ -354,6 +354,7 @@ def test_a_quota_that_a_later_version_of_the_agent_declares_has_its_rights() -> 
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_facts_are_json() -> None:
     work = Work(limit=5, per=2.0, tokens=100, cents=(10, "month"), adaptive=True, burst=2)
 
@@ -370,7 +371,7 @@ def test_facts_are_json() -> None:
 
 
 def test_who_does_not_know_a_quota_is_given_no_rights() -> None:
-    bare = Agent("kevin")
+    bare = new_agent("kevin")
     bare.task("do")(Work(limit=1).handler)
     agents = {"a": Work(limit=30, per=2.0).agent, "b": bare, "c": Work(limit=30, per=2.0).agent}
 

@@ -7,6 +7,7 @@ import random
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.disks.planted_disks import lose_all
 from tests.simulation.quotas import limited
@@ -16,14 +17,13 @@ from tests.simulation.quotas.quota_work import Callers, check, held, used
 from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.limit_checkers import PermitMonitor, conserved
 from actonce.lab.sim.provider import Uses, over_window
-from actonce.model.agent import Agent
 from actonce.model.quotas import Resource
 
 LATENCY_S = (0.02, 0.08)
 
 
 async def lab_of(limit: int, per: str | float, names: str = "abc", seed: int = 1) -> tuple[Lab, Resource]:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     spec = agent.quota("llm", limit, per, flight=0.5)
     lab = Lab(agent, names, SETTINGS, seed)
     lab.feed.provider.delay_s = LATENCY_S
@@ -177,7 +177,7 @@ def test_a_side_keeps_what_it_holds_and_that_is_its_part_at_rest() -> None:
 @pytest.mark.parametrize("witness", ["a", "c"])
 def test_a_witness_leaves_all_rights_to_those_that_run_handlers(witness: str) -> None:
     """Also if it is the founder; that one still makes a lowered limit smaller."""
-    agents = [Agent("kevin"), Agent("kevin")]
+    agents = [new_agent("kevin"), new_agent("kevin")]
     for agent, limit in zip(agents, (30, 20), strict=True):
         agent.quota("llm", limit, 2.0)
 
@@ -280,7 +280,7 @@ def test_a_giver_that_crashes_has_not_kept_what_it_gave(hasty: bool, monkeypatch
     monkeypatch.setattr(Disk, "crash", lose_all)
 
     async def scenario() -> list[str]:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.quota("llm", 12, 2.0)
         lab = Lab(agent, "ab")
         await lab.form("a")

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.quotas.quota_work import Callers, Work, check, held, used
 
 from actonce.engine.status import quotas as quota_report
-from actonce.model.agent import Agent
 
 
 @pytest.mark.parametrize("later", [False, True])
 def test_where_each_replica_was_new_a_limit_exists_once(later: bool) -> None:
     """Each made a mesh, and these joined; also if the quota is one of a later version of the agent."""
-    bare, work = Agent("kevin"), Work(limit=30, per=2.0)
+    bare, work = new_agent("kevin"), Work(limit=30, per=2.0)
     bare.task("do")(work.handler)
     agents = [bare if later else work.agent]
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.quotas.quota_work import Work, permits, quick
 
@@ -15,7 +16,6 @@ from actonce.engine.status import reporting
 from actonce.lab.sim.adopt import Adopted, work_of
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import Scenario, run_seed
-from actonce.model.agent import Agent
 
 
 def test_a_turn_is_waited_for_and_explained() -> None:
@@ -332,7 +332,7 @@ def test_a_plain_handler_uses_quotas_too() -> None:
 
 @pytest.mark.slow
 def test_a_users_agent_is_simulated_with_its_quotas() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.quota("llm", 5, 1.0)
 
     @agent.task("do", example={"n": 1})

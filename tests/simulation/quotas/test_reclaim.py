@@ -9,6 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.quotas import limited
 from tests.simulation.quotas.limited import Patch, about_limits, scenario
@@ -35,7 +36,7 @@ DAYS: dict[str, Any] = {"seconds": 30.0, "tasks": 150, "mix": limited.LONG_CUTS}
 
 
 def leased_agent() -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.quota("llm", LIMIT, WINDOW_S, flight=FLIGHT_S, reclaim=RECLAIM_S)
     return agent
 
@@ -197,7 +198,7 @@ def test_who_leaves_gives_everything_back_under_a_lease_too() -> None:
 
 
 def test_who_runs_older_declarations_is_left_alone_and_a_lease_stays() -> None:
-    bare = Agent("kevin")
+    bare = new_agent("kevin")
     bare.quota("llm", LIMIT, WINDOW_S, flight=FLIGHT_S)
     agents = {"a": leased_agent(), "b": leased_agent(), "c": bare}
 
@@ -225,7 +226,7 @@ def test_who_runs_older_declarations_is_left_alone_and_a_lease_stays() -> None:
 
 
 def test_rights_move_on_when_the_lease_is_not_declared_any_more() -> None:
-    bare = Agent("kevin")
+    bare = new_agent("kevin")
     bare.quota("llm", LIMIT, WINDOW_S, flight=FLIGHT_S)
 
     async def scenario() -> None:
@@ -243,7 +244,7 @@ def test_rights_move_on_when_the_lease_is_not_declared_any_more() -> None:
 
 
 def test_a_lease_shorter_than_suspicion_is_refused() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.quota("llm", 5, "1m", reclaim="1s")
 
     async def scenario() -> None:

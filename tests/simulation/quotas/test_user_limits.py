@@ -4,10 +4,11 @@ import asyncio
 from collections import Counter
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, person
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.features.quotas.users import UserCharge
 
 LIMIT = 3
@@ -19,7 +20,7 @@ class Site(Lab):
     """A chat that makes one call for each message."""
 
     def __init__(self, names="abc", shared=1000):
-        agent = Agent("assistant")
+        agent = new_agent("assistant")
         agent.quota("model", shared, "day", limit_per_user=LIMIT)
         agent.chat("reply", manage=True)
         self.calls = Counter()
@@ -138,4 +139,4 @@ def test_a_chat_without_a_user_has_only_the_shared_limit():
 )
 def test_a_limit_that_cannot_be_kept_is_refused(change):
     with pytest.raises(ConfigError, match="limit_per_user"):
-        Agent("assistant").quota("model", **{"limit": 10, "per": "day", "limit_per_user": 2, **change})
+        new_agent("assistant").quota("model", **{"limit": 10, "per": "day", "limit_per_user": 2, **change})

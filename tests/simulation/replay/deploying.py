@@ -1,11 +1,13 @@
 """A task that begins with one handler and goes on with another."""
 
-from actonce import Agent, CallableSink
+from tests.agents import new_agent
+
+from actonce import CallableSink
 from actonce.testing import Harness
 
 
 def release(handler, *, replay="lenient", **options):
-    agent = Agent("shop", replay=replay)
+    agent = new_agent("shop", replay=replay)
     for name in ("out", "other"):
         agent.sink(name, CallableSink(print, lookup=print))
     agent.task("job", **options)(handler)

@@ -314,6 +314,7 @@ def test_only_a_finished_step_need_not_come_to_its_effect(world, at, state):
         assert bot.submit("job").state == state
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_an_effect_that_is_not_called_again_need_not_come_to_its_child(world):
     async def job(ctx, payload):
         async def order():

@@ -217,6 +217,7 @@ def losing_the_first_answer(world, name):
 
 
 @outcomes(default="paid", exact="paid")
+@pytest.mark.modes(on_doubt=None)
 def test_code_that_only_logs_the_class_of_a_doubt_is_taken_to_allow_a_repeat(world, replay, expected):
     charge = losing_the_first_answer(world, "charge")
     log = []
@@ -233,6 +234,7 @@ def test_code_that_only_logs_the_class_of_a_doubt_is_taken_to_allow_a_repeat(wor
 
 
 @outcomes(default="paid", exact="paid")
+@pytest.mark.modes(on_doubt=None)
 def test_an_effect_with_another_name_and_other_arguments_is_taken_for_no_repeat(world, replay, expected):
     charge_euros = losing_the_first_answer(world, "charge_euros")
     charge_cents = losing_the_first_answer(world, "charge_cents")

@@ -4,9 +4,10 @@ import asyncio
 import itertools
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, run
 
-from actonce import Agent, KeyReused, Step
+from actonce import KeyReused, Step
 from actonce.features.steps.service import Steps
 
 
@@ -14,7 +15,7 @@ def run_handler(handler, **options):
     """The outcome of one task, and the labels of its steps."""
 
     def make_agent(world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.task("turn", **options)(handler)
         return agent
 

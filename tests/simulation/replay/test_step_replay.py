@@ -5,10 +5,11 @@ import re
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
 
-from actonce import Agent, EffectInDoubt, Step
+from actonce import EffectInDoubt, Step
 from actonce.core.ownership import owner
 from actonce.features.effects.functions import _Send
 from actonce.features.replay.matching import Matcher
@@ -25,7 +26,7 @@ class Overloaded(Exception):
 
 def tool_agent(world, feed):
     """Falls back to another model, calls one tool in parallel branches, and sends a mail. It checks what it gets."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def work(text, failure_rate=0.0):
         await world.alive()
@@ -118,7 +119,7 @@ async def lost_claim(seed):
     may_end = asyncio.Event()
 
     def make_agent(world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("write")
         async def write(ctx, payload):
@@ -165,12 +166,14 @@ async def lost_claim(seed):
 
 
 @pytest.mark.seeds(quick=[0], soak=[1, 2])
+@pytest.mark.modes(guard="available")
 def test_a_lost_claim_does_not_displace_finished_steps(seed):
     lost, successor, violations = run(lost_claim, seed)
     assert lost >= successor, "the scenario must reuse the view number"
     assert violations == []
 
 
+@pytest.mark.modes(guard="available")
 def test_it_does_if_steps_are_recorded_under_any_claim(bug_patch):
     bug_patch.setattr(Membership, "is_number_spent", lambda self, number: True)
     _, _, violations = run(lost_claim, 0)
@@ -179,7 +182,7 @@ def test_it_does_if_steps_are_recorded_under_any_claim(bug_patch):
 
 async def restarted_successor():
     """Returns a number that a may use at once, and the number under which b, which has forgotten it, acts alone."""
-    team = Lab(lambda world, feed: Agent("kevin"), "ab")
+    team = Lab(lambda world, feed: new_agent("kevin"), "ab")
     await team.meet()
     assert await team.whole()
     ahead = team.engine("a").membership

@@ -10,6 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, run
 from tests.simulation.planted import only
 
@@ -30,7 +31,7 @@ MODEL_S = 0.05
 
 def stepwise_agent(world: SimWorld, feed: Feed) -> Agent:
     """Calls a model in each of its steps, two of them at once, and posts after each."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", FeedSink(feed, world))
 
     async def model(prompt: str) -> str:
@@ -93,6 +94,7 @@ async def killed_after_each_step(seed: int, names: str) -> Writers:
 
 @pytest.mark.parametrize("names", ["ab", "abc", "abcde"])
 @pytest.mark.seeds(quick=[0], soak=range(1, 5))
+@pytest.mark.draws_modes
 def test_killed_after_each_step_no_finished_step_runs_again(seed: int, names: str) -> None:
     cluster = run(killed_after_each_step, seed, names)
     assert broken(cluster) == []

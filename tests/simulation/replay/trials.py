@@ -10,9 +10,10 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from tests.agents import new_agent
 from tests.simulation.replay.programs import Generator, source
 
-from actonce import LAN, Agent, CallableSink, SinkRefused, TaskFailed, idempotency_key
+from actonce import LAN, CallableSink, SinkRefused, TaskFailed, idempotency_key
 from actonce.engine.queries import Queries
 from actonce.testing import Harness
 
@@ -121,7 +122,7 @@ def make_agent(text, world, replay):
     file = f"generated-{hash(text)}.py"
     linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
     exec(compile(text, file, "exec"), namespace)
-    agent = Agent("generated", replay=replay)
+    agent = new_agent("generated", guard="available", replay=replay, on_doubt=None)
     for name in ("a", "b", "hang", "refuse"):
         agent.sink(name, CallableSink(world.hang, lookup=world.was_sent))
 

@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import replace
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.errors import raise_if_error
@@ -17,7 +18,6 @@ from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.elections import ELECTIONS
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.limit_checkers import PermitMonitor, limits_kept
-from actonce.model.agent import Agent
 
 LIMIT = 60
 WINDOW_S = 2.0
@@ -40,7 +40,7 @@ class Fleet(Lab):
         self.paid = 0
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.guard)
         agent.sink("room", self.sink(feed, world))
         agent.quota("llm", LIMIT, WINDOW_S, flight=0.5, reclaim=self.reclaim)
 

@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections import Counter
 
+from tests.agents import new_agent
 from tests.simulation.roster.replacing import LIMIT, WINDOW_S, Fleet
 
 from actonce.core.errors import raise_if_error
@@ -12,7 +13,6 @@ from actonce.engine.queries import Queries
 from actonce.features.tokens.service import NewToken
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import FeedSink
-from actonce.model.agent import Agent
 from actonce_crdt import parse_ref, unpack_value
 from actonce_crdt.memory.state import place
 
@@ -44,7 +44,7 @@ class Studio(Fleet):
         self.tokens = []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
         agent.quota("llm", LIMIT, WINDOW_S)
 

@@ -26,6 +26,7 @@ BLOBS = 4 * SCENES
 
 
 @pytest.mark.seeds(quick=[1], release=[2], soak=range(3, 13))
+@pytest.mark.draws_modes
 def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
     violations, seen = run_rollout(seed)
     assert not violations

@@ -5,6 +5,7 @@ from collections import Counter
 from datetime import datetime
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN, Settings
@@ -35,7 +36,7 @@ class Clockwork(Lab):
         self.at_once = self.most_at_once = 0
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", FeedSink(feed, world))
 
         @agent.cron(self.line, name="tick", tz=self.tz, missed=self.missed, overlap=self.overlap)

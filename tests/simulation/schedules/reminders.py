@@ -7,9 +7,9 @@ from functools import partial
 from itertools import count
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, dice
 
-from actonce import Agent
 from actonce.core.errors import raise_if_error
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.commands import Commands
@@ -26,7 +26,7 @@ ADA = "chat/ada"
 class Reminders(Lab):
     """A turn of `chat` takes a list of actions. `remind` posts its payload's "text", after the actions in "do"."""
 
-    def __init__(self, names="abc", *, seed=1, settings=LAN, guard="available", idle=None, **options):
+    def __init__(self, names="abc", *, seed=1, settings=LAN, guard=None, idle=None, **options):
         super().__init__(self._agent, names, replace(settings, schedule_period_min_s=1), seed, **options)
         self._guard = guard
         self._idle = idle
@@ -37,7 +37,7 @@ class Reminders(Lab):
         """Name -> when its deletion was first acknowledged."""
 
     def _agent(self, world, feed):
-        agent = Agent("assistant")
+        agent = new_agent("assistant", guard=self._guard)
         agent.sink("room", FeedSink(feed, world))
 
         async def perform(ctx, actions):

@@ -151,7 +151,7 @@ async def an_occurrence_deletes_its_schedule_and_is_taken_over():
 
 
 async def both_sides_create_and_one_deletes():
-    lab = await formed()
+    lab = await formed(guard="available")
     owner = lab.owner()
     lab.say(["work", 1], ["set", {"name": "kept", "at": lab.now() + 9}], ["set", {"name": "gone", "every": 8}])
     await asyncio.sleep(0.2)
@@ -328,6 +328,7 @@ def test_a_backlog_misses_nothing_and_an_idle_tick_reads_nothing(open_tasks_max,
 
 
 @pytest.mark.seeds(quick=[1], slow=[94, 109], release=range(2, 8), soak=[*range(100, 109), *range(110, 300)])
+@pytest.mark.draws_modes(but=[94, 109])
 def test_reminders_under_faults(seed):
     assert run(violations, seed) == []
 

@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
+from tests.agents import new_agent
 from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.schedules.reminders import ADA, Reminders
 
-from actonce import Agent
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.features.sources import standstills
@@ -55,7 +55,7 @@ def test_every_replica_warns_until_the_occurrence_ends(case, monkeypatch):
     ],
 )
 def test_a_declared_schedule_logs_its_standstill_once(caplog, options, takes, lines):
-    agent = Agent("assistant", replay="exact")
+    agent = new_agent("assistant", replay="exact")
 
     @agent.cron("0 9 * * *", **options)
     async def digest(ctx, occurrence):

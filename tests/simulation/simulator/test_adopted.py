@@ -4,8 +4,9 @@ from threading import Event, Thread
 from typing import Any
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, Context
+from actonce import Context
 from actonce.cli.simulate import _print
 from actonce.lab.sim import plain
 from actonce.lab.sim.adopt import Adopted, work_of
@@ -17,7 +18,7 @@ from actonce.lab.sim.run import Scenario, run_seed
 
 @pytest.mark.slow
 def test_what_a_handler_puts_off_until_later_is_no_violation() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("ask", example={})
     async def ask(ctx: Context, payload: Any) -> None:
@@ -34,7 +35,7 @@ def test_what_a_handler_puts_off_until_later_is_no_violation() -> None:
 
 @pytest.mark.slow
 def test_tasks_that_fail_are_counted_by_kind(capsys: pytest.CaptureFixture[str]) -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("works", example={})
     async def works(ctx: Context, payload: Any) -> str:
@@ -61,7 +62,7 @@ def test_tasks_that_fail_are_counted_by_kind(capsys: pytest.CaptureFixture[str])
 
 @pytest.mark.parametrize("raises", [True, False])
 def test_a_turn_that_was_taken_as_a_message_is_no_success_of_its_handler(raises):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("chat", conversation=lambda text: "ada", retries=0, example="hello")
     async def chat(ctx, text):

@@ -4,9 +4,10 @@ import asyncio
 import logging
 
 import pytest
+from tests.agents import new_agent
 from tests.simulation.simulator.examples import EXAMPLES, stand_ins  # noqa: F401
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.lab.sim.adopt import Adopted
 from actonce.lab.sim.batch import Order, scenario
 from actonce.lab.sim.plan import DiskFull, Mix, from_json
@@ -34,7 +35,7 @@ def test_every_example_survives_faults(example, numbers):
 
 
 def scheduled(handler, period):
-    agent = Agent("clock")
+    agent = new_agent("clock")
     agent.every(period, name="tick", timeout=None)(handler)
     return Adopted(agent)
 
@@ -66,7 +67,7 @@ def test_a_run_that_does_not_finish_names_the_task(monkeypatch):
 
 def test_a_simulation_leaves_the_log_level_as_it_was(caplog):
     caplog.set_level(logging.INFO, logger="actonce.handlers")
-    agent = Agent("pond")
+    agent = new_agent("pond")
     failed = []
 
     @agent.task("reply", retries=0)

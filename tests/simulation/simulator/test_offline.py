@@ -5,9 +5,10 @@ import json
 
 import pytest
 from click.testing import CliRunner
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent, SinkRefused, SinkUnknown
+from actonce import SinkRefused, SinkUnknown
 from actonce.cli.main import commands
 from actonce.core.world import nothing
 from actonce.lab.sim.feed import FeedSink
@@ -28,7 +29,7 @@ async def reply(ctx, text):
 
 def test_an_offline_sink_loses_an_answer_and_then_refuses():
     async def scenario():
-        lab = Lab(Agent("bot"), "ab")
+        lab = Lab(new_agent("bot"), "ab")
         lab.launch()
         sink = FeedSink(lab.feed, lab.world("a"))
         with pytest.raises(SinkUnknown):
@@ -55,7 +56,7 @@ def test_an_offline_sink_loses_an_answer_and_then_refuses():
 )
 def test_overlapping_faults_each_last_their_time_or_until_the_heal(plan, expected):
     async def scenario():
-        seed = Run(1, Scenario(seconds=1.0, work=()), lambda world, feed: Agent("bot"), plan)
+        seed = Run(1, Scenario(seconds=1.0, work=()), lambda world, feed: new_agent("bot"), plan)
         cluster = seed.cluster
         outcome = asyncio.create_task(seed.outcome())
         assert await cluster.until(lambda: cluster.network.cuts, 20)

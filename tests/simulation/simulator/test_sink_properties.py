@@ -4,8 +4,9 @@ from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 
-from actonce import Agent, CallableSink, Failover
+from actonce import CallableSink, Failover
 from actonce.core.sink import SinkProperties
 from actonce.lab.sim.adopt import Adopted, work_of
 from actonce.lab.sim.plan import Crash
@@ -23,7 +24,7 @@ def declaring_sink():
 
 
 def test_the_simulator_keeps_every_property():
-    agent = Agent("shop", sinks={"bank": declaring_sink()})
+    agent = new_agent("shop", sinks={"bank": declaring_sink()}, **OLDER_MODES)
     adopted = Adopted(agent)(SimpleNamespace(process=SimpleNamespace(pid=1)), None)
     assert SinkProperties.of(adopted.sinks["bank"]) == DECLARED
 
@@ -65,7 +66,7 @@ def test_attributes_may_be_inherited_computed_set_late_or_absent():
     ids="+".join,
 )
 def test_a_simulated_takeover_settles_a_post_as_its_sink_declares(options):
-    agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+    agent = new_agent("shop", guard="majority", replay="exact", on_doubt="pause")
     agent.sink("bank", CallableSink(print, **options))
 
     @agent.task("pay", example=40)

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, dice
 
 from actonce import Agent, Context, Item, Polled, SourceContext
@@ -44,7 +45,7 @@ class Polling(Lab):
         names: str,
         *,
         forgets: bool = True,
-        guard: GuardName = "available",
+        guard: GuardName | None = None,
         settings: Settings = LAN,
     ) -> None:
         super().__init__(self._agent, names, settings, seed, roster=tuple(names) if guard == "majority" else ())
@@ -63,7 +64,7 @@ class Polling(Lab):
         self.answer: Callable[[SourceContext, Any], Any] | None = None
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
 
         @agent.poll(PERIOD_S, kind="entry", guard=self.guard)

@@ -10,6 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, dice, run
 
 from actonce import Agent, Context, SourceContext
@@ -57,7 +58,7 @@ class Listening(Lab):
             self.new[submitted.new] += 1
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", FeedSink(feed, world))
 
         @agent.source(name="room")
@@ -97,6 +98,7 @@ async def _each_once(seed: int) -> Listening:
 
 
 @pytest.mark.seeds(quick=[0], soak=[1, 2])
+@pytest.mark.draws_modes
 def test_what_all_replicas_hear_is_answered_once(seed: int) -> None:
     cluster = run(_each_once, seed)
     assert Counter(post.body for post in cluster.feed.posts) == Counter(range(MESSAGES))
@@ -203,7 +205,7 @@ def test_a_listener_that_returns_starts_again_and_none_outlives_its_replica() ->
 
 
 async def _last_words() -> list[str]:
-    agent, story = Agent("kevin"), list[str]()
+    agent, story = new_agent("kevin"), list[str]()
 
     @agent.source
     async def room(ctx: SourceContext) -> None:
@@ -264,7 +266,7 @@ def test_pauses_grow_and_are_bounded() -> None:
 
 
 def test_declarations_that_cannot_work_are_refused() -> None:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.source
     async def room(ctx: SourceContext) -> None: ...

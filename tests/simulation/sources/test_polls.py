@@ -231,6 +231,7 @@ RAISED = [
 
 
 @pytest.mark.parametrize("error", RAISED, ids=repr)
+@pytest.mark.modes(guard="available")
 def test_a_poll_that_raises_is_named_and_called_again(error: BaseException) -> None:
     named, left, (before, after), handled = run(refused, error)
     assert f"calls in a row failed, the last with {type(error).__name__}: {error}" in named[0]

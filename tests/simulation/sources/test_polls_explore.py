@@ -8,6 +8,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 
 from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.engine.engine import Engine
@@ -56,7 +57,7 @@ class PollRun(Run):
         return int(min(self.cluster.loop.time(), SECONDS) * 5)
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", FeedSink(feed, world))
 
         @agent.poll(0.3, kind="reply")

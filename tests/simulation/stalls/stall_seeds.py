@@ -8,8 +8,8 @@ import random
 from functools import partial
 
 import anyio
+from tests.agents import new_agent, with_drawn_properties
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.plan import BlockedLoop, HungBlobs, HungDisk, Leave, Mix, SlowDisk, SlowPeer, draw
@@ -29,8 +29,8 @@ MIX = Mix(
 
 
 def chat_agent(guard, world, feed):
-    agent = Agent("kevin")
-    agent.sink("room", FeedSink(feed, world))
+    agent = new_agent("kevin", guard=guard)
+    agent.sink("room", with_drawn_properties(FeedSink(feed, world)))
 
     async def think(message):
         await anyio.sleep(world.rng.uniform(0.0, 0.15))

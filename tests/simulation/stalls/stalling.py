@@ -4,10 +4,11 @@ import asyncio
 from itertools import count
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import broken
 from tests.simulation.conversations.conversing import Chat
 
-from actonce import Agent, Item, NotSettled, Polled
+from actonce import Item, NotSettled, Polled
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import LAN
 from actonce.core.values.payloads import pack_payload
@@ -30,7 +31,7 @@ class Chats(Chat):
         self.thoughts = []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.options.get("guard"))
         agent.sink("room", FeedSink(feed, world))
 
         async def think(message, index):

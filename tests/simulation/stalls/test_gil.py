@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, run
 from tests.simulation.mesh import GIVEN_UP_S
 
 from actonce.core.ownership import owner
 from actonce.engine.status.reporting import degraded, explain, status
 from actonce.lab.sim.feed import FeedSink
-from actonce.model.agent import Agent
 from actonce.tasks.engine_stalls import STALLS_MAX, EngineStalls
 from actonce.tasks.poison import Poison
 from actonce.tasks.stall_holds import HOST_UP_S, StallHolds
@@ -34,7 +34,7 @@ class Frozen(Lab):
         self.froze = []
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
         if self.guard == "fenced":
             agent.lock("nats://locks:4222/bucket")

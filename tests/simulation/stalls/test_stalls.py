@@ -31,6 +31,7 @@ def test_the_others_go_on_without_a_hung_disk(case):
     run(lambda: stalling.one_disk_hangs(**case))
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_a_post_that_left_as_the_disk_hung_does_not_hold_its_chat_back():
     def without_lookup(agent, world):
         agent.sinks["room"].can_lookup = False
@@ -288,10 +289,12 @@ def test_slow_links_that_exclude_nobody(case):
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_distant_member_repeats_no_step():
     run(stalling.near_replicas_die_after_a_step)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_distant_member_repeats_no_post():
     run(stalling.near_replicas_are_lost_after_a_post)
 
@@ -337,6 +340,7 @@ def test_other_guards_refuse_a_turn_only_where_it_cannot_run(guard, is_apart, ha
 
 
 @pytest.mark.seeds(slow=[2, 3], soak=[4, 5, 7])
+@pytest.mark.draws_modes
 def test_seeds(seed):
     assert stall_seeds.run_any(seed).violations == []
 

@@ -6,8 +6,9 @@ from collections import Counter, defaultdict
 from functools import partial
 
 import anyio
+from tests.agents import new_agent
 
-from actonce import ActonceError, Agent, StreamLost
+from actonce import ActonceError, StreamLost
 from actonce.features.streams.readers import Ended, Position
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.plan import Mix
@@ -110,7 +111,7 @@ class StreamRun(Run):
         super().__init__(seed, SCENARIO, self._agent, None)
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("talk", retries=5)
         async def talk(ctx, number):

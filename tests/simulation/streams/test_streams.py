@@ -4,10 +4,11 @@ from functools import partial
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.streams.streaming import Reader, run_streams
 
-from actonce import Agent, NeedsUpgrade, NoSuchTask, Step, StreamLost, StreamReset
+from actonce import NeedsUpgrade, NoSuchTask, Step, StreamLost, StreamReset
 from actonce.core.world import nothing
 from actonce.features.streams import buffer, readers, router, service
 from actonce.features.streams.readers import Ended
@@ -19,7 +20,7 @@ TASK = "talk/k"
 
 
 async def start(handler, names="abc", *, followers="", **options):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.task("talk", **options)(handler)
     lab = Lab(agent, names + followers)
     lab.names = names
@@ -59,6 +60,7 @@ async def emit_nothing(ctx, payload):
 
 
 @pytest.mark.seeds(quick=[1], release=[2], soak=range(3, 9))
+@pytest.mark.draws_modes
 def test_readers_hold_one_generation_under_faults(seed):
     violations, counts = run_streams(seed)
     assert violations == []
@@ -258,6 +260,7 @@ def test_a_step_that_is_retried_withdraws_its_events():
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_each_side_of_a_partition_streams_its_own_run_until_it_heals():
     runs = []
 
@@ -438,7 +441,7 @@ def test_readers_share_messages_unless_the_peer_is_too_old(version, monkeypatch)
     monkeypatch.setattr(PeerSession, "send", measured)
 
     async def scenario():
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.task("talk")(count_slowly)
         lab = Lab(agent, "ab")
         lab.nodes["a"].version = version
@@ -464,7 +467,7 @@ def test_an_unknown_task_is_an_error():
 
 def test_beside_an_old_replica_a_task_may_emit_and_a_reader_is_told_to_upgrade():
     async def scenario():
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.task("talk")(count_at_once)
         lab = Lab(agent, "ab")
         lab.nodes["a"].version = 1

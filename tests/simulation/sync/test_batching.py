@@ -4,9 +4,9 @@ import asyncio
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, run
 
-from actonce import Agent
 from actonce.engine.wiring import Parts
 from actonce.lab.sim.world import SimRunner
 from actonce.storage import batching
@@ -18,7 +18,7 @@ FAR_S = 0.2
 
 
 def stepping_agent(world, feed):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def think():
         await anyio.sleep(world.rng.uniform(0.0, 0.002))
@@ -32,7 +32,7 @@ def stepping_agent(world, feed):
 
 
 def hasty_agent(world, feed):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def think():
         return None
@@ -118,6 +118,7 @@ def test_a_lone_run_is_never_held(monkeypatch):
     assert run(lambda: run_turns(1)) == alone
 
 
+@pytest.mark.modes(guard="available")
 def test_a_task_and_its_claim_by_the_submitter_are_one_update():
     async def scenario():
         team = await formed("a")

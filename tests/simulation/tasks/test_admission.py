@@ -6,12 +6,13 @@ from datetime import datetime
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, run
 from tests.simulation.mesh import Mesh, Plan
 from tests.simulation.schedules.clockwork import Clockwork
 from tests.simulation.sources.polling import Polling
 
-from actonce import Agent, Overloaded
+from actonce import Overloaded
 from actonce.core.settings import LAN, MIB
 from actonce.engine.status.reporting import degraded
 from actonce.features.sources.polls import Polls
@@ -25,7 +26,7 @@ OPEN_MAX = 10
 
 
 def worker(work_s=1.0):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("work")
     async def work(ctx, payload):
@@ -79,6 +80,7 @@ async def flood(seed):
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 5))
+@pytest.mark.draws_modes
 def test_a_flood_is_bounded_and_every_task_is_done_once(seed):
     assert OPEN_MAX <= run(flood, seed) <= 3 * OPEN_MAX
 
@@ -88,6 +90,7 @@ def test_planted_a_check_that_admits_everything_is_found(bug_patch):
     assert run(flood, 0) > 3 * OPEN_MAX
 
 
+@pytest.mark.modes(guard="available")
 def test_status_warns_before_and_while_tasks_are_refused():
     async def scenario():
         lab = Lab(worker(), settings=replace(LAN, open_tasks_max=5))
@@ -246,6 +249,7 @@ async def held_poll(seed):
 
 
 @pytest.mark.seeds(quick=[0], soak=[1, 2])
+@pytest.mark.draws_modes
 def test_a_poll_waits_and_loses_no_item(seed):
     assert run(held_poll, seed) == list(range(20))
 

@@ -6,13 +6,13 @@ import re
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.marks import others_soak
 from tests.runtime.harness import Lab, broken, run
 
 from actonce.core.ownership import is_first
 from actonce.core.settings import LAN, Settings
 from actonce.engine.status.reporting import explain
-from actonce.model.agent import Agent
 from actonce.tasks import poison, trials
 from actonce.tasks.children import child_key
 from actonce.tasks.inbox import task_id
@@ -29,7 +29,7 @@ KILLS_MAX = 4
 class Chats(Lab):
     """Replicas that run chats and poison tasks. With `restarts`, a process that a task has killed comes back."""
 
-    def __init__(self, names="abc", seed=1, *, restarts=False, guard="available", slots=64):
+    def __init__(self, names="abc", seed=1, *, restarts=False, guard=None, slots=64):
         self.restarts = restarts
         self.guard = guard
         self.kills = 0
@@ -44,7 +44,7 @@ class Chats(Lab):
         )
 
     def _agent(self, world, feed):
-        agent = Agent("kevin")
+        agent = new_agent("kevin", guard=self.guard)
 
         async def think(seconds):
             await anyio.sleep(seconds)
@@ -159,10 +159,12 @@ async def takeover_s():
     return max(lab.calls[task][1] for task in taken) - killed_at
 
 
+@pytest.mark.modes(guard="available")
 def test_no_chat_waits_for_another_after_one_kill():
     assert run(takeover_s) < TURN_S / 2
 
 
+@pytest.mark.modes(guard="available")
 def test_turns_after_one_kill_would_delay_the_takeover(bug_patch):
     bug_patch.setattr(Poison, "_has_died_before", lambda *_: True)
     assert run(takeover_s) > 2 * TURN_S
@@ -194,6 +196,7 @@ async def two_kills(seed, names, count, apart_s, *, restarts=True):
 @pytest.mark.parametrize("apart_s", others_soak([0.0, TURN_S / 2, 1.5 * TURN_S, 0.5, 2.5], but=[0.0, 2.5]))
 @pytest.mark.parametrize(("names", "count"), [("a", 1), ("a", 12), ("abc", 1), ("abc", 12)])
 @pytest.mark.seeds(quick=[1], soak=range(2, 20))
+@pytest.mark.draws_modes
 def test_two_kills_convict_no_chat(seed, names, count, apart_s):
     lab = run(two_kills, seed, names, count, apart_s)
     assert lab.given_up == []
@@ -213,6 +216,7 @@ def begin_trials_after_one_death(monkeypatch):
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 20))
+@pytest.mark.draws_modes
 def test_a_trial_that_an_older_release_began_after_one_kill_convicts_no_chat(seed, monkeypatch):
     begin_trials_after_one_death(monkeypatch)
     lab = run(two_kills, seed, "abc", 12, 0.0)
@@ -226,6 +230,7 @@ def test_a_verdict_from_two_deaths_is_caught(catch, bug_patch, monkeypatch):
     catch(1, lambda seed: run(two_kills, seed, "abc", 12, 0.0).given_up)
 
 
+@pytest.mark.modes(guard="available")
 def test_the_last_replica_waits_for_another_for_a_bounded_time():
     async def scenario():
         lab = Chats()
@@ -245,6 +250,7 @@ def test_the_last_replica_waits_for_another_for_a_bounded_time():
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_chats_resume_at_once_after_each_of_two_kills():
     async def scenario():
         lab = Chats()
@@ -293,6 +299,7 @@ def test_kills_in_quick_succession_convict_no_chat_that_had_run_for_long():
 
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @pytest.mark.seeds(quick=[1], soak=range(2, 20))
+@pytest.mark.draws_modes
 def test_a_kill_of_all_replicas_during_a_takeover_convicts_no_chat(seed, names):
     async def scenario():
         lab = Chats(names, seed)
@@ -339,6 +346,7 @@ def test_after_a_third_kill_chats_wait_for_a_bounded_time():
 )
 @pytest.mark.parametrize("names", ["a", "abc"])
 @pytest.mark.seeds(quick=[1], soak=range(2, 20))
+@pytest.mark.draws_modes
 def test_a_poison_task_kills_at_most_four_processes(seed, names, kind, payload, where):
     async def scenario():
         lab = Chats(names, seed, restarts=True)
@@ -380,6 +388,7 @@ def test_a_poison_task_kills_more_processes_without_turns(catch, bug_patch):
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 20))
+@pytest.mark.draws_modes
 def test_a_task_that_kills_before_its_claim_is_read_kills_at_most_four_processes(seed):
     async def scenario():
         lab = Chats(seed=seed, restarts=True)
@@ -458,7 +467,7 @@ def test_the_next_poison_task_convicts_a_chat_without_each_rule(name, bug, bug_p
 
 def test_a_child_starts_beside_its_waiting_parent():
     """Or a child that saw a process die would wait for its parent, and that for the child."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("child")
     async def child(ctx, payload):

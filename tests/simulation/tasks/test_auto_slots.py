@@ -8,13 +8,13 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
-from actonce.model.agent import Agent
 from actonce.server.http.api import HttpApi
 from actonce.tasks import slots
 from actonce.tasks.claims import READY_SCAN_MAX
@@ -29,7 +29,7 @@ class Crowd(Lab):
     def __init__(self, settings, names="a"):
         self.active = Counter()
         self.peak = Counter()
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         async def work(ctx, seconds):
             kind = ctx.task.partition("/")[0]
@@ -75,7 +75,7 @@ def test_how_many_handlers_run_at_once(settings, kind, peak):
 def test_sync_and_process_handlers_keep_fixed_slots():
     async def on_loop(ctx, payload): ...
 
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.task("async")(on_loop)
     agent.task("process", executor="process")(on_loop)
     agent.task("sync")(lambda ctx, payload: None)

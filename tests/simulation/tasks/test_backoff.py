@@ -7,11 +7,11 @@ from functools import partial
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.model.agent import Agent
 from actonce.tasks.poison import DEATHS_MAX
 from actonce_crdt import Json, unpack_value
 
@@ -20,7 +20,7 @@ SLOW = dataclasses.replace(LAN, retry_wait_s=20.0, retry_wait_max_s=20.0)
 
 async def killed_with_a_retry_ahead(seed: int, began: list[float]) -> tuple[Lab, str, float]:
     """The mesh, who was killed, and when its task was to be tried again."""
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     @agent.task("fails", retries=1)
     async def fails(ctx: Context, payload: Json) -> None:
@@ -43,6 +43,7 @@ async def killed_with_a_retry_ahead(seed: int, began: list[float]) -> tuple[Lab,
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 5))
+@pytest.mark.draws_modes
 def test_a_survivor_waits_for_the_time_of_the_next_attempt(seed: int) -> None:
     async def scenario() -> None:
         began = list[float]()
@@ -68,7 +69,7 @@ def test_what_was_called_off_meanwhile_does_not_wait() -> None:
 
 def test_a_task_that_waits_for_its_next_attempt_did_not_end_its_process() -> None:
     async def scenario() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("fails", retries=DEATHS_MAX)
         async def fails(ctx: Context, payload: Json) -> None:

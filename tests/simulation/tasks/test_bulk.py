@@ -7,11 +7,12 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 
-from actonce import Agent, NonRetryable
+from actonce import NonRetryable
 from actonce.client.http_backend import HttpBackend
 from actonce.client.network import Fault, NoAnswer
 from actonce.client.operations import Operations, TaskOperations
@@ -28,14 +29,14 @@ SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1)
 class Shop(Deployment):
     """A `job` fails with its payload as the error, until `is_down` is cleared."""
 
-    def __init__(self, guard="available"):
+    def __init__(self, guard=None):
         super().__init__(self._agent, settings=SETTINGS)
         self.guard = guard
         self.is_down = True
         self.runs = Counter()
 
     def _agent(self, world, feed):
-        agent = Agent(AGENT, guard=self.guard)
+        agent = new_agent(AGENT, guard=self.guard)
         agent.chat("reply", history="client")
 
         async def job(ctx, payload):

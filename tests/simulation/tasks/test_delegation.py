@@ -16,6 +16,7 @@ SETTINGS = replace(LAN, slots=2)
 
 
 @pytest.mark.seeds(quick=[0], soak=[1, 2])
+@pytest.mark.modes(guard="available")
 def test_others_help_a_saturated_owner(seed: int) -> None:
     """One replica owns 99 % of the tasks and has two slots: six slots work."""
 

@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 
 import anyio
+import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.engine.context import Context
-from actonce.model.agent import Agent
 from actonce_crdt import Claim, Json
 
 
+@pytest.mark.modes(guard="available")
 def test_a_delegated_task_begins_once_the_last_handler_of_it_has_ended() -> None:
     async def scenario() -> None:
-        agent, go, attempts = Agent("kevin"), asyncio.Event(), list[int]()
+        agent, go, attempts = new_agent("kevin"), asyncio.Event(), list[int]()
 
         @agent.task("slow", retries=0)
         async def slow(ctx: Context, payload: Json) -> str:

@@ -6,8 +6,8 @@ import math
 from functools import partial
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.engine import idleness
 from actonce.engine.engine import Engine
@@ -32,7 +32,7 @@ class Mesh:
         self.a, self.b, self.c = (self.cluster.start(name, new=name == "a") for name in NAMES)
 
     def _make_agent(self, world, feed):
-        agent = Agent("idle")
+        agent = new_agent("idle")
 
         @agent.task("work", guard="majority")
         async def work(ctx, payload):

@@ -9,6 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.marks import others_soak
 from tests.runtime.harness import Lab, broken, dice, run
 from tests.simulation.planted import only
@@ -39,7 +40,7 @@ class Office(Lab):
         self.suicides: list[str] = []
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("kills")
@@ -210,6 +211,7 @@ async def cancelled(seed: int) -> Office:
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 10))
+@pytest.mark.draws_modes
 def test_a_cancelled_task_ends_and_posts_no_more(seed: int) -> None:
     cluster = run(cancelled, seed)
     assert broken(cluster) == []
@@ -314,6 +316,7 @@ def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 5))
+@pytest.mark.draws_modes
 def test_a_parent_that_runs_again_has_the_same_children(seed: int) -> None:
     async def scenario() -> None:
         cluster = Office(seed, "abc")

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.placement import Traits
@@ -20,7 +21,7 @@ STAND_IN_S = 5.0
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", FeedSink(feed, world))
     for kind, placement in KINDS.items():
         wait = STAND_IN_S if kind == "europe" else None
@@ -63,6 +64,7 @@ SEEDS = pytest.mark.seeds(quick=[0], soak=[1, 2])
 
 
 @SEEDS
+@pytest.mark.draws_modes
 def test_a_heavier_replica_takes_more(seed: int) -> None:
     async def scenario(seed: int) -> None:
         mesh = await cluster(seed, a=Traits(weight=3), b=Traits(), c=Traits())
@@ -145,7 +147,7 @@ def test_replicas_that_declare_different_placements_never_both_act(seed: int) ->
 
     async def scenario(seed: int) -> None:
         def changing(world: SimWorld, feed: Feed) -> Agent:
-            agent = Agent("kevin")
+            agent = new_agent("kevin")
             agent.sink("room", FeedSink(feed, world))
 
             @agent.task("moved", placement="primary" if world.name == "c" else "spread")
@@ -177,7 +179,7 @@ def test_a_task_waits_for_a_replica_that_has_a_handler_and_harms_nobody_meanwhil
 
     async def scenario(seed: int) -> None:
         def changing(world: SimWorld, feed: Feed) -> Agent:
-            agent = Agent("kevin")
+            agent = new_agent("kevin")
             agent.sink("room", FeedSink(feed, world))
 
             @agent.task("added" if world.name == "c" else "old")

@@ -9,6 +9,7 @@ from typing import Any, cast
 
 import anyio
 import pytest
+from tests.agents import new_agent
 
 from actonce.engine.context import Context
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -25,7 +26,7 @@ SCENARIO = Scenario(replicas=(3, 5), seconds=8.0, tasks=30, mix=Mix(between_s=(0
 
 
 def agent(world: SimWorld, feed: Feed) -> Agent:
-    made = Agent("kevin")
+    made = new_agent("kevin")
     made.sink("room", FeedSink(feed, world))
 
     @made.task("post")

@@ -5,10 +5,11 @@ import threading
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.features.steps import threads_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent, Replica, Step
+from actonce import Replica, Step
 from actonce.features.steps import threads
 
 TOTAL = 6
@@ -28,7 +29,7 @@ class Crowd(Lab):
     """A task of kind `fan` runs `count` sync steps at once, each of which blocks on `wait`."""
 
     def __init__(self, wait, step="work", **options):
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         super().__init__(agent)
         self.running = 0
         self.peak = 0
@@ -139,7 +140,7 @@ def test_a_cancelled_task_starts_no_queued_step_and_leaves_no_thread_taken():
 
 def test_an_awaitable_that_a_function_returns_takes_no_thread():
     async def scenario():
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         barrier = asyncio.Barrier(20)
 
         @agent.task("fan", retries=0)
@@ -158,7 +159,7 @@ def test_an_awaitable_that_a_function_returns_takes_no_thread():
 async def test_a_thread_counts_until_it_ends_although_its_step_was_given_up(tmp_path, monkeypatch):
     monkeypatch.setattr(threads, "ATTEMPT_THREADS_MAX", 1)
     monkeypatch.setattr(threads, "PERIOD_S", 2 * WAIT_S)
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     began = threading.Event()
     may_end = threading.Event()
 

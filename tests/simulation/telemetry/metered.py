@@ -1,8 +1,9 @@
 """An agent whose steps, posts and waits take known times."""
 
 import anyio
+from tests.agents import new_agent
 
-from actonce import Agent, SinkUnknown
+from actonce import SinkUnknown
 
 
 class Room:
@@ -30,7 +31,7 @@ class Room:
 
 
 def make_agent(*errors, on_doubt="skip"):
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
     agent.sink("room", Room(*errors))
 
     @agent.task("reply", retries=1, on_doubt=on_doubt)

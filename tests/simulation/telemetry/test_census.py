@@ -148,6 +148,7 @@ def count_looks(patch):
     return looks
 
 
+@pytest.mark.modes(guard="available")
 def test_polling_looks_at_no_more_tasks_in_a_larger_backlog():
     async def looks_with(count):
         engine = (await crowded(count)).engine("a")

@@ -2,11 +2,12 @@
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.scraping import scrape
 from tests.simulation.telemetry.metered import make_agent
 
-from actonce import Agent, SinkRefused, SinkUnknown
+from actonce import SinkRefused, SinkUnknown
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.status import counts
 from actonce.features.telemetry.meters import Histogram
@@ -74,6 +75,7 @@ def test_a_dead_letter_counts_in_the_archive_and_until_it_is_dropped():
 @pytest.mark.parametrize(
     ("on_doubt", "gauge", "outcome"), [("skip", "mesh_skipped_posts", "skipped"), ("ask", "mesh_doubts", "resolved")]
 )
+@pytest.mark.modes(on_doubt=None)
 def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_doubt, gauge, outcome):
     async def scenario():
         lab = Lab(make_agent(SinkUnknown("no answer"), on_doubt=on_doubt), "ab")
@@ -90,8 +92,9 @@ def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_
     run(scenario)
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_effects_of_any_name_share_one_label():
-    agent = Agent("kevin")
+    agent = new_agent("kevin")
 
     async def refuse():
         raise ValueError("no")
@@ -146,6 +149,7 @@ def test_only_due_tasks_age_in_the_queue(monkeypatch):
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_silent_peer_lags_and_its_task_is_taken_over():
     async def scenario():
         lab = Lab(make_agent(), "ab")

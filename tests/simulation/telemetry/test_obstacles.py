@@ -5,6 +5,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.followers.flocks import Flock
 from tests.simulation.followers.flocks import run as run_flock
@@ -14,7 +15,6 @@ from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
 from actonce.engine.status import elections
 from actonce.engine.status.reporting import explain
-from actonce.model.agent import Agent
 from actonce.tasks.control_state import Target
 
 BEFORE_GRACE_S = LAN.suspicion_s + LAN.grace_s / 2
@@ -22,7 +22,7 @@ AFTER_GRACE_S = LAN.grace_s
 
 
 def made(settings: Settings = LAN) -> Lab:
-    agent = Agent("kevin")
+    agent = new_agent("kevin", guard="available")
 
     async def work(ctx: Context, payload: Any) -> None:
         await anyio.sleep(20.0)
@@ -138,7 +138,7 @@ def test_what_is_over_waits_for_nothing() -> None:
 
 def test_a_task_that_is_left_to_a_region_that_may_come_back() -> None:
     async def whole() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("near", placement="region=eu", stand_in_after="1m")
         async def near(ctx: Context, payload: Any) -> None: ...

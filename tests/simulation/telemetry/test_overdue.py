@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import replace
 
 import anyio
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.waits.waiting import ARCHIVING
 
@@ -16,7 +17,6 @@ from actonce.engine.queries import Queries
 from actonce.engine.status import overdue, reporting, wait_reasons
 from actonce.engine.status.steps import finish
 from actonce.engine.status.wait_reasons import Cause
-from actonce.model.agent import Agent
 from actonce.server.http.metrics import metrics
 from actonce.tasks import claims, dormancy
 from actonce.tasks.control_state import Target
@@ -32,7 +32,7 @@ async def work(ctx, payload):
 
 
 def shop():
-    agent = Agent("kevin")
+    agent = new_agent("kevin", guard="available")
     agent.task("work")(work)
     agent.task("single", concurrency=1)(work)
     agent.task("decide", guard="majority")(work)

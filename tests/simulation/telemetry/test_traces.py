@@ -8,10 +8,11 @@ from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON, ParentBased, TraceIdRatioBased
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.telemetry.metered import Room
 
-from actonce import LAN, Agent
+from actonce import LAN
 from actonce.core.trace_context import current_trace_headers
 from actonce.engine.commands import Commands
 from actonce.features.telemetry.service import Telemetry
@@ -35,7 +36,7 @@ class Traced(Lab):
         super().__init__(self.make_agent(), names, **options)
 
     def make_agent(self):
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", Room())
         agent.webhook("events", kind="child", id_header="webhook-id")
         own = self.provider.get_tracer("own")

@@ -8,12 +8,12 @@ from contextlib import asynccontextmanager
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation import planted
 from tests.simulation.conversations import planted_conversations
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
-from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
@@ -140,7 +140,7 @@ def fails(chat, number):
 
 
 def chat_agent(world, feed):
-    agent = Agent("chat")
+    agent = new_agent("chat")
     agent.sink("room", FeedSink(feed, world))
 
     @agent.task("chat", conversation=lambda message: message["chat"], retries=0)
@@ -202,7 +202,7 @@ async def conversations():
 
 async def memory_after_restart_and_join():
     """`tests/benchmarks/test_memory_benchmark.py`."""
-    agent = Agent("notes")
+    agent = new_agent("notes")
     values = {f"note-{number}": f"{number:0100}" for number in range(NAMES)}
 
     @agent.task("remember")

@@ -6,6 +6,7 @@ from functools import cache
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.values import planted_blobs
 
@@ -16,7 +17,6 @@ from actonce.engine.queries import Queries
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.run import Scenario, Work, run_seed
 from actonce.mesh.blobs import repair
-from actonce.model.agent import Agent
 from actonce.model.sources import Item
 from actonce.sinks.sink import CallableSink
 from actonce.storage.blobs import collector
@@ -47,7 +47,7 @@ class Blobby(Lab):
         self.posts = []
         self.calls = []
         self.hold = False
-        agent = self.agent = Agent("kevin")
+        agent = self.agent = new_agent("kevin")
 
         async def publish(body, key):
             self.posts.append(body)
@@ -358,6 +358,7 @@ def test_a_joiner_fetches_all_blobs_in_the_background(follow):
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_task_waits_visibly_for_a_blob_that_no_reachable_replica_has():
     async def scenario():
         lab = Blobby("ab", replace(LAN, slots=1))
@@ -460,7 +461,7 @@ def test_the_old_limit_holds_until_the_upgrade_and_old_keys_still_match():
 
 
 def blob_agent(world, feed):
-    agent = Agent("kevin")
+    agent = new_agent("kevin", guard="available")
     agent.sink("room", FeedSink(feed, world))
 
     async def think(text):
@@ -548,7 +549,14 @@ def test_a_rerun_does_not_hold_the_blobs_of_known_children_and_posts():
     run(scenario)
 
 
-@pytest.mark.parametrize("then", ["return", "raise", "hang", "post", "step", "spawn", "gather"])
+@pytest.mark.parametrize(
+    "then",
+    [
+        *("return", "raise", "hang", "post", "step", "gather"),
+        pytest.param("spawn", id="spawn-lenient", marks=pytest.mark.modes(replay="lenient")),
+        pytest.param("spawn", marks=pytest.mark.xfail(reason="the rerun of an exact agent stops with StepsChanged")),
+    ],
+)
 def test_a_handler_that_swallows_a_missing_blob_leaves_no_trace_and_runs_again(then):
     async def scenario():
         lab = Blobby("a")

@@ -5,11 +5,12 @@ from datetime import date
 
 import pydantic
 import pytest
+from tests.agents import new_agent
 from tests.runtime.core.generated_models import Generator, anatomy
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.exact_agent import Change, Charge
 
-from actonce import Agent, Step
+from actonce import Step
 from actonce.core.values import payloads
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
@@ -22,7 +23,7 @@ from actonce_crdt.blobs import VALUE_FIELDS
 def check_step_and_replay(seeds):
     """The replica that ran the steps dies, and another replays them."""
     cases = {seed: Generator(seed).case() for seed in seeds}
-    agent = Agent("pond")
+    agent = new_agent("pond")
     calls = []
     runs = []
 
@@ -71,7 +72,7 @@ class Event(pydantic.BaseModel):
 
 
 def test_an_unvalidated_copy_with_a_secret_arrives_alike_on_every_path_and_in_a_rerun():
-    agent = Agent("pond")
+    agent = new_agent("pond")
     seen = []
 
     async def move() -> Event:
@@ -98,7 +99,7 @@ def test_an_unvalidated_copy_with_a_secret_arrives_alike_on_every_path_and_in_a_
 
 def values_with_notes(versions, size):
     """The types of the entries that get notes when a task uses every kind of value."""
-    agent = Agent("pond")
+    agent = new_agent("pond")
     change = Change(name="x" * size)
     results = []
 
@@ -151,8 +152,9 @@ def test_the_check_notices_notes_in_a_mixed_mesh(bug_patch):
     assert values_with_notes({"a": 3}, 1)
 
 
+@pytest.mark.modes(guard="available")
 def test_the_value_that_a_merge_chooses_keeps_its_notes():
-    agent = Agent("pond")
+    agent = new_agent("pond")
     merged = []
 
     @agent.task("write")
@@ -184,7 +186,7 @@ def test_the_value_that_a_merge_chooses_keeps_its_notes():
 
 
 def test_the_items_and_the_cursor_of_a_poll_arrive_unchanged():
-    agent = Agent("pond")
+    agent = new_agent("pond")
     seen = []
 
     @agent.task("charge")

@@ -7,9 +7,10 @@ from uuid import UUID
 
 import msgpack
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent, Item, Polled
+from actonce import Item, Polled
 from actonce.core.errors import KeyReused, MemoryInvalid, PayloadInvalid, raise_if_error
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.reporting import status
@@ -29,7 +30,7 @@ ORDER = Order(UUID(int=7), datetime(2026, 1, 1, tzinfo=UTC))
 
 
 def echo_agent():
-    agent = Agent("pond")
+    agent = new_agent("pond")
     seen = []
 
     @agent.task("echo")
@@ -88,7 +89,7 @@ def test_a_joiner_that_does_not_know_the_mesh_version_yet_loses_no_order():
 @pytest.mark.parametrize("size", [1, 40_000])
 def test_concurrent_writes_that_differ_in_order_are_no_conflict(size):
     async def scenario():
-        agent = Agent("pond")
+        agent = new_agent("pond")
 
         @agent.task("write")
         async def write(ctx, value):
@@ -155,7 +156,7 @@ async def _unsorted():
 
 def test_children_and_memory_are_typed():
     async def scenario():
-        agent = Agent("pond")
+        agent = new_agent("pond")
 
         @agent.task("child")
         async def child(ctx, order: Order) -> list[Order]:
@@ -186,7 +187,7 @@ def test_children_and_memory_are_typed():
 
 def test_a_stored_payload_that_does_not_fit_fails_without_retries():
     async def scenario():
-        agent = Agent("pond")
+        agent = new_agent("pond")
 
         @agent.task("order", retries=5)
         async def order(ctx, order: Order):

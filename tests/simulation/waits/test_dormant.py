@@ -182,7 +182,7 @@ async def too_many_for_a_floor():
 
 
 async def finished_and_forgotten_elsewhere():
-    desk = await Desk(names="ab", settings=FORGETFUL).form()
+    desk = await Desk(names="ab", guard="available", settings=FORGETFUL).form()
     task = desk.put("approve")
     await put_to_disk(desk, task)
     away = next(engine.me.name for engine in desk.live() if engine.compactor._is_ours("floor"))
@@ -337,7 +337,7 @@ async def gathered_child_outlives_its_retention():
             results = await ctx.gather(await ctx.spawn("nap", "1h"))
             return [*results, await ctx.wait_for("approval")]
 
-    desk = await Desk(declare, names="ab", settings=FORGETFUL).form("a")
+    desk = await Desk(declare, names="ab", guard="available", settings=FORGETFUL).form("a")
     task = desk.put("parent")
     await put_to_disk(desk)
     (child,) = desk.engine("a").ledger.dormant.entries()

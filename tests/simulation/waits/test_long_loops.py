@@ -4,18 +4,19 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.docs.pages import DOCS
 from tests.runtime.harness import Lab, run
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.features.waits import long_loops
 
 
 @pytest.mark.parametrize(("limit", "warnings"), [(40, 0), (10, 1)])
+@pytest.mark.modes(guard="available")
 def test_a_long_loop_gets_one_warning_on_all_replicas_together(limit, warnings, monkeypatch, caplog):
     monkeypatch.setattr(long_loops, "RECORDS_MAX", limit)
-    agent = Agent("watcher")
+    agent = new_agent("watcher")
 
     @agent.task("watch")
     async def watch(ctx, _):

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run, turns
 
@@ -15,7 +16,6 @@ from actonce.core.breaker import FAILURES_MAX
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.model.agent import Agent
 from actonce.sinks.sink import CallableSink
 from actonce_crdt import Json
 
@@ -32,7 +32,7 @@ def test_a_parent_that_waits_for_two_things_at_once_lets_both_run() -> None:
     """With one slot: the first child has ended, and the parent waits for the second one still."""
 
     async def scenario() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("child")
         async def child(ctx: Context, payload: Json) -> Json:
@@ -58,7 +58,7 @@ def test_a_handler_that_takes_long_to_end_leaves_no_slot_behind() -> None:
     """It waited for a child when its task was taken from it, and given back before it had ended."""
 
     async def scenario() -> None:
-        agent, go, attempts = Agent("kevin"), asyncio.Event(), list[int]()
+        agent, go, attempts = new_agent("kevin"), asyncio.Event(), list[int]()
 
         @agent.task("child", retries=0)
         async def child(ctx: Context, payload: Json) -> None:
@@ -89,11 +89,12 @@ def test_a_handler_that_takes_long_to_end_leaves_no_slot_behind() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_a_wait_that_its_handler_gave_up_leaves_nothing_behind() -> None:
     """It holds a slot again, and nobody waits any more for what may never come."""
 
     async def scenario() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
         agent.sink("room", CallableSink(mute))
 
         @agent.task("parent", on_doubt="ask")
@@ -130,7 +131,7 @@ def test_a_parent_whose_children_have_ended_does_not_wait() -> None:
     """Not for the disk either: it would lose its slot, and if it killed its process, seem to have got on before."""
 
     async def scenario() -> None:
-        agent, took_s = Agent("kevin"), list[float]()
+        agent, took_s = new_agent("kevin"), list[float]()
 
         @agent.task("child")
         async def child(ctx: Context, payload: Json) -> Json:
@@ -158,7 +159,7 @@ def test_another_attempt_begins_in_the_slot_of_a_handler_that_began_to_wait() ->
     """Also where nothing else ends."""
 
     async def scenario() -> None:
-        agent = Agent("kevin")
+        agent = new_agent("kevin")
 
         @agent.task("stumbles", retries=1)
         async def stumbles(ctx: Context, payload: Json) -> None:
@@ -185,7 +186,7 @@ def test_who_leaves_does_not_wait_for_handlers_that_only_wait() -> None:
     """For a child that is due tomorrow, each restart would take all the time that there is for handlers to end."""
 
     async def scenario() -> None:
-        agent, begun = Agent("kevin"), list[int]()
+        agent, begun = new_agent("kevin"), list[int]()
 
         @agent.task("child")
         async def child(ctx: Context, payload: Json) -> None: ...
@@ -212,7 +213,7 @@ def test_who_leaves_waits_for_what_a_handler_does_beside_its_wait() -> None:
     """A paid call, say: the next replica would make it again."""
 
     async def scenario() -> None:
-        agent, begun, calls = Agent("kevin"), list[int](), list[str]()
+        agent, begun, calls = new_agent("kevin"), list[int](), list[str]()
 
         async def ask_model() -> str:
             calls.append("asked")

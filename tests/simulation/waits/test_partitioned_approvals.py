@@ -4,12 +4,15 @@ import itertools
 from dataclasses import replace
 
 import pytest
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import LAN, Lab, run
 from tests.simulation.chats.chatting import User, content
 
-from actonce import Agent, CallableSink
+from actonce import CallableSink
 from actonce.features.replay.partitions import OtherSide
 from actonce_crdt import pack_value, unpack_value
+
+pytestmark = pytest.mark.modes(**OLDER_MODES)
 
 TASKS = [f"mail/{number}" for number in range(6)]
 """Enough that each side's steps and posts win for some."""
@@ -24,7 +27,7 @@ class Office:
     def __init__(self, handler, settings=UNLOADING, seed=1, **options):
         self.posts = []
         self.drafts = itertools.count(100)
-        self.agent = Agent("office", **options)
+        self.agent = new_agent("office", **options)
         for name in ("chat", "audit", "mail"):
             self.agent.sink(name, CallableSink(lambda body, *_, name=name, **__: self._note(name, body)))
 
@@ -247,7 +250,7 @@ def test_a_chat_shows_the_draft_that_the_second_yes_sends(show, settings):
         return await content(await user.request("POST /v1/chat/completions", body, headers))
 
     async def scenario():
-        agent = Agent("office")
+        agent = new_agent("office")
         agent.task("reply", retries=0)(reply)
         agent.chat("reply")
         user = User(Lab(agent, "abc", settings))

@@ -4,9 +4,10 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken
 
-from actonce import Agent, WaitTimeout
+from actonce import WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.run import Scenario, Work
@@ -18,11 +19,11 @@ ARCHIVING = replace(EAGER_ARCHIVE, unload_after_s=0.5)
 FORGETFUL = replace(ARCHIVING, retention_s=1.0, forget_after_s=2.0)
 
 
-def agent_maker(declare=None, *, guard="available", can_lookup=True):
+def agent_maker(declare=None, *, guard=None, can_lookup=True):
     """`declare(agent)` adds further handlers."""
 
     def make(world, feed):
-        agent = Agent("desk")
+        agent = new_agent("desk", guard=guard)
         agent.sink("room", FeedSink(feed, world, can_lookup=can_lookup))
         if guard == "fenced":
             agent.lock("etcd://simulated")
@@ -69,13 +70,14 @@ def agent_maker(declare=None, *, guard="available", can_lookup=True):
 class Desk(Lab):
     wait_s = 30.0
 
-    def __init__(self, declare=None, *, names="abc", settings=QUICK, guard="available", can_lookup=True, **options):
+    def __init__(self, declare=None, *, names="abc", settings=QUICK, guard=None, can_lookup=True, **options):
         maker = agent_maker(declare, guard=guard, can_lookup=can_lookup)
         super().__init__(maker, names, settings, roster=tuple(names) if guard == "majority" else (), **options)
 
     async def form(self, names=None):
         self.launch(names)
         await self.settle()
+        await self.seat_voters()
         return self
 
     async def settle(self):
