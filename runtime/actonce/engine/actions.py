@@ -64,6 +64,7 @@ class Actions:
         async def performed() -> _Result:
             try:
                 self._replay.check()
+                check_reads(self._run)  # before its input is recorded or compared
                 operation.group = operation.group._replace(scope=_scope(key))
                 with self._replay.under_way(operation):
                     return await perform(operation)
