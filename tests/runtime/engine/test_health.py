@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.guards.test_majority import change, lab_of
 from tests.runtime.harness import Lab, run, turns
 
@@ -20,7 +20,7 @@ HOUR_S = 3600.0
 
 
 def an_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("noop")
     async def noop(ctx: object, payload: object) -> None: ...
@@ -34,6 +34,7 @@ async def formed(names: str) -> Lab:
     return lab
 
 
+@pytest.mark.modes(guard="available")
 def test_the_minority_says_so_until_it_is_over() -> None:
     async def scenario() -> None:
         lab = await formed("abc")

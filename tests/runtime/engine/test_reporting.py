@@ -5,7 +5,7 @@ import json
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.engine import listed
 from tests.runtime.harness import Lab, run
 
@@ -26,7 +26,7 @@ class Work:
     """Tasks that post, wait, or fail."""
 
     def __init__(self) -> None:
-        self.agent, self.go = new_agent("kevin", **OLDER_MODES), asyncio.Event()
+        self.agent, self.go = new_agent("kevin"), asyncio.Event()
         self.agent.sink("room", CallableSink(posted))
         self.agent.task("post")(self.post)
         self.agent.task("waits")(self.waits)
@@ -54,6 +54,7 @@ async def lab_of(names: str = "ab") -> tuple[Lab, Work]:
     return lab, work
 
 
+@pytest.mark.modes(guard="available")
 def test_the_status_of_a_working_mesh() -> None:
     async def scenario() -> None:
         lab, work = await lab_of()
@@ -123,6 +124,7 @@ def test_an_unsettled_replica_says_what_it_waits_for() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_what_is_said_after_all_were_down() -> None:
     """Two of three come back, on hosts of their own: nothing proves that their earlier processes ended."""
 
@@ -172,6 +174,7 @@ def test_who_acts_alone_says_so() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_cut_is_seen_step_by_step() -> None:
     async def scenario() -> None:
         lab, _ = await lab_of()
@@ -262,6 +265,7 @@ def test_posts_with_bodies_and_receipts() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_the_story_of_a_task() -> None:
     async def scenario() -> None:
         lab, _ = await lab_of()
@@ -279,6 +283,7 @@ def test_the_story_of_a_task() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_who_waits_for_other_tasks_has_not_ended() -> None:
     async def scenario() -> None:
         lab, _ = await lab_of("a")

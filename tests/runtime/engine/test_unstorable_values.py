@@ -6,7 +6,7 @@ import sys
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, Later, run
 
 from actonce.engine.context import Context
@@ -39,7 +39,7 @@ def outcome(agent: Agent, kind: str, key: str = "k", name: str = "a") -> tuple[b
 
 
 def test_a_value_that_is_to_last_beyond_all_times_lasts() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("remembers")
     async def remembers(ctx: Context, payload: Json) -> Any:
@@ -51,7 +51,7 @@ def test_a_value_that_is_to_last_beyond_all_times_lasts() -> None:
 
 
 def test_what_has_no_utf8_form_is_no_task_to_come_after() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("spawns", retries=0)
     async def spawns(ctx: Context, payload: Json) -> None:
@@ -64,7 +64,7 @@ def test_what_has_no_utf8_form_is_no_task_to_come_after() -> None:
 
 @pytest.mark.parametrize("scope", ["x" * 201, "\ud800"])
 def test_a_scope_of_a_quota_that_cannot_be_told_to_others(scope: str) -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.quota("llm", 60, "1m")
 
     @agent.task("calls", retries=0)
@@ -78,7 +78,7 @@ def test_a_scope_of_a_quota_that_cannot_be_told_to_others(scope: str) -> None:
 
 
 def test_more_than_can_be_counted_was_used() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.quota("llm", 60, "1m", tokens=90_000)
 
     @agent.task("calls", retries=0)
@@ -93,7 +93,7 @@ def test_more_than_can_be_counted_was_used() -> None:
 
 def test_a_place_that_too_many_replicas_have_written(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.features.memory.service.AUTHORS_MAX", 0)
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("remembers", retries=0)
     async def remembers(ctx: Context, payload: Json) -> None:
@@ -110,7 +110,7 @@ def test_a_place_that_too_many_replicas_have_written(monkeypatch: pytest.MonkeyP
 
 
 def test_an_effect_whose_names_are_too_long_together() -> None:
-    agent, kind, name = new_agent("kevin", **OLDER_MODES), "k" * 64, "n" * 64
+    agent, kind, name = new_agent("kevin"), "k" * 64, "n" * 64
 
     @agent.task(kind, retries=0, placement="local")
     async def posts(ctx: Context, payload: Json) -> None:

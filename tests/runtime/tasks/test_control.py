@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, Api
 
@@ -15,7 +15,7 @@ from actonce_crdt import ControlState, Switch
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("reply")
     async def reply(ctx: Context, payload: Any) -> Any:
@@ -97,7 +97,7 @@ def test_an_order_for_a_kind_that_is_not_there_any_more_can_be_ended() -> None:
         control.issue(Target(kind="reply"), "pause", "wrong prompt", lambda ordered: None)
         await lab.lapse(0.1)
         lab.kill("a")
-        lab._make_agent = lambda world, feed: new_agent("kevin", **OLDER_MODES)
+        lab._make_agent = lambda world, feed: new_agent("kevin")
         lab.start("a")
         standing = lab.engine("a").controls
         assert [switch.key for switch in standing.all] == ["kind:reply"]

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.features.effects.test_api import taken_over
 from tests.runtime.guards.test_majority import FIRST_OF_A
@@ -29,7 +29,7 @@ def test_the_time_limit_stands_still_while_there_is_no_majority(what: str, gone_
     """
 
     async def scenario() -> None:
-        agent, go, attempts = new_agent("kevin", **OLDER_MODES), asyncio.Event(), list[int]()
+        agent, go, attempts = new_agent("kevin"), asyncio.Event(), list[int]()
         agent.sink("room", Room())
 
         @agent.task("pay", guard="majority", retries=0, timeout=LIMIT_S)

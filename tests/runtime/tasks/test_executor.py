@@ -5,7 +5,7 @@ import dataclasses
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.ownership import owner
@@ -24,7 +24,7 @@ class Handlers:
     """One kind of task that fails as often as its payload says, another that waits to be told."""
 
     def __init__(self) -> None:
-        self.agent = new_agent("kevin", **OLDER_MODES)
+        self.agent = new_agent("kevin")
         self.attempts: list[int] = []
         self.begun: list[str] = []
         self.cancelled: list[str] = []
@@ -156,6 +156,7 @@ def test_no_more_handlers_than_slots_in_the_order_of_coming() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_higher_claim_cancels_the_handler() -> None:
     async def scenario() -> None:
         handlers = Handlers()
@@ -188,11 +189,12 @@ def test_a_lower_claim_does_not() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_a_replica_that_slept_does_not_fail_a_task_that_was_taken_over() -> None:
     """Its handler fails as it wakes, for a lost connection, before it has heard that another replica has the task."""
 
     async def scenario() -> None:
-        agent, begun = new_agent("kevin", **OLDER_MODES), list[str]()
+        agent, begun = new_agent("kevin"), list[str]()
 
         @agent.task("call", retries=0)
         async def call(ctx: Context, payload: Any) -> str:
@@ -333,6 +335,7 @@ def test_a_handler_that_others_cancel_has_failed_only_if_its_replica_stays(leave
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")
 def test_who_leaves_passes_a_poll_on_once_its_call_has_ended() -> None:
     async def scenario() -> None:
         handlers, idle, ended = Handlers(), asyncio.Event(), asyncio.Event()

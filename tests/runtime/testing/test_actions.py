@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import LAN, CallableSink, ConfigError, Effect, ReplicaFailed, SinkUnknown
 from actonce.testing import Harness
@@ -12,7 +12,7 @@ from actonce.testing import Harness
 
 @pytest.fixture
 def agent():
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     agent.sink("room", CallableSink(print, lookup=print))
 
     @agent.task("chat", conversation=lambda text: "ada", interrupt=lambda text: text == "stop")

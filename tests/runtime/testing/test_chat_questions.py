@@ -1,12 +1,12 @@
 """A chat's questions on the harness's clock, which stands still between an answer and the next question."""
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce.testing import Harness
 
 
 def test_a_question_is_not_taken_for_a_replayed_one_of_the_same_millisecond():
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop")
     agent.chat("reply")
 
     @agent.task("reply", conversation=lambda message: message["chat"])

@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, Effect, TaskFailed
 from actonce.testing import Harness
@@ -23,7 +23,7 @@ POINTS = [
 
 
 def shop(calls, style="async", *, version=1, can_lookup=True, **options):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop")
     agent.sink("room", CallableSink(lambda body, key: None, lookup=(lambda key: None) if can_lookup else None))
     charge = Effect("charge", lookup=lambda key: "charged" if calls["charge"] else None)
 
@@ -71,6 +71,7 @@ def test_a_run_lists_its_points(style):
 
 @pytest.mark.parametrize("style", ["async", "sync"])
 @pytest.mark.parametrize("point", POINTS)
+@pytest.mark.modes(replay="lenient")
 def test_a_deploy_at_each_point_repeats_only_an_unrecorded_step(style, point):
     old, new = Counter(), Counter()
     with Harness(shop(old, style)) as bot:
@@ -90,6 +91,7 @@ def test_a_deploy_at_each_point_repeats_only_an_unrecorded_step(style, point):
     assert new["handler"] > 0
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_a_post_in_doubt_is_not_sent_again_until_an_operator_says_so():
     with Harness(shop(Counter(), can_lookup=False, on_doubt="ask")) as bot:
         bot.crash(at="during post room")
@@ -102,7 +104,7 @@ def test_a_post_in_doubt_is_not_sent_again_until_an_operator_says_so():
 
 
 def test_changed_steps_fail_a_waiting_task_after_a_deploy():
-    changed = new_agent("shop", **OLDER_MODES)
+    changed = new_agent("shop")
 
     @changed.task("order")
     async def reordered(ctx, _):
@@ -116,7 +118,7 @@ def test_changed_steps_fail_a_waiting_task_after_a_deploy():
 
 
 def test_nothing_of_a_crashed_handler_acts_and_its_locks_are_free():
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     agent.sink("room", CallableSink(lambda body, key: None))
     lock = asyncio.Lock()
     calls = Counter()
@@ -140,7 +142,7 @@ def test_nothing_of_a_crashed_handler_acts_and_its_locks_are_free():
 
 
 def test_waits_in_branches_and_for_messages_have_points():
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
 
     @agent.task("chat", conversation=lambda text: "ada")
     async def chat(ctx, _):

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, Effect, NonRetryable, Step, TaskFailed, hooked
 
@@ -26,7 +26,7 @@ async def where_async():
 
 
 def locating():
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
 
     @agent.around
     def locate(call):
@@ -40,7 +40,7 @@ def locating():
 
 
 def recording(events):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
 
     @agent.around
     def record(call):
@@ -101,7 +101,7 @@ def test_a_sync_handler_and_its_functions_run_inside_the_hook(run_agent):
 
 
 def test_hooks_nest_in_their_order_and_are_told_of_the_task(run_agent):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     events = []
 
     @agent.around
@@ -162,8 +162,9 @@ class Frozen(Exception):
 @pytest.mark.parametrize("call", ["attempt", "step", "effect"])
 @pytest.mark.parametrize("reaction", ["swallows", "replaces", "yields again", "passes"])
 @pytest.mark.parametrize("is_async", [True, False])
+@pytest.mark.modes(on_doubt=None)
 def test_the_error_of_a_function_stands(run_agent, call, reaction, is_async):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     calls = Counter()
 
     @agent.around
@@ -196,7 +197,7 @@ def test_the_error_of_a_function_stands(run_agent, call, reaction, is_async):
 
 def failing_once(type, when, error=ConnectionError):
     """An agent whose hook fails in the first call of this type, and the calls that its functions get."""
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     calls = Counter()
 
     @agent.around
@@ -249,6 +250,7 @@ def test_a_step_whose_hook_fails_afterwards_does_not_repeat_its_effect(run_agent
     assert (calls["step"], paid) == (2, [1])
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_an_effect_whose_hook_fails_afterwards_is_in_doubt(run_agent):
     agent, calls = failing_once("effect", "after")
     with pytest.raises(TaskFailed, match="may or may not have happened"):
@@ -272,7 +274,7 @@ def test_a_hook_can_forbid_an_effect(run_agent):
 
 @pytest.mark.parametrize("cleanup", [None, OSError])
 def test_a_hook_cannot_hide_a_timeout_or_a_cancellation(run_agent, cleanup):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     went_on = []
 
     @agent.around
@@ -299,7 +301,7 @@ def test_a_hook_cannot_hide_a_timeout_or_a_cancellation(run_agent, cleanup):
 
 
 def test_a_hook_can_limit_the_time_of_a_call(run_agent):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
 
     @agent.around
     async def limit(call):
@@ -317,7 +319,7 @@ def test_a_hook_can_limit_the_time_of_a_call(run_agent):
 
 
 def test_a_hook_that_yields_twice_fails_the_call(run_agent):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
 
     @agent.around
     def twice(call):
@@ -335,7 +337,7 @@ def test_a_deploy_that_adds_a_hook_lets_waiting_tasks_go_on(run_agent):
         return [*paid, await ctx.wait_for("go")]
 
     events = []
-    agents = new_agent("bot", **OLDER_MODES), recording(events)
+    agents = new_agent("bot"), recording(events)
     for agent in agents:
         agent.task("job")(job)
     bot = run_agent(agents[0])
@@ -353,7 +355,7 @@ def no_argument():
 @pytest.mark.parametrize("hook", [print, no_argument, contextlib.contextmanager(no_argument), where_async])
 def test_what_is_no_hook_is_refused(hook):
     with pytest.raises(ConfigError, match="is no hook"):
-        new_agent("bot", **OLDER_MODES).around(hook)
+        new_agent("bot").around(hook)
 
 
 def test_outside_a_task_a_function_is_its_own_hooked_form():

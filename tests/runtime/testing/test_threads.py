@@ -4,7 +4,7 @@ import asyncio
 import threading
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce.features.waits.api import HandlerStopped
 from actonce.testing import Harness
@@ -15,7 +15,7 @@ STARTS = {"step": lambda ctx, work: ctx.step("work", work), "to_thread": lambda 
 
 def abandon(work, start, bot_does=lambda bot: None):
     """Run a task that ends while its thread is in `work`."""
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
 
     @agent.task("hurry")
     async def hurry(ctx, _):

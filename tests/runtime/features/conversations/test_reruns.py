@@ -1,14 +1,14 @@
 """Where reminders, erasure and failures meet retries, children and deploys."""
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import PayloadInvalid
 from actonce.engine.status.health import handlers
 
 
 def bot(handler, *, reminds=True, **options):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.task("chat", **{"conversation": lambda text: "ada", "retries": 0, **options})(handler)
     if reminds:
         agent.task("remind")(lambda ctx, text: text)

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, PayloadInvalid, TaskFailed, WrongState
 from actonce.testing import Harness
@@ -17,7 +17,7 @@ class Message:
 
 
 def bot(handler, **options):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.sink("room", CallableSink(print, dedupe_window_s=3600))
     agent.task("chat", **{"conversation": lambda message: "7", "retries": 0, **options})(handler)
     return agent

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, Failure, TaskFailed, UnknownKind
 from actonce.testing import Harness
@@ -16,7 +16,7 @@ class Booking:
 
 
 def travel(**options):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.sink("room", CallableSink(print, dedupe_window_s=3600))
 
     @agent.task("book", retries=1, timeout=5, **options)
@@ -99,7 +99,7 @@ def test_a_hook_that_fails_is_a_dead_letter_without_a_hook(run_agent):
 def test_a_retried_hook_undoes_nothing_once_the_task_has_succeeded(run_agent):
     harness = run_agent(travel())
     harness.submit("book", Booking("raise twice"))
-    fixed = new_agent("kevin", **OLDER_MODES)
+    fixed = new_agent("kevin")
     fixed.task("book")(lambda ctx, booking: "booked")
     fixed.on_failure("book")(lambda ctx, failure: "undone")
     harness.deploy(fixed)
@@ -109,7 +109,7 @@ def test_a_retried_hook_undoes_nothing_once_the_task_has_succeeded(run_agent):
 
 
 def test_a_waiting_hook_keeps_the_failed_task_and_takes_typed_answers(run_agent):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("book", conversation=lambda booking: "ada", retries=0, retention="1h")
     async def book(ctx, booking: Booking):
@@ -129,7 +129,7 @@ def test_a_waiting_hook_keeps_the_failed_task_and_takes_typed_answers(run_agent)
 
 
 def test_a_declared_schedule_can_have_a_hook(run_agent):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.every("1h", retries=0)
     async def digest(ctx, occurrence):
@@ -148,7 +148,7 @@ def test_a_hook_needs_a_kind_without_one(kind, says):
 
 
 def family():
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("node", retries=0)
     async def node(ctx, attached: list[bool]):

@@ -4,7 +4,7 @@ import asyncio
 from unittest.mock import Mock
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, PastEffect, SinkRefused, SinkUnknown
 from actonce.features.endings import service
@@ -14,7 +14,7 @@ from actonce_crdt import unpack_value
 @pytest.fixture(params=["hook", "turn"])
 def fail(request, run_agent):
     """Runs a turn that does some work and fails. Returns the harness, and the failure that each run has seen."""
-    agent = new_agent("travel", **OLDER_MODES)
+    agent = new_agent("travel")
     agent.sink("room", CallableSink(print))
     seen = []
 
@@ -55,6 +55,7 @@ def test_what_happened_is_listed_in_order(fail):
 
 
 @pytest.mark.parametrize("error", [SinkUnknown("no answer"), OSError("reset"), None])
+@pytest.mark.modes(on_doubt=None)
 def test_a_doubt_is_marked(fail, error):
     async def pay():
         raise error or await asyncio.Event().wait()
@@ -63,6 +64,7 @@ def test_a_doubt_is_marked(fail, error):
     assert [(one.name, one.in_doubt, one.result) for one in failure.effects] == [("pay", True, None)]
 
 
+@pytest.mark.modes(on_doubt=None)
 def test_a_rerun_gets_the_same_list(fail):
     bot, seen = fail(lambda ctx: ctx.effect("pay", Mock(side_effect=SinkUnknown("no answer"))))
     bot.task("book/1").resolve("posted")

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce import Conflict, Context
@@ -35,7 +35,7 @@ async def merge(ctx: Context, conflict: Conflict) -> Any:
     ],
 )
 def test_a_declaration_that_makes_no_sense_is_refused(options: Any, words: str) -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.merge("mood")(merge)
     with pytest.raises(ConfigError, match=words):
         agent.merge(**options)(merge)
@@ -81,7 +81,7 @@ def test_what_is_no_conflict_is_refused(payload: Any) -> None:
 
 def test_a_task_that_somebody_submits_by_hand_fails_with_a_sentence() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
         agent.merge("mood", retries=0)(merge)
         lab = Lab(agent, "a")
         await lab.form()
@@ -93,7 +93,7 @@ def test_a_task_that_somebody_submits_by_hand_fails_with_a_sentence() -> None:
 
 def test_what_would_expire_expires_when_the_last_of_the_values_would_have() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
 
         @agent.merge("*")
         async def first(ctx: Context, conflict: Conflict) -> Any:
@@ -119,7 +119,7 @@ def test_what_would_expire_expires_when_the_last_of_the_values_would_have() -> N
 
 def test_a_conflict_that_was_resolved_meanwhile_is_left_alone() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
         called: list[Conflict] = []
 
         @agent.merge("mood")
@@ -144,7 +144,7 @@ def test_a_conflict_that_was_resolved_meanwhile_is_left_alone() -> None:
 
 def test_a_handler_that_read_one_of_the_values_replaces_only_that_one() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
         agent.merge("mood")(merge)
 
         @agent.task("write")
@@ -198,7 +198,7 @@ def left_by(do: Callable[[MemoryView], None], values: str) -> list[str]:
     """What is there after a handler did that to a place at which two replicas had written these values at once."""
 
     async def scenario() -> list[str]:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
         agent.merge("mood")(merge)
 
         @agent.task("write", retries=0)
@@ -247,7 +247,7 @@ def test_what_a_handler_was_not_shown_is_left_to_the_merge(do: Any, monkeypatch:
 
 def test_an_open_merge_that_nobody_has_a_function_for_holds_no_other_one_back() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
 
         @agent.merge("mood")
         async def renamed(ctx: Context, conflict: Conflict) -> Any:
@@ -268,7 +268,7 @@ def test_what_a_merge_that_always_fails_leaves_has_an_end(monkeypatch: pytest.Mo
     monkeypatch.setattr("actonce.features.memory.transaction.VALUES_MAX", 5)
 
     async def scenario() -> None:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin")
 
         @agent.merge("mood", retries=0)
         async def fail(ctx: Context, conflict: Conflict) -> Any:

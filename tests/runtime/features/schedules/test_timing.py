@@ -5,7 +5,7 @@ from itertools import islice
 from zoneinfo import ZoneInfo
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.schedules.test_calls import attempt, harness
 from tests.runtime.harness import Lab, run
 
@@ -102,7 +102,7 @@ def test_a_daily_time_that_the_clocks_skip_or_repeat_fires_once_a_day():
 
 
 def test_declared_schedules(caplog):
-    agent = new_agent("clock", **OLDER_MODES)
+    agent = new_agent("clock")
     slots = []
 
     async def note(ctx, occurrence):
@@ -122,7 +122,7 @@ def test_declared_schedules(caplog):
 @pytest.mark.parametrize(("version", "zone"), [(3, "EST"), (4, "America/New_York")])
 def test_the_scheduler_reads_a_declared_zone_as_the_oldest_replica_does(version, zone):
     async def scenario():
-        agent = new_agent("clock", **OLDER_MODES)
+        agent = new_agent("clock")
         agent.cron("0 9 * * *", name="east", tz="EST")(chat)
         lab = Lab(agent, "a", version=version)
         await lab.form()

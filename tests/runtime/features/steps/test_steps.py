@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.errors import ActonceError
@@ -24,7 +24,7 @@ class Book:
     """An agent whose handler is changed between two of its attempts."""
 
     def __init__(self, on_changed: OnChanged = "fail", retries: int = 3) -> None:
-        self.agent, self.ran, self.fails = new_agent("kevin", **OLDER_MODES), list[str](), True
+        self.agent, self.ran, self.fails = new_agent("kevin"), list[str](), True
         self.version = ["one", "two"]
         self.agent.task("book", on_changed=on_changed, retries=retries)(self.book)
         self.agent.task("odd", retries=0)(self.odd)
@@ -123,7 +123,7 @@ def test_changed_code_starts_over_if_so_declared() -> None:
 
 @pytest.mark.parametrize("on_changed", ["fail", "restart"])
 def test_changed_code_is_noticed_in_a_group_of_steps(on_changed: OnChanged) -> None:
-    agent, versions = new_agent("kevin", **OLDER_MODES), ["ab", "bc"]
+    agent, versions = new_agent("kevin"), ["ab", "bc"]
 
     @agent.task("group", on_changed=on_changed)
     async def group(ctx: Context, payload: Json) -> Json:
@@ -147,7 +147,7 @@ def test_changed_code_is_noticed_in_a_group_of_steps(on_changed: OnChanged) -> N
 @pytest.mark.parametrize("waits", ["before reading", "before writing"])
 def test_branches_that_run_at_once_may_be_faster_or_slower_the_next_time(way: str, waits: str) -> None:
     """In the first attempt b is ahead of a, in the second one behind it."""
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("book", retries=1)
     async def book(ctx: Context, payload: Json) -> Json:
@@ -187,7 +187,7 @@ def test_branches_that_run_at_once_may_be_faster_or_slower_the_next_time(way: st
 
 
 def test_the_threads_of_a_pool_may_make_steps_in_any_order() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("book", retries=1)
     def book(ctx: SyncContext, payload: Json) -> Json:
@@ -239,7 +239,7 @@ def test_two_of_one_name() -> None:
 
 def test_posts_inside_a_step_are_counted_apart_from_those_outside() -> None:
     async def scenario() -> None:
-        agent, failed = new_agent("kevin", **OLDER_MODES), list[str]()
+        agent, failed = new_agent("kevin"), list[str]()
 
         @agent.task("post")
         async def post(ctx: Context, payload: Json) -> Json:
@@ -275,7 +275,7 @@ def test_posts_inside_a_step_are_counted_apart_from_those_outside() -> None:
 
 
 def test_a_child_that_is_asked_for_in_a_step_does_not_begin_inside_it() -> None:
-    agent, failed = new_agent("kevin", **OLDER_MODES), list[str]()
+    agent, failed = new_agent("kevin"), list[str]()
 
     @agent.task("parent")
     async def parent(ctx: Context, payload: Json) -> Json:

@@ -3,13 +3,13 @@
 import itertools
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, TaskFailed
 
 
 def agent_of(handler):
-    agent = new_agent("app", sinks={"room": CallableSink(print)}, **OLDER_MODES)
+    agent = new_agent("app", sinks={"room": CallableSink(print)})
     agent.task("work", retries=0)(handler)
     return agent
 
