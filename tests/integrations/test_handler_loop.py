@@ -4,14 +4,14 @@ import asyncio
 
 import anyio.from_thread
 import anyio.to_thread
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce.integrations.handler_loop import run_async
 
 
 def test_threads_of_the_handler_loop_report_to_that_loop(run_agent):
     """One that reported to the inner loop would hang whichever task got it next."""
-    agent = new_agent("app", **OLDER_MODES)
+    agent = new_agent("app")
 
     async def work(ctx):
         reported_to = await anyio.to_thread.run_sync(anyio.from_thread.run_sync, asyncio.get_running_loop)

@@ -5,7 +5,7 @@ import threading
 from contextvars import ContextVar
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 from actonce.integrations.effects import effect
@@ -18,7 +18,7 @@ inside = ContextVar("inside")
 @pytest.fixture
 def app():
     """An agent with a hook, three tools, and the innermost call that each finds around itself in its thread."""
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     seen = {}
 
     @agent.around

@@ -10,7 +10,7 @@ from decimal import Decimal
 from types import SimpleNamespace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
@@ -70,7 +70,7 @@ class Shop:
 
     def start(self, graph, *, waits=True, first="hi", **options):
         graph = durable(graph)
-        agent = new_agent("shop", **OLDER_MODES)
+        agent = new_agent("shop")
         self.waits = waits
         self.values = [{"messages": [first]}]
 
@@ -238,7 +238,7 @@ def test_an_update_of_the_state_explains_only_its_own_values(shop, run_agent, ed
         lambda: graph.update_state(None, {"messages": [edit]}),
         lambda: graph.invoke(Command(resume=True)),
     ]
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop")
     agent.task("chat", retries=0)(lambda ctx, index: bool(turns[index]()))
     bot = run_agent(agent)
     for index in range(3):

@@ -4,7 +4,7 @@ import json
 import threading
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
@@ -26,7 +26,7 @@ CALLS = AIMessage("", tool_calls=[{"name": "pay", "args": {"cents": cents}, "id"
 
 def converse(graph, way, first):
     """Deny the first request, approve the second, and let the third expire, with a crash at each."""
-    agent = new_agent("approvals", **OLDER_MODES)
+    agent = new_agent("approvals")
     requests = {}
     input = {"messages": [first]}
 
@@ -120,7 +120,7 @@ def test_the_middleware_of_langchain_is_answered(options):
 def test_each_round_of_a_loop_around_a_graph_gets_its_own_answer():
     builder = StateGraph(MessagesState).add_node("draft", lambda state: {"messages": [("ai", "draft")]})
     graph = durable(builder.add_edge(START, "draft").compile())
-    agent = new_agent("drafts", **OLDER_MODES)
+    agent = new_agent("drafts")
 
     @agent.task("review")
     async def review(ctx: Context, topics):

@@ -5,7 +5,7 @@ import threading
 from typing import Annotated, TypedDict
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
@@ -41,7 +41,7 @@ def test_an_approval_is_given_after_a_split(tmp_path):
     plain.invoke({"said": ["hello"]}, {"configurable": {"thread_id": "old"}})
 
     def bot(_):
-        agent = new_agent("bot", **OLDER_MODES)
+        agent = new_agent("bot")
         graph = durable(plain)
 
         @agent.task("chat")

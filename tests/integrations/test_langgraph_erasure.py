@@ -1,7 +1,7 @@
 """An erasure reaches the cache of LangGraph threads."""
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
@@ -18,7 +18,7 @@ def test_an_erased_thread_leaves_the_cache():
         return {"messages": [("ai", "noted")]}
 
     graph = durable(StateGraph(MessagesState).add_node(think).add_edge(START, "think").compile())
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("chat")
     async def chat(ctx, text):

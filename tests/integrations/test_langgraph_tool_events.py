@@ -3,7 +3,7 @@
 from collections import Counter
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 pytest.importorskip("langgraph")
 
@@ -122,7 +122,7 @@ def test_a_failure_that_a_retry_repairs_is_not_shown():
 
 def test_a_failure_that_ends_the_graph_is_shown():
     graph = durable(graph_of(ToolNode([find]), [("find", {"order": 8})]), stream=True)
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop")
 
     @agent.task("chat")
     async def chat(ctx, _):

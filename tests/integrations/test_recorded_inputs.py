@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.model_server import INPUT_TOKENS, OUTPUT_TOKENS, ModelServer, call_tools, place_in_turn, refuse
 from tests.marks import require
 from tests.runtime.features.steps.test_diagnostics import PROMPT, events, fail, started
@@ -85,7 +85,7 @@ def script(request):
 @pytest.mark.parametrize("mode", ["plain", "streamed", "sync"])
 @pytest.mark.parametrize("make_handler", [pydantic_ai, openai_agents, langgraph])
 async def test_model_calls_show_their_prompts(tmp_path, monkeypatch, make_handler, mode):
-    agent = new_agent("assistant", **OLDER_MODES)
+    agent = new_agent("assistant")
     with ModelServer(script) as server:
         for name, value in server.environment().items():
             monkeypatch.setenv(name, value)

@@ -1,7 +1,7 @@
 """A reminder runs the agent of a turn that waits for an approval, with the same history."""
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 from actonce import Effect, FileSink, current_context
@@ -98,7 +98,7 @@ def test_the_history_keeps_both(framework, reminder, is_on_time, history, run_ag
         return "paid"
 
     run = framework(model, pay)
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     agent.sink("room", FileSink(tmp_path / "room.jsonl"))
 
     @agent.task("chat", conversation=lambda text: "ada", retries=0)

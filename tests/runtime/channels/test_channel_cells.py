@@ -3,7 +3,7 @@
 import itertools
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.real_cells import RealCells, moving
 from tests.runtime.channels.bots import ask
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 
 def shop(server):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     channel = server.declare(agent)
 
     @channel.on_message(interrupt="stop", merge=0.01)

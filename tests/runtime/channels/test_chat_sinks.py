@@ -5,7 +5,7 @@ import time
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.channels.bots import only
 
 from actonce import ConfigError, GateClosed, PayloadTooLarge, SinkRefused, SinkUnknown
@@ -27,7 +27,7 @@ class Bench:
         asyncio.run(test())
 
     def sink(self, timeout_s=10.0):
-        return self.server.declare(new_agent("bot", **OLDER_MODES), timeout=timeout_s).sink
+        return self.server.declare(new_agent("bot"), timeout=timeout_s).sink
 
     def done(self):
         return [(post.chat, post.text) for post in self.server.posts]
@@ -47,7 +47,7 @@ class TestContract(SinkContract):
 
 def with_sink(server, test, **options):
     async def run():
-        sink = server.declare(new_agent("bot", **OLDER_MODES), **options).sink
+        sink = server.declare(new_agent("bot"), **options).sink
 
         async def publish(text="hello", *, key="k", **fields):
             return await sink.publish({"chat": server.chat(1), "text": text, **fields}, key, 1, lambda: None)
@@ -116,7 +116,7 @@ def test_a_wrong_token_is_refused_and_not_shown(server):
 @pytest.mark.parametrize("token", [None, "", "4242:a secret", "4242:sécret"])
 def test_a_malformed_token_is_named_but_not_shown(server, token):
     with pytest.raises(ConfigError, match="token") as error:
-        server.declare(new_agent("bot", **OLDER_MODES), token=token)
+        server.declare(new_agent("bot"), token=token)
     assert "cret" not in str(error.value)
 
 
@@ -141,7 +141,7 @@ def test_telegram_text_stays_text(server):
     assert plain.arguments["reply_parameters"] == {"message_id": 3, "allow_sending_without_reply": True}
     assert sent(server, "<b>a</b>", markup=True).arguments["parse_mode"] == "HTML"
     with pytest.raises(PayloadTooLarge, match="HTML cannot be split"):
-        server.declare(new_agent("bot", **OLDER_MODES)).send(None, 1, "<b>a</b>" * 4097, markup=True)
+        server.declare(new_agent("bot")).send(None, 1, "<b>a</b>" * 4097, markup=True)
 
 
 @only("telegram")

@@ -3,7 +3,7 @@
 from functools import partial
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError
 from actonce.channels.channel import Channel
@@ -19,7 +19,7 @@ class Quiet(Channel):
 
 
 def bot(handler, **options):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     Quiet(agent, name="chat", sink=CallableSink(print)).on_message(**options)(handler)
     return agent
 

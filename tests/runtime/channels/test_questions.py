@@ -4,7 +4,7 @@ import asyncio
 import itertools
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Step, TaskFailed
 from actonce.channels import Channel, Message
@@ -31,7 +31,7 @@ class Chat(Channel):
 
 
 def bot(body):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot")
     api = Api("http://127.0.0.1:9", service="chat", tokens=[], timeout_s=1, proxy=None, keeps=False)
     channel = Chat(agent, name="chat", sink=Sink(api))
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import LAN, CallableSink, ConfigError, HttpSink, PayloadInvalid, SinkRefused
 from actonce.core.naming import as_seconds, parse_duration_s
@@ -41,7 +41,7 @@ async def job(ctx, payload):
 
 @pytest.mark.parametrize("form", NINETY_MINUTES, ids=repr)
 def test_every_parameter_takes_every_form_of_a_duration(form):
-    agent = new_agent("pond", **OLDER_MODES)
+    agent = new_agent("pond")
     agent.task("job", timeout=form, retention=form, placement="primary", stand_in_after=form)(job)
     agent.every(form, name="tick")(job)
     agent.poll(form, kind="job", name="inbox", timeout=form)(job)
@@ -168,7 +168,7 @@ def test_a_time_that_is_not_clear_is_refused_with_its_cause(form, cause):
     ids=repr,
 )
 def test_a_zone_is_stored_under_a_name_that_finds_it_again(form, name):
-    agent = new_agent("pond", **OLDER_MODES)
+    agent = new_agent("pond")
     agent.cron("0 8 * * *", tz=form)(job)
     [budget] = agent.quota("model", 5, "day", zone=form).resources
     assert agent.schedules["job"].rhythm.describe() == f"0 8 * * * ({name})"

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import ActonceError, JournalDamaged
@@ -98,7 +98,7 @@ def test_the_file_of_a_journal_is_bounded(tmp_path: Path) -> None:
 
 def test_replaced_values_go_before_the_log_has_twice_as_many_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "PASS_BYTES_MIN", 100_000)
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
 
     @agent.task("talk")
     async def talk(ctx: Context, payload: Any) -> None:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import msgpack
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.release.test_wire_formats import MESSAGES, METADATA, name_of
 from tests.runtime.harness import Lab, run
 
@@ -79,7 +79,7 @@ def test_a_version_1_peer_gets_no_later_message_or_field():
 
 def test_an_unknown_message_leaves_the_link_up():
     async def scenario():
-        lab = Lab(new_agent("kevin", **OLDER_MODES), "ab")
+        lab = Lab(new_agent("kevin"), "ab")
         await lab.form()
         session = lab.engine("a").gossip.sessions["b"]
         session.send(Later(b"news"))

@@ -1,6 +1,6 @@
 """An announcement that found a full queue is said again, and before anything that would count under the old one."""
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
@@ -9,7 +9,7 @@ from actonce.mesh.wire.messages import Announce, Heartbeat, decode
 
 def test_a_word_that_found_a_full_queue_is_said_again_before_any_heartbeat() -> None:
     async def scenario() -> None:
-        lab = Lab(new_agent("kevin", **OLDER_MODES), "ab")
+        lab = Lab(new_agent("kevin"), "ab")
         await lab.form()
         a, known = lab.engine("a"), lab.engine("b").membership.peers["a"]
         link, beats, full = a.gossip.sessions["b"].link, list[float](), True

@@ -7,7 +7,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import ConfigError, GateClosed
@@ -20,7 +20,7 @@ from actonce_crdt import Gift, QuotaState
 
 
 def declare(**quota: Any) -> Any:
-    return new_agent("kevin", **OLDER_MODES).quota("llm", **quota)
+    return new_agent("kevin").quota("llm", **quota)
 
 
 def test_several_limits_at_once() -> None:
@@ -103,7 +103,7 @@ def test_bad_declarations(quota: dict[str, Any], says: str) -> None:
 
 
 def test_names_are_checked() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.quota("llm", 5)
     with pytest.raises(ConfigError, match="declared twice"):
         agent.quota("llm", 6)
@@ -126,7 +126,7 @@ def test_bad_estimates(asked: dict[str, Any], says: str) -> None:
 
 
 def test_a_window_shorter_than_a_heartbeat_is_refused_with_the_reason() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     agent.quota("llm", 5, "100ms")
 
     async def scenario() -> None:
@@ -138,7 +138,7 @@ def test_a_window_shorter_than_a_heartbeat_is_refused_with_the_reason() -> None:
 
 def test_a_handler_that_is_over_gets_no_turn() -> None:
     """A plain one goes on in its thread when its time is up, while the next attempt makes the same calls."""
-    agent, contexts = new_agent("kevin", **OLDER_MODES), list[Context]()
+    agent, contexts = new_agent("kevin"), list[Context]()
     agent.quota("llm", 60)
 
     @agent.task("ask")

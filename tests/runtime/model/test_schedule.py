@@ -8,7 +8,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce.core.errors import ConfigError
 from actonce.model.schedule import Every, Schedule, read_cron, read_every, slot_text
@@ -93,17 +93,17 @@ def test_the_id_of_a_slot() -> None:
 )
 def test_a_line_or_a_zone_that_is_none(line: Any, tz: Any, says: str) -> None:
     with pytest.raises(ConfigError, match=says):
-        new_agent("kevin", **OLDER_MODES).cron(line, tz=tz)
+        new_agent("kevin").cron(line, tz=tz)
 
 
 @pytest.mark.parametrize("period", ["1500ms", "0.5s", 0.5, "400d", "soon", 0, -1, float("nan")])
 def test_a_period_that_is_none(period: Any) -> None:
     with pytest.raises(ConfigError, match=r"use whole seconds, from 1s to 366d|is not a duration"):
-        new_agent("kevin", **OLDER_MODES).every(period)
+        new_agent("kevin").every(period)
 
 
 def test_rules_and_names_are_checked() -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin")
     wrong: Any = "sometimes"
     with pytest.raises(ConfigError, match="missed='sometimes': use 'skip', 'once' or 'all'"):
         agent.cron("* * * * *", missed=wrong)
