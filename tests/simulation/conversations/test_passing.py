@@ -86,5 +86,6 @@ def test_a_planted_bug_is_caught(owner, name, bug, finding, bug_patch):
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 40))
+@pytest.mark.draws_modes
 def test_seeds(seed):
     assert run(under_faults, seed) == []

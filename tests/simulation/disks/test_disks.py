@@ -100,6 +100,7 @@ class Writer:
 
 
 @pytest.mark.seeds(quick=[1], soak=range(2, 101))
+@pytest.mark.draws_modes
 def test_one_disk_damaged_again_and_again(seed: int) -> None:
     """Every loss of a durable row is said, and no other; the id changes with it; the peer's copy makes it whole."""
     rng, ways = random.Random(seed), Counter[tuple[str, bool]]()

@@ -90,6 +90,7 @@ def test_there_is_a_strategy_for_every_fault() -> None:
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 5))
+@pytest.mark.draws_modes
 def test_no_plan_breaks_a_rule(seed: int) -> None:
     """Each seed of Hypothesis gives ten plans."""
 

@@ -118,6 +118,7 @@ MIXED = Scenario(replicas=(3, 5), seconds=15.0, tasks=40, work=CRASHES.work)
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 7))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
+@pytest.mark.draws_modes
 def test_steps_on_bad_days(scenario: Scenario, seed: int) -> None:
     outcome = run_seed(seed, scenario, stepwise_agent)
     assert outcome.violations == [], outcome.plan

@@ -236,6 +236,7 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 9))
+@pytest.mark.draws_modes
 def test_cancellations_and_children_on_bad_days(seed: int) -> None:
     outcome = run_seed(seed, MIXED, make_agent)
     assert outcome.violations == [], outcome.plan
@@ -422,6 +423,7 @@ CRASHES = Scenario(seconds=6.0, tasks=10, mix=only((0.1, 0.4), Mix(down_s=(0.0, 
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 5))
+@pytest.mark.draws_modes
 def test_crashes_of_others_do_not_set_tasks_aside_for_ever(seed: int) -> None:
     """Many crashes may give up a long task; whatever happens, every task has an outcome."""
     assert run_seed(seed, CRASHES, make_agent).violations == []

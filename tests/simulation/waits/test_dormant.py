@@ -404,6 +404,7 @@ def test_guarded_tasks_wake(guard):
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 12))
 @pytest.mark.parametrize("guard", ["available", "majority"])
+@pytest.mark.draws_modes
 def test_under_drawn_faults(guard, seed, monkeypatch):
     unloaded = []
     unload = DormantTasks.unload
