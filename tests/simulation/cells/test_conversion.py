@@ -29,6 +29,7 @@ async def convert(seed):
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 100))
+@pytest.mark.draws_modes
 def test_a_rolling_conversion_answers_each_message_once(seed):
     simulate(lambda: convert(seed))
 

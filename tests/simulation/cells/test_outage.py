@@ -62,6 +62,7 @@ def outage(seed, source, *, seconds):
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 30))
+@pytest.mark.draws_modes
 def test_the_others_go_on_for_five_minutes_and_the_missed_messages_come_once_and_in_order(seed):
     outage(seed, "poll", seconds=300)
 

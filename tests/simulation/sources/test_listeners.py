@@ -98,6 +98,7 @@ async def _each_once(seed: int) -> Listening:
 
 
 @pytest.mark.seeds(quick=[0], soak=[1, 2])
+@pytest.mark.draws_modes
 def test_what_all_replicas_hear_is_answered_once(seed: int) -> None:
     cluster = run(_each_once, seed)
     assert Counter(post.body for post in cluster.feed.posts) == Counter(range(MESSAGES))

@@ -9,6 +9,8 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+CANCELS_MAX = 100
+
 
 class _Selector(selectors.DefaultSelector):
     """Reports no event, and moves its loop's clock by however long it was asked to wait."""
@@ -34,6 +36,20 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         return self.virtual_s
+
+    async def shutdown_asyncgens(self) -> None:
+        """End the tasks that have begun during the shutdown, and then the generators.
+
+        `asyncio.Runner` cancels once. A pausing handler may outlast that, while the engines go on and start other jobs.
+        """
+        for _ in range(CANCELS_MAX):
+            tasks = asyncio.all_tasks(self) - {asyncio.current_task()}
+            if not tasks:
+                break
+            for task in tasks:
+                task.cancel()
+            await asyncio.sleep(0)
+        await super().shutdown_asyncgens()
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> NoReturn:  # type: ignore[override]
         if func is socket.getaddrinfo:  # nobody asked for a thread: `simulate` has a better word for it
