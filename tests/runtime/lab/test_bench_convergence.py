@@ -103,15 +103,17 @@ def test_a_heal_pays_the_delay_and_the_bytes_of_what_was_missing(options: str, l
 @pytest.mark.slow
 def test_a_heal_below_its_lower_bound_is_found(bug_patch: pytest.MonkeyPatch) -> None:
     bug_patch.setattr(convergence.Trial, "_release", lambda trial, *pair: trial.cluster.uncut(*pair))
-    [problem] = run_trial(1, Setup(replicas=2, partition_s=4.0, delay_s=(0.05, 0.1), rate=2.0, to_all=False)).problems
-    assert "below its lower bound" in problem
+    problems = run_trial(1, Setup(replicas=2, partition_s=4.0, delay_s=(0.05, 0.1), rate=2.0, to_all=False)).problems
+    assert len(problems) == 1
+    assert "below its lower bound" in problems[0]
 
 
 @pytest.mark.slow
 def test_a_task_that_counts_on_both_sides_is_found(bug_patch: pytest.MonkeyPatch) -> None:
     bug_patch.setattr(Corrector, "changed", lambda corrector, keys: None)
-    [problem] = run_trial(1, Setup(replicas=2, partition_s=3.0, rate=2.0)).problems
-    assert "the counter in memory" in problem
+    problems = run_trial(1, Setup(replicas=2, partition_s=3.0, rate=2.0)).problems
+    assert len(problems) == 1
+    assert "the counter in memory" in problems[0]
 
 
 @pytest.mark.parametrize("wrong", [{"count": 3}, {"answered": ["a"]}, {"answered": ["a", "b", "c"]}, {"last": "a"}])
