@@ -66,7 +66,7 @@ async def think(text, results):
         services.has_stumbled = True
         raise ConnectionError("the model has stumbled")
     if "hang" in text:
-        await asyncio.sleep(60)
+        await asyncio.Event().wait()
     return ",".join(results)
 
 
