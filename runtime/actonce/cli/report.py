@@ -12,7 +12,7 @@ from actonce.cli.all_cells import note_other_cells
 from actonce.cli.client import Client
 from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_lines
-from actonce.engine.status.partition_report import SECTIONS, canonical, counts
+from actonce.engine.status.partition_report import canonical, counts
 
 
 @click.command(epilog="Example: actonce report --json | sha256sum   # the same on every replica that has synced")
@@ -27,6 +27,9 @@ def report(at: str, secret_file: Path | None, as_json: bool) -> None:
     The report is computed from the document and the archive, so with --json every synced replica prints the same
     bytes. It lists what was sent: a sink that refuses repeated keys has carried out only one of two requests. Of
     the archived tasks with more than one claim, it examines the newest 5,000.
+
+    It also lists the posts, effects and children that an earlier run made and a successful retry left out, such as a
+    refund. For those it examines the newest 20,000 successful tasks.
     """
     client = Client(at, secret_file)
     found = client.report()
@@ -44,7 +47,9 @@ def _is_resend_with_one_receipt(row: dict[str, Any]) -> bool:
 
 def _lines(found: dict[str, Any]) -> Iterator[str]:
     number = counts(found)
-    yield ", ".join(f"{name.replace('_', ' ')} {number[name]}" for name in SECTIONS)
+    if "left_out" in found:
+        number["left_out"] = len(found["left_out"])
+    yield ", ".join(f"{name.replace('_', ' ')} {count}" for name, count in number.items())
     if found["not_looked_at"]:
         yield f"{found['not_looked_at']} older disputes are left out"
     if resends := sum(map(_is_resend_with_one_receipt, found["doubled"])):
@@ -64,6 +69,8 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         evidence = [f"{one['by']} (epoch {one['epoch']}) {one['settled']}" for one in row["doubts"]]
         evidence += [f"{one['by']} (epoch {one['epoch']}) may have sent it" for one in row["unknown"]]
         yield f"doubt      {row['effect']} at {row['sink']}: {'; '.join(evidence)}"
+    for row in found.get("left_out", ()):
+        yield f"left out   {row['task']}: {row['text']}"
     for row in found["memory"]:
         values = "; ".join(f"{one['by']} {one['at']} {cell(one['value'])}".lstrip() for one in row["values"])
         yield f"memory     {row['shape']} {row['name']} {row['member']}: {values}"

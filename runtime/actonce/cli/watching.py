@@ -69,7 +69,7 @@ class _ReportWatch:
         disputed = queries.dispute_counts()
         if disputed != self._disputed and self._is_due:
             self._disputed = disputed
-            self._steps = queries.report()
+            self._steps = queries.disputes()
             self._finished = advance(self._steps)
 
     async def finish(self) -> None:

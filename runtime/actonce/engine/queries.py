@@ -37,6 +37,7 @@ from actonce.engine.status import (
     versions,
 )
 from actonce.engine.status.chats import ChatTurn, current_turn, find_reminder, find_turn, has_answered, list_turns
+from actonce.engine.status.omissions import read_omissions
 from actonce.engine.status.paging import Page
 from actonce.engine.status.results import (
     ArchiveStatus,
@@ -378,11 +379,17 @@ class Queries:
         return define(self._engine.agent, self._engine.settings, given, read_conversation(conversation))
 
     def report(self, *, limit: int | None = None) -> Steps[dict[str, Any]]:
+        """The partition report, with the section `left_out` if successful runs have left out any actions."""
+        found = yield from self.disputes(limit=limit)
+        left_out = yield from read_omissions(self._engine.ledger)
+        return {**found, "left_out": left_out} if left_out else found
+
+    def disputes(self, *, limit: int | None = None) -> Steps[dict[str, Any]]:
         """The partition report: see `actonce.engine.status.partition_report`."""
         return archived_disputes.report(self._engine.ledger, self._engine.memory, limit=limit)
 
     def dispute_counts(self) -> tuple[int, int]:
-        """Two cheap numbers, for resident and archived tasks, that change whenever `report` may have more to say."""
+        """Two cheap numbers, for resident and archived tasks, that change whenever `disputes` may say more."""
         ledger = self._engine.ledger
         return sum(ledger.state.disputes.disputed.values()), ledger.archive.head.disputed
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from actonce_crdt import EntryId, Record, Step, TaskState
+from actonce_crdt import EffectState, EntryId, Record, Step, TaskState
 
 
 class StepRecords(Protocol):
@@ -13,6 +13,9 @@ class StepRecords(Protocol):
 
     @property
     def ignored(self) -> Mapping[str, Mapping[EntryId, Record]]: ...
+
+    @property
+    def effects(self) -> Mapping[str, EffectState]: ...
 
     def steps_of(self, task: str, /) -> Sequence[Step]: ...
 

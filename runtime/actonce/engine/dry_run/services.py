@@ -29,7 +29,7 @@ from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.readiness import Terms
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import BlobRef, Step
+from actonce_crdt import BlobRef, EffectState, Step
 
 
 class _BatchingRunner:
@@ -87,6 +87,7 @@ class _FrozenSteps:
         self.name = ledger.name
         self.task = ledger.task
         self.state = self
+        self.effects: dict[str, EffectState] = {}
         self.ignored = ledger.state.ignored
         self._runs = runs
 

@@ -113,6 +113,10 @@ class Matcher:
             self._last = record
             self.offer(record)
 
+    def ids_in(self, scope: str) -> set[str]:
+        """Return the ids of the operations that the current call of this step's function has made."""
+        return {one.id for one in self._scoped.get(scope, ())}
+
     # Matching
 
     def find(self, operation: Operation) -> Record | None:

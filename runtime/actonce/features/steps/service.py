@@ -41,7 +41,19 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.step_log import StepLog
 from actonce.tasks.barrier import Barrier
-from actonce_crdt import LOOSE_EPOCH, NO_BASE, ClaimId, Note, Step, lineage, note_fields, step_key
+from actonce_crdt import (
+    LOOSE_EPOCH,
+    NO_BASE,
+    ClaimId,
+    EffectState,
+    Note,
+    Step,
+    is_dismissed,
+    lineage,
+    note_fields,
+    pack_value,
+    step_key,
+)
 
 log = logging.getLogger("actonce.handlers")
 
@@ -321,6 +333,13 @@ class Steps:
         self.write_note(run, Note.DIFFERENCE, text, b"")
         self._tell_operator(f"task {run.task}: {text}")
 
+    def report_omission(self, run: Run, key: str, text: str, *, is_child: bool) -> None:
+        """Log an action that the run has left out, and keep it for `actonce report`, unless it has not happened."""
+        if not run.revoked and (is_child or _may_have_happened(self._ledger.state.effects.get(key))):
+            log.warning("task %s: %s", run.task, text)
+            self.write_note(run, Note.DIFFERENCE, text, pack_value(key))
+            self._tell_operator(f"task {run.task}: {text}")
+
     def warn(self, run: Run, text: str, *, stops: bool) -> None:
         """Log what a rerun cannot repeat, and keep it for `status`. Once, since each task of the kind comes to it."""
         if (run.spec.kind, text) not in self._warned and len(self._warned) < WARNINGS_MAX:
@@ -419,6 +438,12 @@ class Steps:
         )
         self._ledger.write(step)
         return step
+
+
+def _may_have_happened(effect: EffectState | None) -> bool:
+    if effect is None or is_dismissed(effect):
+        return False
+    return effect.receipt is not None or effect.doubt is None or effect.doubt.settled != "refused"
 
 
 def last_loose_number(ledger: StepLog, task: str) -> int:

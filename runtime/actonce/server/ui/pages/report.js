@@ -41,6 +41,11 @@ const SECTIONS = [
       { title: "Resolution", cell: (row) => badge(row.doubts.at(-1)?.settled ?? "unknown", "warn") },
     ],
   ],
+  [
+    "left_out",
+    "Actions that a successful run left out",
+    [TASK, { title: "Action", class: "fill", cell: (row) => row.text }],
+  ],
 ];
 
 function evidence(row) {
@@ -55,11 +60,11 @@ export function load({ params }) {
 }
 
 export function view(report, route) {
-  const cards = SECTIONS.filter(([key]) => report[key].length > 0).map(([key, title, columns]) =>
+  const cards = SECTIONS.filter(([key]) => report[key]?.length > 0).map(([key, title, columns]) =>
     card(
       title,
       { flush: true, aside: number(report[key].length) },
-      table(columns, report[key], (row) => row.effect ?? row.task),
+      table(columns, report[key], (row) => row.effect ?? row.action ?? row.task),
     ),
   );
   if (report.memory.length > 0) {

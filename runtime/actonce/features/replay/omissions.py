@@ -1,0 +1,41 @@
+"""Finds the posts, effects and children that an earlier run has made, and a successful one has left out. Pure.
+
+A refund that a retry leaves out looks like an apology, so each is reported, and none stops the task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from actonce.features.replay.history import History
+from actonce.features.replay.matching import Matcher
+from actonce.features.replay.records import ACTIONS, STEP, Record
+
+OMISSIONS_MAX = 20
+"""How many are reported for one handler or step."""
+
+
+def omissions(history: History, matcher: Matcher, scope: str) -> Iterator[Record]:
+    """Yield the actions that the step with this label has returned without; for "", the handler."""
+    made_again = matcher.ids_in(scope)
+    for record in list(matcher.unused):
+        if record.group.scope != scope or record.id in made_again or not record.has_acted:
+            continue
+        if _is_accounted_for(record, matcher):
+            continue
+        if record.group.type in ACTIONS:
+            yield record
+        elif record.group.type == STEP:
+            within = (one for one in history.records.values() if one.group.scope == record.id)
+            yield from (one for one in within if one.group.type in ACTIONS and not matcher.has_used_input_of(one))
+
+
+def _is_accounted_for(record: Record, matcher: Matcher) -> bool:
+    """Whether a framework resumes behind the record, or it is a heartbeat's round for which a replay has no time."""
+    is_heartbeat = matcher.is_spare(record) and (record.follows_pause or matcher.has_used_input_of(record))
+    return record.is_skippable or is_heartbeat
+
+
+def describe_omission(record: Record) -> str:
+    """Return the line for the operator."""
+    return f"an earlier run has made the {record.group} ({record.id}), and the successful run has left it out"
