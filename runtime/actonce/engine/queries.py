@@ -67,8 +67,9 @@ from actonce.features.chats.replacements import is_marked
 from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.titles import is_indexed
 from actonce.features.memory.scopes import AFTER_SCOPES
-from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation
+from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation, read_name
 from actonce.features.schedules.listing import ListedSchedule, page
+from actonce.features.schedules.store import digest
 from actonce.features.telemetry.meters import Meters
 from actonce.features.tokens.grants import make_grant
 from actonce.model.agent import TaskSpec
@@ -171,8 +172,18 @@ class Queries:
         """Whether the replicas that this guard lets act go on without this one, or cannot go on at all."""
         return self._engine.minority.is_cut_off(guard)
 
+    def is_forming(self) -> bool:
+        """Whether this replica waits to found a mesh, or has founded one whose first voters have yet to join."""
+        return self.is_bootstrapping() or self._engine.minority.is_forming()
+
+    def lacks_code(self) -> bool:
+        """Whether this is a witness that has only the agent's name."""
+        return self._engine.witness is not None and not self._engine.witness.has_code
+
     def strict_guard(self, kind: str | None = None) -> str:
         """The guard of a kind, or else of the agent, if the agent has one as a whole. Otherwise "available"."""
+        if (witness := self._engine.witness) is not None and not witness.has_code:
+            return witness.guard_of(kind)
         agent = self._engine.agent
         return agent.tasks[kind].guard if kind in agent.tasks and agent.guard != "available" else agent.guard
 
@@ -373,6 +384,12 @@ class Queries:
     def created_schedules(self, conversation: str | None, after: str, limit: int) -> Steps[list[ListedSchedule]]:
         """A page of the schedules made at run time, or of those of one conversation."""
         return page(self._engine.schedules.store, read_conversation(conversation), after=after, limit=limit)
+
+    def scheduled_kind(self, conversation: str | None, name: str) -> str:
+        """The kind that a schedule submits. For an unknown schedule, that of its conversation, or else ""."""
+        owner = read_conversation(conversation)
+        stored = self._engine.schedules.store.get(owner, digest(owner, read_name(name)))
+        return owner.partition("/")[0] if stored is None else stored.definition.kind
 
     def define_schedule(self, given: Arguments, conversation: str | None) -> Definition:
         """Check the arguments of a schedule. Any thread."""

@@ -14,6 +14,7 @@ from actonce.mesh.session import PeerSession
 from actonce.mesh.wire.introduction_messages import INTRODUCTIONS_VERSION, Declarations
 from actonce.model.agent import Agent
 from actonce.model.quotas import QuotaSpec, Resource
+from actonce.model.reclaim import RECLAIM
 from actonce.storage.retention import FOREVER, OTHER_KINDS, Retention
 
 
@@ -47,11 +48,17 @@ class Witness:
         self._retention = retention
         self._leases = leases
         self._heard: dict[str, Declarations] = {}
+        self.has_code = has_code
         self.kinds = set(agent.tasks)
         self.unguarded = {kind for kind, spec in agent.tasks.items() if spec.guard != "majority"}
         """The task kinds on which it does not vote."""
         if not has_code:
             retention.adopt({OTHER_KINDS: FOREVER}, schedules={})
+
+    def guard_of(self, kind: str | None) -> str:
+        """Return a kind's guard. Members do not declare the agent's, so all else counts as guarded if any kind is."""
+        is_agent_guarded = not self._heard or bool(self.kinds - self.unguarded - {RECLAIM})
+        return "majority" if is_agent_guarded and kind not in self.unguarded else "available"
 
     def heard(self, name: str, declarations: Declarations) -> None:
         """Follow these declarations, together with those of the other linked members."""

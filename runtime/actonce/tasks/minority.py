@@ -33,6 +33,11 @@ class CutOff(NotSettled):
             "send the same request to another one, or later"
         )
 
+    @classmethod
+    def without_code(cls) -> CutOff:
+        """The error for a request that only the agent's code can answer."""
+        return cls("this replica is a witness, and lacks the agent's code: send the same request to another one")
+
 
 class Minority:
     """Whether one replica is cut off, by the name of a guard. It never is under "available"."""

@@ -48,7 +48,6 @@ class Cancellation:
 
     key: str
     member: str
-    is_cut_off: bool
     state: str | None
     """None if it was refused or not answered. It may still count."""
     at: float
@@ -98,6 +97,8 @@ class Evidence:
     cancellation: Cancellation | None = None
     retries: dict[str, Retry] = field(default_factory=dict)
     replicas: dict[str, FinalState] = field(default_factory=dict)
+    minority_answers: list[str] = field(default_factory=list)
+    """The commands that a member acknowledged although the majority could not hear of them."""
     false_failures: list[str] = field(default_factory=list)
     """The errors that handlers got for actions that happened."""
     victims: set[str] = field(default_factory=set)

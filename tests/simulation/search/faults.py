@@ -54,6 +54,11 @@ class Faults:
     def kind_at(self, name):
         return self.outage.fault.kind if name in self.minority else None
 
+    def cut_around(self, name):
+        """Return the outage, if by now it lets nothing pass between this member and the majority."""
+        links = self.links_across(self.outage) if name in self.minority else []
+        return self.outage if links and self.mesh.network.cuts.issuperset(links) else None
+
     def watch(self, engine):
         """Make a point of each append to the journal of this process."""
         world = engine.world

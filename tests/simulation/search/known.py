@@ -3,17 +3,14 @@
 Each rule takes away only what its fault causes. Whatever is still wrong with the trial after that is new.
 """
 
-import copy
 import math
 from dataclasses import replace
 
-from tests.simulation.search.evidence import CANCELLED, Difference
-from tests.simulation.search.setups import WITNESS
+from tests.simulation.search.evidence import Difference
 
 KNOWN = {
     "late receipt": "a receipt that comes late replaces the one that the handler has used",
     "early hook": "a failure hook begins while an action of its task is under way",
-    "witness's cancellation": "a witness that is cut off ends a task by itself",
     "outrun cancellation": "a member answers 'cancelled' for a task that is just ending otherwise",
     "reused invoice number": "an operator's retry keeps a number that another turn has taken since",
 }
@@ -47,26 +44,9 @@ def name_cancellations(subject, trial):
     asked = trial.evidence.cancellation
     if is_known(found) or asked is None:
         return found
-    if asked.member == WITNESS and asked.is_cut_off:
-        rest = without_the_witness(subject, trial)
-        if rest != found:
-            text = f"{asked.key} told {trial.evidence.all_results(asked.key)}"
-            return [Difference("witness's cancellation", text), *rest]
     if asked.state == "cancelled" and not acts_after(trial.evidence, asked):
         return [replace(one, kind="outrun cancellation") if one.kind == "false answer" else one for one in found]
     return found
-
-
-def without_the_witness(subject, trial):
-    """Judge a trial without the outcome that the witness has written. If that outcome has won, it has no hook."""
-    evidence = copy.deepcopy(trial.evidence)
-    key = evidence.cancellation.key
-    evidence.cancellation = replace(evidence.cancellation, state=None)
-    for results in (evidence.results[key], evidence.retries[key].results if key in evidence.retries else []):
-        if len(results) > 1 and CANCELLED in results:
-            results.remove(CANCELLED)
-    rest = subject.differences(replace(trial, evidence=evidence))
-    return [one for one in rest if one != Difference("missing hook", f"{key}:cancelled")]
 
 
 def acts_after(evidence, asked):

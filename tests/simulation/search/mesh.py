@@ -104,6 +104,7 @@ class Mesh(Lab):
         world = self.world(name)
         request = HttpRequest("POST", path, {}, HEADERS, json.dumps(body).encode() if body else b"", True)
         self.note(f"{name} is asked: {path} {body or ''}")
+        cut = self.faults.cut_around(name)
         try:
             async with asyncio.timeout(PATIENCE_S):
                 response = await self.apis[name](request)
@@ -113,7 +114,10 @@ class Mesh(Lab):
         self.note(f"{name} answers {path}: {response.status} {response.body.decode().strip()}")
         if response.status == 500:
             self.failures.append(self.log[-1])
-        return json.loads(response.body) if response.status < 300 else None
+        answer = json.loads(response.body) if response.status < 300 else None
+        if answer and cut and cut is self.faults.cut_around(name) and acknowledges_command(path, answer):
+            self.evidence.minority_answers.append(self.log[-1])
+        return answer
 
     async def play(self):
         """Run the program, fill in the evidence, and return whether all tasks have finished."""
@@ -193,6 +197,11 @@ class Mesh(Lab):
             chore=read_memory(engine, READS),
             schedules={schedule["name"]: schedule["payload"] for schedule in schedules},
         )
+
+
+def acknowledges_command(path, answer):
+    """Whether an answer says that a retry, a resolution or a cancellation counts. An earlier ending may be told."""
+    return path.startswith(("/retry/", "/doubts/")) or answer.get("state") == "cancelled"
 
 
 def read_memory(engine, names, scope=""):

@@ -9,6 +9,7 @@ from tests.simulation.search.evidence import CANCELLED, Difference
 def broken_promises(program, evidence):
     return [
         *(Difference("false failure", text) for text in evidence.false_failures),
+        *(Difference("minority's answer", text) for text in evidence.minority_answers),
         *check_cancellation(evidence),
         *check_retries(evidence),
         *(count_hooks(program, evidence) if program.has_hook else ()),

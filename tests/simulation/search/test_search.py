@@ -5,6 +5,8 @@ from tests.simulation.search.known import KNOWN
 from tests.simulation.search.plans import CUTS, Heal, Kind
 from tests.simulation.search.trials import Subject, new_among, search
 
+from actonce.engine.queries import Queries
+
 TRIALS_MAX = 20
 
 
@@ -23,7 +25,7 @@ def cancellation_in_a_long_cut(plan, point):
 HUNTS = {
     "late receipt": (55, cut_until_a_replay),
     "early hook": (55, only_a_cancellation),
-    "witness's cancellation": (55, cancellation_in_a_long_cut),
+    "minority's answer": (55, cancellation_in_a_long_cut),
     "reused invoice number": (3, lambda plan, point: True),
 }
 """For each fault, a program and the sort of trials that show it. Several do, so a shift in timing does not matter."""
@@ -68,3 +70,12 @@ def test_the_search_does_not_find(name):
         assert new_among(findings) == []
         if any(finding.kind == name for finding in findings):
             raise Found(findings)
+
+
+@pytest.mark.slow
+def test_a_minority_that_acknowledges_commands_is_caught(bug_patch):
+    bug_patch.setattr(Queries, "strict_guard", lambda self, kind=None: "available")
+    seed, is_wanted = HUNTS["minority's answer"]
+    subject = Subject.draw(seed)
+    trials = subject.trials_where(is_wanted, TRIALS_MAX)
+    assert any(finding.kind == "minority's answer" for trial in trials for finding in subject.findings(trial))

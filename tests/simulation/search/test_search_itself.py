@@ -16,7 +16,7 @@ FORGERIES = {
     "effects": lambda evidence: evidence.actions.append(Action("refund", "k", False, 0, 0)),
     "children": lambda evidence: evidence.children.add("refund"),
     "false failure": lambda evidence: evidence.false_failures.append("refund"),
-    "false answer": lambda evidence: setattr(evidence, "cancellation", Cancellation("turn0", "a", False, "failed", 0)),
+    "false answer": lambda evidence: setattr(evidence, "cancellation", Cancellation("turn0", "a", "failed", 0)),
     "invoices": lambda evidence: evidence.invoices.update(turn0=1, turn1=1),
     "results": lambda evidence: evidence.results["turn0"].append((True, "sorry")),
     "cancellations": lambda evidence: evidence.results["target0"].append((True, "stopped")),
@@ -76,7 +76,7 @@ def test_a_hook_must_follow_each_action_and_know_it(is_listed, at, kinds):
 @pytest.mark.parametrize("member", ["a", "w"])
 def test_a_known_fault_of_a_cancellation_hides_no_other_finding(subject, member):
     def cancel(evidence):
-        evidence.cancellation = Cancellation("turn0", member, is_cut_off=True, state="cancelled", at=100)
+        evidence.cancellation = Cancellation("turn0", member, state="cancelled", at=100)
 
     alone = kinds_after(subject, cancel)
     assert len(alone) == 1

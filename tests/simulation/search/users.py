@@ -63,9 +63,8 @@ class Users:
         name = victim
         if not (cancel.is_at_victim and mesh.is_awake(victim)):
             name = mesh.rng.choice(mesh.reachable() or mesh.names)
-        is_cut_off = name in mesh.faults.minority
         answer = await mesh.post(name, f"/cancel/turn/{key}")
-        self.evidence.cancellation = Cancellation(key, name, is_cut_off, answer and answer["state"], mesh.loop.time())
+        self.evidence.cancellation = Cancellation(key, name, answer and answer["state"], mesh.loop.time())
 
     def is_told(self, key):
         return bool(self.told_by[key]) and self.told_by[key].issuperset(self.mesh.reachable())

@@ -34,9 +34,10 @@ from actonce.engine.queries import Queries
 from actonce.engine.status.tokens import iso_time
 from actonce.model.webhooks import Webhook
 from actonce.server.http.origins import Origins, is_cross_origin
-from actonce.server.http.responses import error_response, uncached
+from actonce.server.http.responses import error_response, response_to, uncached
 from actonce.server.http.route import ErrorShape, RouteTable
 from actonce.server.http.webhooks import may_be_ssl_check
+from actonce.tasks.minority import CutOff
 from actonce_crdt import Token
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 from actonce_transports.address import Address
@@ -103,6 +104,8 @@ class Access:
         is_allowed_page = self.origins.allows(request)
         if request.method not in SAFE_METHODS and is_cross_origin(request) and not is_allowed_page:
             return _refusal(403, "a web page of another origin may change nothing here")
+        if self._queries.lacks_code() and (request.path.startswith(HOOK) or has_conversation_token(request)):
+            return response_to(CutOff.without_code())  # only the code says what a signature or such a token opens
         if is_allowed_page or has_conversation_token(request):
             return self._admit_end_user(request)
         hook = self.webhook_of(request)

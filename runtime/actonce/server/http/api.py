@@ -14,7 +14,7 @@ import anyio
 from actonce.client.refusals import error_of
 from actonce.client.session import RouteCall
 from actonce.core.auth.signatures import SignatureInvalid
-from actonce.core.errors import ActonceError
+from actonce.core.errors import ActonceError, UnknownKind
 from actonce.core.http_protocol import HEALTH_PATHS, JSON
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
@@ -31,7 +31,7 @@ from actonce.server.http.msgpack_body import sends_msgpack
 from actonce.server.http.places import enter_place
 from actonce.server.http.reach import check_reach, for_end_user
 from actonce.server.http.responses import Refused, Unencoded, error_response, json_response, response_to, uncached
-from actonce.server.http.route import Route, RouteTable
+from actonce.server.http.route import Exempt, Route, RouteTable
 from actonce.server.http.routes import load_table
 from actonce.server.http.streams import EventStreams
 from actonce.server.http.uploads import Upload, Uploads
@@ -186,7 +186,7 @@ class HttpApi:
             arguments["body"] = await call.work_on_body(partial(read_body, request, route))
         await enter_place(call, arguments)
         check_reach(call, arguments)
-        answer = await route.handler(call, **arguments)
+        answer = await _run_handler(call, arguments)
         if not isinstance(answer, HttpResponse):
             return json_response(200, answer)
         return break_off_if_cut_off(answer, route.errors) if route.holds_drain else answer
@@ -209,7 +209,7 @@ class HttpApi:
 
         async def attempt() -> object:
             await enter_place(call, arguments)
-            return await route.handler(call, **arguments)
+            return await _run_handler(call, arguments)
 
         try:
             answer = await visit.run(attempt)
@@ -250,3 +250,17 @@ class HttpApi:
         load = partial(self._commands.load_blob, ref, fetch=fetch)
         answer: bytes | ActonceError = await wait_for_reply(load, math.inf, cancellable=True)
         return answer
+
+
+async def _run_handler(call: Call, arguments: dict[str, Any]) -> object:
+    """Run the route's handler, and have a write confirmed as `Route.guard` says."""
+    route = call.route
+    try:
+        if route.method in SAFE_METHODS or isinstance(route.guard, Exempt):
+            return await route.handler(call, **arguments)
+        guard = call.queries.strict_guard() if route.guard is None else route.guard(call, **arguments)
+        async with call.confirming(guard, invites_repeat=bool(route.repeatable)):
+            return await route.handler(call, **arguments)
+    except UnknownKind:
+        call.require_code()
+        raise

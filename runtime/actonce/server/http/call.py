@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import anyio
 
 from actonce.core.auth.tokens import Scope, allows
-from actonce.core.errors import KeyReused, WrongState, raise_if_error
+from actonce.core.errors import KeyReused, NotSettled, WrongState, raise_if_error
 from actonce.core.http_protocol import MSGPACK
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
@@ -21,13 +21,14 @@ from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response
 from actonce.server.http.responses import Refused, Unencoded, json_response
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.streams import EventStreams
-from actonce.server.http.visit import Visit
+from actonce.server.http.visit import POLL_S, Visit
 from actonce.server.large_values import LargeValues, blob_bytes
 from actonce.tasks.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
 
 Send = Callable[[Callable[[Any], None]], object]
 """A method of `Commands` that lacks only its `reply`."""
+_UNKNOWN = "this replica is cut off from the others, so it is unknown whether this request counts: check at another one"
 _Result = TypeVar("_Result")
 
 
@@ -79,6 +80,11 @@ class Call:
             advice = on_timeout or self.route.on_timeout
             raise Refused(503, f"{self.route.timed_out} within {limit_s:g} s: {advice}") from None
 
+    def require_code(self) -> None:
+        """Raise `CutOff` on a witness that lacks the agent's code, so that the caller asks another replica."""
+        if self.queries.lacks_code():
+            raise CutOff.without_code()
+
     def refuse_if_cut_off(self, guard: str) -> None:
         """
         Raises:
@@ -100,7 +106,9 @@ class Call:
             raise error()
 
     @asynccontextmanager
-    async def confirming(self, guard: str, *, asks_first: bool = False) -> AsyncIterator[None]:
+    async def confirming(
+        self, guard: str, *, asks_first: bool = False, invites_repeat: bool = True
+    ) -> AsyncIterator[None]:
         """Run a block of commands, and end it only when the replicas that the guard lets act know all that it did.
 
         A conflict waits as well, since it may be with a command that only this replica has.
@@ -108,24 +116,36 @@ class Call:
         Args:
             asks_first: begin only once the members have answered, which takes up to two heartbeats. A deletion must,
                 or it could arrive after a partition and remove what was written meanwhile.
+            invites_repeat: a client may repeat the request by itself if the result is unknown. It must not repeat a
+                resend or a rewind, which could then act twice.
 
         Raises:
-            CutOff: before the block, or with an unknown result.
+            NotSettled: before the block, or with an unknown result.
         """
         if guard == "available" or self.queries.write_refusal() is not None:
             yield
             return
+        if self.queries.is_forming():
+            await self._until_formed()
         self.refuse_if_cut_off(guard)
         if asks_first:
             with self.until_cut_off(guard):
                 await self.command(partial(self.commands.when_all_known, round_trip=True), cancellable=True)
-        with self.until_cut_off(guard, CutOff.unconfirmed):
+        with self.until_cut_off(guard, CutOff.unconfirmed if invites_repeat else partial(NotSettled, _UNKNOWN)):
             try:
                 yield
             except (KeyReused, WrongState):
                 await self.command(self.commands.when_all_known, cancellable=True)
                 raise
             await self.command(self.commands.when_all_known, cancellable=True)
+
+    async def _until_formed(self) -> None:
+        """Wait for the first majority. A founder lacks it for a moment, while its program may already send commands."""
+        with anyio.move_on_after(self.queries.submit_timeout_s()):
+            while not self.queries.is_ready():  # noqa: ASYNC110
+                await anyio.sleep(POLL_S)
+        if self.queries.is_forming():
+            raise CutOff.refusal()
 
     async def revoke(self, guard: str, send: Send) -> None:
         """Send a command that revokes tokens. It counts on this replica even if that is cut off, and says so."""

@@ -92,6 +92,7 @@ def check_chat_turn(call: Call, task: str) -> None:
         Refused: the caller has only an end user's rights, and the task is no turn of a chat.
     """
     if call.is_end_user:
+        call.require_code()
         conversation = turn_in_path(call, task) or ""
         if conversation.partition("/")[0] not in call.queries.chats():
             raise Refused(403, "this token opens only the turns of chats")

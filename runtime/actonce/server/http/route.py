@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
+from enum import Enum
 from functools import cached_property
 from typing import Any, get_type_hints
 
@@ -60,6 +61,19 @@ class ErrorShape:
         return b"data: " + self.body(refusal) + b"\n\n"
 
 
+class Exempt(Enum):
+    """Why the handler of a writing route does not run inside `Call.confirming`."""
+
+    OUTAGE = "an operator needs it while there is no majority"
+    SUBMISSION = "`Intake` confirms a new task, without a further round trip"
+    CHAT = "the handler finds the chat's cell first, and confirms each change before it goes on"
+    DELETION = "the handler confirms with `asks_first`"
+    BATCH = "each cell confirms its own part, under the guards of its tasks"
+    REVOCATION = "`Call.revoke` makes it count here even in a minority, and answers 503 there"
+    STORES_NOTHING = "it only signs a token"
+    BETWEEN_CELLS = "it is a step of a protocol that has its own confirmations"
+
+
 @dataclass(eq=False)
 class Route:
     """Declares a route, as the decorator of its handler in a module of `routes/`.
@@ -80,6 +94,9 @@ class Route:
     place: Callable[..., Awaitable[None]]
     """Brings the request to the cell that must answer it. It takes the handler's arguments, and runs before the handler
     if the mesh is a cell. `places.py` has the usual ones."""
+    guard: Callable[..., str] | Exempt | None = None
+    """A write is answered only once the replicas that this guard lets act know of it, and with 503 if this one is cut
+    off from them. A function takes the handler's arguments. By default, it is the agent's guard."""
     repeatable: bool | Callable[..., bool] = False
     """Whether a write has no further effect when a split makes it start again, with the same `Visit.identity`.
     A function takes the `Call` and the body. Every GET is repeatable."""

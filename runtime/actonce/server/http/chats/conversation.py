@@ -181,6 +181,7 @@ class Conversation:
         Raises:
             NoSuchTask: the task is no turn of a chat.
         """
+        call.require_code()
         with call.until_cut_off(call.queries.strict_guard(task.partition("/")[0])):
             await call.command(partial(call.commands.find_stream, task))
         turn = call.queries.chat_turn(task)

@@ -21,7 +21,7 @@ from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call
 from actonce.server.http.places import by_handler, this_cell
 from actonce.server.http.responses import Error, Refused, json_response
-from actonce.server.http.route import Answer, Route
+from actonce.server.http.route import Answer, Exempt, Route
 from actonce.tasks.control_state import Target
 from actonce_crdt import Switch
 from actonce_crdt.fields import MODES
@@ -55,6 +55,7 @@ class Unconfirmed(ControlResult, Error):
 @Route(
     "POST /control",
     scope=Scope.ADMIN,
+    guard=Exempt.OUTAGE,
     place=by_handler,
     answer={
         200: Answer("The command is in force.", ControlResult),
@@ -146,6 +147,7 @@ class RosterChange(TypedDict, total=False):
 @Route(
     "POST /roster",
     scope=Scope.ADMIN,
+    guard=Exempt.OUTAGE,
     place=this_cell,
     answer="The new roster.",
     timed_out="not decided",
@@ -185,6 +187,7 @@ class RetirementRefused(Error):
 @Route(
     "POST /retire",
     scope=Scope.ADMIN,
+    guard=Exempt.OUTAGE,
     place=this_cell,
     answer={200: Answer("It is retired.", Retired), 409: Answer("Refused.", RetirementRefused)},
     timed_out="not completed",
@@ -214,6 +217,7 @@ class Upgrade(Struct):
 @Route(
     "POST /upgrade",
     scope=Scope.ADMIN,
+    guard=Exempt.OUTAGE,
     place=this_cell,
     answer="The mesh version.",
     timed_out="no disk and live peer confirmed it",
@@ -231,7 +235,7 @@ class Founded(TypedDict):
     founded: bool
 
 
-@Route("POST /quota/found", scope=Scope.ADMIN, place=this_cell, answer="It is the founder.")
+@Route("POST /quota/found", scope=Scope.ADMIN, guard=Exempt.OUTAGE, place=this_cell, answer="It is the founder.")
 async def found_quotas(call: Call) -> Founded:
     """Make this replica the founder of quotas, when the founder is lost."""
     if (reason := call.commands.found_quotas()) is not None:

@@ -14,7 +14,7 @@ from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.places import by_handler
 from actonce.server.http.reach import default_name, named_chat
 from actonce.server.http.responses import CROWDED, Refused
-from actonce.server.http.route import Answer, ErrorShape, Route
+from actonce.server.http.route import Answer, ErrorShape, Exempt, Route
 from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpResponse
 
@@ -55,6 +55,7 @@ def _load_runs() -> ModuleType:
 @Route(
     "POST /ag-ui/{kind}",
     scope=WRITES_CHATS,
+    guard=Exempt.CHAT,
     place=by_handler,
     repeatable=True,
     reach=lambda call, kind, body: named_chat(call, kind, _conversation_key(call, body)),

@@ -20,7 +20,7 @@ from actonce.server.http.chats.messages import Said
 from actonce.server.http.places import by_handler
 from actonce.server.http.reach import named_chat, named_in_path
 from actonce.server.http.responses import CROWDED, Refused
-from actonce.server.http.route import Answer, ErrorShape, Parameter, Route
+from actonce.server.http.route import Answer, ErrorShape, Exempt, Parameter, Route
 from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind, ConversationKey
 from actonce.server.http.streams import HEADERS
 from actonce_transports import HttpResponse
@@ -52,6 +52,7 @@ SEEN = Parameter(
 @Route(
     "POST /ai-sdk/{kind}",
     scope=WRITES_CHATS,
+    guard=Exempt.CHAT,
     place=by_handler,
     repeatable=lambda call, body: body.trigger != "regenerate-message",
     reach=lambda call, kind, body: named_chat(call, kind, body.id),
@@ -115,6 +116,7 @@ class Stopped(TypedDict):
 @Route(
     "POST /ai-sdk/{kind}/{conversation}/stop",
     scope=(Scope.ADMIN, Scope.CHAT),
+    guard=Exempt.CHAT,
     place=by_handler,
     reach=named_in_path,
     answer="The commands are stored.",

@@ -26,7 +26,7 @@ from actonce.server.http.bodies import one_of
 from actonce.server.http.call import Call
 from actonce.server.http.pages import CURSOR, TASK_FILTERS, filters, read_selection
 from actonce.server.http.places import by_filter, by_handler
-from actonce.server.http.route import Answer, Parameter, Route
+from actonce.server.http.route import Answer, Exempt, Parameter, Route
 from actonce_transports import HttpResponse
 
 STATES = {"tasks": TASK_STATES, "dead": DEAD, "retry": DEAD, "drop": DEAD, "cancel": OPEN_STATES}
@@ -204,6 +204,7 @@ class Batch(Struct, forbid_unknown_fields=True):
 @Route(
     "POST /bulk/{action}",
     scope=Scope.ADMIN,
+    guard=Exempt.BATCH,
     place=by_handler,
     repeatable=True,
     answer="What was done to each task, or what a dry run would do.",

@@ -16,7 +16,7 @@ from actonce.features.cells.messages import Request
 from actonce.server.http.call import Call
 from actonce.server.http.msgpack_body import msgpack_response
 from actonce.server.http.places import this_cell
-from actonce.server.http.route import Route
+from actonce.server.http.route import Exempt, Route
 from actonce_transports import HttpResponse
 
 SUMMARY_S = 5.0
@@ -107,7 +107,9 @@ class SplitStep(Struct):
     data: bytes
 
 
-@Route("POST /cells/split", Scope.ADMIN, {}, large_body=True, is_listed=False, place=this_cell)
+@Route(
+    "POST /cells/split", Scope.ADMIN, {}, large_body=True, is_listed=False, guard=Exempt.BETWEEN_CELLS, place=this_cell
+)
 async def split_step(call: Call, body: SplitStep) -> HttpResponse:
     """Do this replica's part in a step of a split."""
     try:

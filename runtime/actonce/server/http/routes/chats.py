@@ -22,7 +22,7 @@ from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.places import by_handler, of_stream, this_cell
 from actonce.server.http.reach import named_in_path, own_conversation, turn_in_path
 from actonce.server.http.responses import CROWDED, Refused, json_response
-from actonce.server.http.route import Answer, Parameter, Route
+from actonce.server.http.route import Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED, IDEMPOTENCY_KEY, KEY, Submitted, TaskPath
 from actonce.server.http.streams import END_ID, HEADERS
 from actonce_transports import HttpResponse
@@ -62,6 +62,7 @@ class ChatMessage(Struct):
 @Route(
     "POST /chat/{kind}/{conversation}",
     scope=WRITES_CHATS,
+    guard=Exempt.CHAT,
     place=by_handler,
     repeatable=True,
     reach=named_in_path,

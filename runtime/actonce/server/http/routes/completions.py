@@ -24,7 +24,7 @@ from actonce.server.http.chats.retries import Attempt
 from actonce.server.http.places import by_handler, this_cell
 from actonce.server.http.reach import default_name, named_chat, own_conversation
 from actonce.server.http.responses import CROWDED, Refused, error_response, json_response
-from actonce.server.http.route import Answer, Parameter, Route
+from actonce.server.http.route import Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind
 from actonce.server.http.streams import HEADERS
 from actonce_transports import HttpResponse
@@ -55,6 +55,7 @@ def _model(kind: str) -> Model:
 @Route("GET /v1/models", scope=READS_CHATS, reach=own_conversation, place=this_cell, answer="The chats.", errors=ERRORS)
 async def list_models(call: Call) -> ModelList:
     """List the chats as OpenAI models."""
+    call.require_code()
     return ModelList(object="list", data=[_model(kind) for kind in visible_chats(call)])
 
 
@@ -90,6 +91,7 @@ def _conversation_key(call: Call, body: CompletionRequest) -> str:
 @Route(
     "POST /v1/chat/completions",
     scope=WRITES_CHATS,
+    guard=Exempt.CHAT,
     place=by_handler,
     repeatable=True,
     reach=lambda call, body: named_chat(call, body.model, _conversation_key(call, body)),

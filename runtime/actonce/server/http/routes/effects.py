@@ -18,6 +18,7 @@ from actonce.server.http.call import Call
 from actonce.server.http.pages import CURSOR, LIMIT, answer_page, filters, page_of, read_limit, read_selection
 from actonce.server.http.places import this_cell
 from actonce.server.http.route import Parameter, Route
+from actonce.server.http.routes.tasks import guard_of_task
 from actonce_transports import HttpResponse
 
 EffectPath = Annotated[str, Meta(description="The id of an effect, percent-encoded.", examples=["reply/m-1/#1"])]
@@ -76,7 +77,12 @@ async def _of_effect(call: Call, effect: str, **_: object) -> None:
 
 
 @Route(
-    "POST /doubts/{effect}", scope=Scope.ADMIN, place=_of_effect, answer="The resolution is stored.", body_types=(JSON,)
+    "POST /doubts/{effect}",
+    scope=Scope.ADMIN,
+    guard=lambda call, effect, body: guard_of_task(call, effect),
+    place=_of_effect,
+    answer="The resolution is stored.",
+    body_types=(JSON,),
 )
 async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Resolved:
     """Resolve an in-doubt or skipped effect."""

@@ -13,7 +13,7 @@ from actonce.model.conversations import conversation_id, split_conversation
 from actonce.server.http.call import Call
 from actonce.server.http.places import of_conversation
 from actonce.server.http.responses import Refused
-from actonce.server.http.route import WITH_MSGPACK, Answer, Route
+from actonce.server.http.route import WITH_MSGPACK, Answer, Exempt, Route
 from actonce.server.http.routes.memory import ConversationPath
 from actonce_transports import HttpResponse
 
@@ -30,6 +30,7 @@ class ErasureStarted(ErasureStatus):
 @Route(
     "POST /erasures/{conversation}",
     scope=Scope.ADMIN,
+    guard=Exempt.DELETION,
     place=of_conversation,
     answer="Every reachable replica has begun to erase it.",
     on_timeout="repeat the erasure",

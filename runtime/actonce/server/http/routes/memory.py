@@ -17,7 +17,7 @@ from actonce.server.http.call import Call
 from actonce.server.http.pages import LIMIT, SEARCH, read_limit
 from actonce.server.http.places import by_handler, home_cell, of_conversation
 from actonce.server.http.responses import Refused
-from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
+from actonce.server.http.route import WITH_MSGPACK, Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED
 from actonce_transports import HttpResponse
 
@@ -199,6 +199,7 @@ class ConversationDeleted(TypedDict):
 @Route(
     "DELETE /conversations/{conversation}",
     scope=Scope.ADMIN,
+    guard=Exempt.DELETION,
     place=of_conversation,
     answer="The deletion is stored.",
     on_timeout="repeat the deletion",

@@ -8,7 +8,7 @@ from actonce.core.auth.tokens import Scope
 from actonce.core.http_protocol import MSGPACK
 from actonce.server.http.call import Call
 from actonce.server.http.places import this_cell
-from actonce.server.http.route import Route
+from actonce.server.http.route import Exempt, Route
 from actonce_transports import HttpResponse
 
 
@@ -20,7 +20,9 @@ class RelayRequest(Struct):
     data: bytes
 
 
-@Route("POST /cells/relay", Scope.ADMIN, {}, large_body=True, is_listed=False, place=this_cell)
+@Route(
+    "POST /cells/relay", Scope.ADMIN, {}, large_body=True, is_listed=False, guard=Exempt.BETWEEN_CELLS, place=this_cell
+)
 async def relay(call: Call, body: RelayRequest) -> HttpResponse:
     """Run a function for one of this cell's slots."""
     data = await call.command(partial(call.commands.relay, body.name, body.slot, body.data))

@@ -10,7 +10,7 @@ from actonce.features.tokens.service import NewToken
 from actonce.server.http.all_cells import TaskPlace, place_of
 from actonce.server.http.call import Call
 from actonce.server.http.places import this_cell
-from actonce.server.http.route import Route
+from actonce.server.http.route import Exempt, Route
 from actonce.server.http.routes.tokens import store_token
 
 
@@ -32,6 +32,6 @@ class SharedToken(Struct):
     token: NewToken
 
 
-@Route("POST /cells/tokens", scope=Scope.ADMIN, place=this_cell, answer={}, is_listed=False)
+@Route("POST /cells/tokens", scope=Scope.ADMIN, guard=Exempt.OUTAGE, place=this_cell, answer={}, is_listed=False)
 async def share_token(call: Call, body: SharedToken) -> dict[str, object]:
     return await store_token(call, body.token)

@@ -75,9 +75,22 @@ async def _of_schedule(call: Call, body: ScheduleName) -> None:
     call.visit.enter_conversation(read_conversation(body.conversation))
 
 
-@Route("POST /schedules", scope=Scope.ADMIN, place=_of_schedule, answer={200: Answer(CHANGED, Scheduled, WITH_MSGPACK)})
+def _guard_of_schedule(call: Call, body: ScheduleName) -> str:
+    """Return the guard of the kind that the schedule submits."""
+    kind = body.kind if isinstance(body, NewSchedule) else call.queries.scheduled_kind(body.conversation, body.name)
+    return call.queries.strict_guard(kind)
+
+
+@Route(
+    "POST /schedules",
+    scope=Scope.ADMIN,
+    guard=_guard_of_schedule,
+    place=_of_schedule,
+    answer={200: Answer(CHANGED, Scheduled, WITH_MSGPACK)},
+)
 async def create_schedule(call: Call, body: NewSchedule) -> HttpResponse:
     """Create or replace a schedule."""
+    call.require_code()
     payload = body.payload
     if body.notes is not None:
         payload = await call.work_on_body(
@@ -100,21 +113,35 @@ async def create_schedule(call: Call, body: NewSchedule) -> HttpResponse:
     return await call.encode(row, size=len(definition.payload))
 
 
-@Route("POST /schedules/pause", scope=Scope.ADMIN, place=_of_schedule, repeatable=True, answer=CHANGED)
+@Route(
+    "POST /schedules/pause",
+    scope=Scope.ADMIN,
+    guard=_guard_of_schedule,
+    place=_of_schedule,
+    repeatable=True,
+    answer=CHANGED,
+)
 async def pause_schedule(call: Call, body: ScheduleName) -> ScheduleChanged:
     """Pause a schedule."""
     pause = partial(call.commands.pause_schedule, body.conversation, body.name, paused=True)
     return ScheduleChanged(found=await call.command(pause))
 
 
-@Route("POST /schedules/resume", scope=Scope.ADMIN, place=_of_schedule, repeatable=True, answer=CHANGED)
+@Route(
+    "POST /schedules/resume",
+    scope=Scope.ADMIN,
+    guard=_guard_of_schedule,
+    place=_of_schedule,
+    repeatable=True,
+    answer=CHANGED,
+)
 async def resume_schedule(call: Call, body: ScheduleName) -> ScheduleChanged:
     """Resume a schedule."""
     resume = partial(call.commands.pause_schedule, body.conversation, body.name, paused=False)
     return ScheduleChanged(found=await call.command(resume))
 
 
-@Route("POST /schedules/delete", scope=Scope.ADMIN, place=_of_schedule, answer=CHANGED)
+@Route("POST /schedules/delete", scope=Scope.ADMIN, guard=_guard_of_schedule, place=_of_schedule, answer=CHANGED)
 async def delete_schedule(call: Call, body: ScheduleName) -> ScheduleChanged:
     """Delete a schedule, and end its unfinished occurrences."""
     return ScheduleChanged(found=await call.command(partial(call.commands.unschedule, body.conversation, body.name)))

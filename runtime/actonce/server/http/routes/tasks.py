@@ -40,7 +40,7 @@ from actonce.server.http.pages import (
 from actonce.server.http.places import by_filter, by_handler, home_cell, of_stream, of_task, this_cell
 from actonce.server.http.reach import check_chat_turn, turn_in_path
 from actonce.server.http.responses import CROWDED, Error, LimitReached, Refused, json_response
-from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
+from actonce.server.http.route import WITH_MSGPACK, Answer, Exempt, Parameter, Route
 from actonce.tasks.readiness import make_terms
 from actonce_crdt import Done, parse_ref
 from actonce_transports import HttpResponse
@@ -92,6 +92,7 @@ ACCEPTED = {
 @Route(
     "POST /submit",
     scope=Scope.SUBMIT,
+    guard=Exempt.SUBMISSION,
     place=by_handler,
     repeatable=True,
     answer=ACCEPTED,
@@ -160,9 +161,18 @@ def _has_identity(call: Call, body: Signal) -> bool:
     return _key(call, body.key) is not None or body.request_id is not None
 
 
+def _guard_of_signal(call: Call, body: Signal) -> str:
+    """A chat's own guard binds only the answers to its approvals."""
+    kind = _kind_of(body.task)
+    turn = call.queries.chat_turn(body.task) if kind in call.queries.chats() else None
+    asked = {question.signal for question in (*turn.asked, *turn.pending)} if turn is not None else set()
+    return call.queries.guard_of(kind) if call.is_end_user or body.name in asked else call.queries.strict_guard(kind)
+
+
 @Route(
     "POST /signal",
     scope=(Scope.SUBMIT, Scope.CHAT),
+    guard=_guard_of_signal,
     place=lambda call, body: of_task(call, body.task),
     repeatable=_has_identity,
     reach=lambda call, body: turn_in_path(call, body.task),
@@ -174,12 +184,6 @@ def _has_identity(call: Call, body: Signal) -> bool:
 async def signal(call: Call, body: Signal) -> HttpResponse:
     """Send a signal to a task."""
     check_chat_turn(call, body.task)
-    async with call.confirming(_guard_of_signal(call, body)):
-        is_new = await _send_signal(call, body)
-    return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
-
-
-async def _send_signal(call: Call, body: Signal) -> bool:
     key = _approval_key(call, body) if call.is_end_user else _key(call, body.key)
     _refuse_late_answer(call, body.task, key)
     sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
@@ -187,15 +191,12 @@ async def _send_signal(call: Call, body: Signal) -> bool:
     is_new: bool = await call.command(
         partial(call.commands.signal, task=body.task, name=body.name, value=value, key=key, request_id=body.request_id)
     )
-    return is_new
+    return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
 
 
-def _guard_of_signal(call: Call, body: Signal) -> str:
-    """A chat's own guard binds only the answers to its approvals."""
-    kind = _kind_of(body.task)
-    turn = call.queries.chat_turn(body.task) if kind in call.queries.chats() else None
-    asked = {question.signal for question in (*turn.asked, *turn.pending)} if turn is not None else set()
-    return call.queries.guard_of(kind) if call.is_end_user or body.name in asked else call.queries.strict_guard(kind)
+def guard_of_task(call: Call, task: str) -> str:
+    """Return the guard of an operator's command on a task, or on one of its effects."""
+    return call.queries.strict_guard(_kind_of(task))
 
 
 def _kind_of(task: str) -> str:
@@ -390,6 +391,7 @@ class TaskChanged(TypedDict):
     "POST /cancel/{task}",
     scope=(Scope.ADMIN, Scope.CHAT),
     reach=turn_in_path,
+    guard=lambda call, task: call.queries.guard_of(_kind_of(task)),
     place=of_task,
     repeatable=True,
     answer="The command is stored.",
@@ -397,12 +399,11 @@ class TaskChanged(TypedDict):
 async def cancel(call: Call, task: TaskPath) -> TaskChanged:
     """Cancel a task."""
     check_chat_turn(call, task)
-    async with call.confirming(call.queries.guard_of(_kind_of(task))):
-        state = await call.command(partial(call.commands.cancel, task))
+    state = await call.command(partial(call.commands.cancel, task))
     return TaskChanged(task=task, state=state)
 
 
-@Route("POST /retry/{task}", scope=Scope.ADMIN, place=of_task, answer="The command is stored.")
+@Route("POST /retry/{task}", scope=Scope.ADMIN, guard=guard_of_task, place=of_task, answer="The command is stored.")
 async def retry(call: Call, task: TaskPath) -> TaskChanged:
     """Retry a failed or held task."""
     return TaskChanged(task=task, state=await call.command(partial(call.commands.retry, task)))
@@ -442,6 +443,7 @@ class RewindResult(TypedDict):
 @Route(
     "POST /rewind/{task}",
     scope=Scope.ADMIN,
+    guard=lambda call, task, body: "available" if body.dry_run else guard_of_task(call, task),
     place=of_task,
     answer="What was done, or what a dry run would do.",
     on_timeout="see `actonce explain` for whether the task runs again",
@@ -459,7 +461,7 @@ async def rewind(call: Call, task: TaskPath, body: Rewind) -> RewindResult:
     return RewindResult(task=plan.task, state=state, steps=plan.steps, questions=plan.questions, behind=behind)
 
 
-@Route("POST /drop/{task}", scope=Scope.ADMIN, place=of_task, answer="The command is stored.")
+@Route("POST /drop/{task}", scope=Scope.ADMIN, guard=guard_of_task, place=of_task, answer="The command is stored.")
 async def drop(call: Call, task: TaskPath) -> TaskChanged:
     """Drop a dead letter."""
     return TaskChanged(task=task, state=await call.command(partial(call.commands.drop, task)))

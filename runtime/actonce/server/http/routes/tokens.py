@@ -24,7 +24,7 @@ from actonce.server.http.bodies import Duration, Time
 from actonce.server.http.call import Call
 from actonce.server.http.places import by_handler, of_conversation, this_cell
 from actonce.server.http.responses import Error, Refused, json_response
-from actonce.server.http.route import ANY_TOKEN, Answer, Parameter, Route
+from actonce.server.http.route import ANY_TOKEN, Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind, ConversationKey
 from actonce_transports import HttpResponse
 
@@ -114,6 +114,7 @@ class CreatedToken(TokenRow):
 @Route(
     "POST /tokens",
     scope=Scope.ADMIN,
+    guard=Exempt.OUTAGE,
     place=by_handler,
     answer={201: Answer("The token.", CreatedToken)},
     on_timeout="create another token; nobody gets this one",
@@ -162,6 +163,7 @@ def _expires_ms(body: TokenRequest, wall_s: float) -> int:
 @Route(
     "DELETE /tokens/{id}",
     scope=Scope.ADMIN,
+    guard=Exempt.REVOCATION,
     place=by_handler,
     answer={200: Answer("The revocation is stored.", TokenRow)},
     on_timeout="revoke it again",
@@ -201,6 +203,7 @@ class ConversationToken(TypedDict):
 @Route(
     "POST /conversation-tokens",
     scope=WRITES_CHATS,
+    guard=Exempt.STORES_NOTHING,
     place=lambda call, body: of_conversation(call, body.conversation, body.kind),
     repeatable=True,
     answer={200: Answer("The token.", ConversationToken)},
@@ -233,6 +236,7 @@ class RevokedTokens(TypedDict):
 @Route(
     "DELETE /conversation-tokens/{kind}/{conversation}",
     scope=WRITES_CHATS,
+    guard=Exempt.REVOCATION,
     place=of_conversation,
     repeatable=True,
     answer="Every live member refuses the tokens that were minted so far.",

@@ -15,7 +15,7 @@ from actonce.server.http.call import Call
 from actonce.server.http.chats.conversation import find_chat
 from actonce.server.http.places import by_handler
 from actonce.server.http.responses import Refused
-from actonce.server.http.route import Answer, Route
+from actonce.server.http.route import Answer, Exempt, Route
 from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind
 from actonce.server.http.routes.erasure import begin_erasure
 from actonce.server.http.routes.tasks import ACCEPTED
@@ -33,6 +33,7 @@ class DeletedChat(TypedDict):
 @Route(
     "DELETE /chat/{kind}/{conversation}",
     scope=WRITES_CHATS,
+    guard=Exempt.DELETION,
     place=by_handler,
     managed_reach=owner_in_request,
     answer={200: Answer("No reachable replica lists or shows it any more.", DeletedChat), 429: ACCEPTED[429]},
@@ -67,6 +68,7 @@ class RenamedChat(TypedDict):
 @Route(
     "POST /chat-title/{kind}/{conversation}",
     scope=WRITES_CHATS,
+    guard=Exempt.CHAT,
     place=by_handler,
     repeatable=True,
     managed_reach=owner_in_request,

@@ -17,7 +17,7 @@ from actonce.server.http.call import Call
 from actonce.server.http.chats.conversation import find_chat
 from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.places import by_handler
-from actonce.server.http.route import Answer, Parameter, Route
+from actonce.server.http.route import Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind
 from actonce.server.http.routes.erasure import ErasureStarted, begin_erasure, erasure_status
 from actonce.server.http.routes.tokens import ConversationToken, mint
@@ -45,6 +45,7 @@ class UserTokenRequest(Struct, forbid_unknown_fields=True):
 @Route(
     "POST /user-tokens",
     scope=WRITES_CHATS,
+    guard=Exempt.STORES_NOTHING,
     place=by_handler,
     repeatable=True,
     answer={200: Answer("The token.", ConversationToken)},
@@ -64,6 +65,7 @@ class RevokedUser(TypedDict):
 @Route(
     "DELETE /user-tokens/{kind}/{user}",
     scope=WRITES_CHATS,
+    guard=Exempt.REVOCATION,
     place=by_handler,
     repeatable=True,
     answer="Every live member refuses the tokens that were minted so far.",
@@ -121,6 +123,7 @@ async def list_user_chats(call: Call, kind: ChatKind) -> UserChats:
 @Route(
     "POST /user-erasures/{kind}/{user}",
     scope=Scope.ADMIN,
+    guard=Exempt.DELETION,
     place=by_handler,
     answer="Every reachable replica has begun to erase them. `conversation` is what the ids of the chats begin with.",
     on_timeout="repeat the erasure, which goes on where it has stopped",

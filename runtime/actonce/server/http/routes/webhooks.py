@@ -14,7 +14,7 @@ from actonce.model.webhooks import Webhook
 from actonce.server.http.call import Call
 from actonce.server.http.places import by_handler, this_cell
 from actonce.server.http.responses import Refused, json_response
-from actonce.server.http.route import NO_TOKEN, WEBHOOK, Answer, Parameter, Route
+from actonce.server.http.route import NO_TOKEN, WEBHOOK, Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED, TRACE_CONTEXT, Submitted
 from actonce.server.http.webhook_keys import choose_key, shares_ids
 from actonce.server.http.webhooks import FORM, STRUCTURED, UrlChallenge, payload_of, read_event
@@ -27,6 +27,7 @@ HookPath = Annotated[str, Meta(description="The path of a webhook that the agent
 @Route(
     "POST /hook/{path}",
     scope=WEBHOOK,
+    guard=Exempt.SUBMISSION,
     place=by_handler,
     repeatable=True,
     answer=ACCEPTED | {200: Answer("The event was known, or the sender expects this answer.", Any)},
