@@ -43,7 +43,16 @@ RESULTS: dict[str, object] = {
 }
 """Guide -> result of its first `actonce submit` command."""
 
-NEEDS_EXTRA = {"agent-loop", "bring-your-agent", "channels", "frameworks", "langgraph", "openai-agents", "pydantic-ai"}
+NEEDS_EXTRA = {
+    "agent-loop",
+    "bring-your-agent",
+    "channels",
+    "frameworks",
+    "langgraph",
+    "openai-agents",
+    "pydantic-ai",
+    "several-agents",
+}
 """Slow tests, which have the libraries, run the examples of these guides."""
 
 
