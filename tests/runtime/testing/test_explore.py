@@ -8,7 +8,7 @@ import time
 import pytest
 from tests.agents import new_agent
 
-from actonce import CallableSink, ConfigError, Effect, FileSink, TaskFailed
+from actonce import CallableSink, ConfigError, Effect, FileSink, Step, TaskFailed
 from actonce.lab.sim.function_calls import FunctionCalls
 from actonce.testing import exploration, explore
 
@@ -297,3 +297,18 @@ def test_a_long_story_is_cut_around_its_fault_and_shows_no_control_characters():
 
     with pytest.raises(AssertionError, match=r"(?s)FAULT: fail before post room#100.*\\x1b\[2J.*\(80 of 12\d events\)"):
         explore(agent, scenario, only="fail before post room#100")
+
+
+def test_the_step_around_a_substep_may_have_another_key_in_each_trial():
+    agent = new_agent("shop")
+    call_ids = itertools.count()
+
+    async def answer():
+        return "Hello"
+
+    @agent.task("chat")
+    async def chat(ctx, _):
+        return await ctx.step(Step("tool", key=next(call_ids)), ctx.substep, "model", answer)
+
+    explored = explore(agent, lambda bot: bot.submit("chat").result(), faults=["fail"])
+    assert explored.trials == ["fail before step tool"]
