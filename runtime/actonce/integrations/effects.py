@@ -109,7 +109,7 @@ def options_of_call(declared: Effect, *, key: str | None = None, returns: Any = 
     options = copy.copy(declared)
     options.key = key or (None if call is None else call.next_key(declared.name))
     options.returns = returns
-    options.refusals = (*declared.refusals, *framework_refusals())
+    options.refusals = (*declared.refusals, *framework_refusals(atomic=declared.atomic))
     note_effect(options)
     return options
 
@@ -159,6 +159,7 @@ def effect(
     dedupe_concurrent: bool = False,
     lookup_lag: Duration = 0,
     short_key: bool = False,
+    atomic: bool = True,
 ) -> Callable[[_Function], _Function]: ...
 def effect(
     function: Callable[..., Any] | None = None,
@@ -173,6 +174,7 @@ def effect(
     dedupe_concurrent: bool = False,
     lookup_lag: Duration = 0,
     short_key: bool = False,
+    atomic: bool = True,
 ) -> Any:
     """Make a tool an effect, so that it is not repeated if its replica dies while it runs.
 
@@ -188,6 +190,7 @@ def effect(
     Args:
         name: the effect's name. It defaults to the function's.
         on_doubt, lookup, timeout, refusals, dedupe_window, dedupe_concurrent, lookup_lag, short_key: as in `Effect`.
+        atomic: as in `Effect`. With False, `ToolException` and `ModelRetry` are refusals only if `refusals` names them.
 
     Raises:
         ConfigError: an option is invalid, or the marker is on something other than a plain function.
@@ -205,6 +208,7 @@ def effect(
             dedupe_concurrent=dedupe_concurrent,
             lookup_lag=lookup_lag,
             short_key=short_key,
+            atomic=atomic,
         )
         marked = _Marked(function=function, options=options)
 

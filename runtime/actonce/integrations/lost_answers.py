@@ -17,12 +17,16 @@ _REFUSALS = {
     "pydantic_ai.exceptions": ("ModelRetry", "ToolFailed", "ApprovalRequired", "CallDeferred"),
     "fastmcp.exceptions": ("ToolError",),
 }
+_DEFERRALS = ("GraphBubbleUp", "ApprovalRequired", "CallDeferred")
 
 
-def framework_refusals() -> tuple[type[Exception], ...]:
-    """Return the errors by which a tool declines or defers a call, for the frameworks that are loaded."""
+def framework_refusals(*, atomic: bool = True) -> tuple[type[Exception], ...]:
+    """Return the errors by which a tool declines or defers a call, for the frameworks that are loaded.
+
+    A tool that is not atomic may decline after its first write, so only its deferrals count.
+    """
     found = (getattr(sys.modules.get(module), name, None) for module, names in _REFUSALS.items() for name in names)
-    return tuple(filter(None, found))
+    return tuple(one for one in found if one is not None and (atomic or one.__name__ in _DEFERRALS))
 
 
 def is_pausing(context: Context | SyncContext, options: Effect) -> bool:

@@ -172,6 +172,29 @@ def test_a_declared_refusal_and_that_of_a_framework_reach_the_model(build, modul
         assert (task.state, len(shop.told), len(failures(task))) == ("done", 2, 2)
 
 
+@pytest.mark.parametrize(
+    ("build", "module", "name"),
+    [
+        *((build, "builtins", "ConnectionRefusedError") for build in TELLING),
+        (assistants.tool_node, "langchain_core.tools", "ToolException"),
+        (assistants.model_retry, "pydantic_ai", "ModelRetry"),
+    ],
+)
+def test_no_error_of_a_tool_that_is_not_atomic_reaches_the_model(build, module, name):
+    orders = []
+
+    def order_and_log(reference):
+        orders.append(reference)
+        raise getattr(require(module), name)("the log is down")
+
+    shop = Shop(order_and_log, atomic=False)
+    with harness(build(shop)) as bot:
+        task = bot.submit("reply", "Buy it.")
+        assert (len(orders), shop.told) == (1, [])
+        task.resolve("posted", result="ordered")
+        assert (task.state, len(orders)) == ("done", 1)
+
+
 def test_a_marked_tool_can_ask_for_an_approval():
     ai = require("pydantic_ai")
 

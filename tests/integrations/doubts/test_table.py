@@ -10,6 +10,7 @@ from tests.integrations.doubts.clients import CLIENTS
 from tests.integrations.doubts.services import FAULTS
 
 from actonce import Effect, idempotency_key
+from actonce.features.detector.attempt import warn_once
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -119,3 +120,28 @@ def test_without_the_pause_a_loop_orders_twice(client):
     agent = shop(client, wait_for_loop, has_lookup=False, pauses=False)
     _, orders = buy_despite("5xx", agent, client.service, has_operator=True)
     assert len(orders) == 2
+
+
+@pytest.mark.parametrize("client", list(CLIENTS), indirect=True)
+def test_the_detector_warns_only_of_a_second_order(client, caplog):
+    warn_once.cache_clear()
+    agent = new_agent("shop")
+
+    def place(references):
+        for reference in references:
+            client.lookup(reference)
+            client.order(reference)
+
+    async def place_async(references):
+        for reference in references:
+            await client.order(reference)
+
+    @agent.task("buy")
+    async def buy(ctx, references):
+        await ctx.effect("order", place_async if inspect.iscoroutinefunction(client.order) else place, references)
+
+    with Harness(agent, strict=True) as bot:
+        bot.submit("buy", ["a"]).result()
+        assert "atomic=False" not in caplog.text
+        bot.submit("buy", ["b", "c"]).result()
+        assert "atomic=False" in caplog.text

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from actonce.features.replay.recorded import FAILED_CALL
 from actonce_crdt import Claim, Done, Note, Record, Step, Try, ValueInvalid, is_diagnostic, read_note, unpack_value
 
 
@@ -88,8 +89,12 @@ class Diagnoses:
 
 
 def without_diagnostics(records: Iterable[Record]) -> list[Record]:
-    """The other entries."""
-    return [one for one in records if not (isinstance(one, Step) and is_diagnostic(one))]
+    """The other entries, and the errors of the calls of effects' functions."""
+    return [one for one in records if not (isinstance(one, Step) and is_diagnostic(one)) or _is_failed_call(one)]
+
+
+def _is_failed_call(step: Step) -> bool:
+    return read_note(step)[0] is Note.DOUBTED and step.name.startswith(FAILED_CALL)
 
 
 def traceback_at(records: Sequence[Record], failure: Try | Done | None) -> str | None:

@@ -12,7 +12,7 @@ import logging
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
@@ -31,14 +31,18 @@ from actonce.features.detector.patches import warning_patches
 from actonce.features.detector.places import Place, places_from
 from actonce.features.detector.uses import AUDITED, Use, blamed, use_of
 from actonce.features.detector.variables import Variables
+from actonce.features.detector.writes import Writes
+from actonce.features.effects.options import Effect
 from actonce.features.steps.calls import Call, current_task
 from actonce.features.steps.functions import inside, skippable
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 
 log = logging.getLogger("actonce.handlers")
+warn_once = cache(log.warning)
 
 detector: ContextVar[Detector | None] = ContextVar("actonce_detector", default=None)
+_writes: ContextVar[Writes | None] = ContextVar("actonce_writes", default=None)
 _profiled = Counter[int]()
 """The number of watched calls in each thread."""
 _ROOTS = (__name__, "asyncio.events")
@@ -101,20 +105,15 @@ class Detector:
 
     @contextmanager
     def _watching(self, origin: list[Place]) -> Iterator[None]:
-        here, thread = _here(), threading.get_ident()
+        here = _here()
         self._origins[here] = origin
         outer = detector.get()
         detector.set(self)
-        _profiled[thread] += 1
-        if sys.getprofile() is None:
-            sys.setprofile(_profile)
-        self._is_profiled = sys.getprofile() is _profile
         try:
-            yield
+            with _profiling():
+                self._is_profiled = sys.getprofile() is _profile
+                yield
         finally:
-            _profiled[thread] -= 1
-            if not _profiled[threading.get_ident()] and sys.getprofile() is _profile:
-                sys.setprofile(None)
             detector.set(outer)
             del self._origins[here]
 
@@ -189,6 +188,46 @@ class Detector:
         return compare
 
 
+def counting_writes(function: Callable[..., Any], options: Effect) -> Callable[..., Any]:
+    """Wrap an atomic effect's function to log a warning if it writes twice. Without a detector, return it as it is."""
+    if detector.get() is None or not options.atomic:
+        return function
+
+    def warn(first: Place, second: Place) -> None:
+        warn_once(messages.writes_twice(options.name, first, second))
+
+    async def finish(pending: Awaitable[Any]) -> Any:
+        with _profiling(Writes(warn, roots=_ROOTS)):
+            return await pending
+
+    async def call_async(*args: Any, **kwargs: Any) -> Any:
+        return await finish(function(*args, **kwargs))
+
+    def call_sync(*args: Any, **kwargs: Any) -> Any:
+        with _profiling(Writes(warn, roots=_ROOTS)):
+            value = function(*args, **kwargs)
+        return finish(value) if inspect.isawaitable(value) else value
+
+    return wraps(function, updated=())(call_async if inspect.iscoroutinefunction(function) else call_sync)
+
+
+@contextmanager
+def _profiling(writes: Writes | None = None) -> Iterator[None]:
+    thread = threading.get_ident()
+    outer = _writes.get()
+    _writes.set(writes)
+    _profiled[thread] += 1
+    if sys.getprofile() is None:
+        sys.setprofile(_profile)
+    try:
+        yield
+    finally:
+        _profiled[thread] -= 1
+        if not _profiled[threading.get_ident()] and sys.getprofile() is _profile:
+            sys.setprofile(None)
+        _writes.set(outer)
+
+
 def _here() -> object:
     return current_task() or threading.get_ident()
 
@@ -199,6 +238,9 @@ def _outside_steps() -> Detector | None:
 
 def _profile(frame: FrameType, event: str, argument: Any) -> None:
     """It runs for every call in its thread, so it leaves as early as it can."""
+    if (writes := _writes.get()) is not None:
+        with suppress(Exception):  # another library may have a method of the same name
+            writes.see(frame, event, argument)
     if event == "c_call":
         is_wanted = use_of(argument.__qualname__) is not None
     elif event == "return":

@@ -50,6 +50,14 @@ def lost_change(line: Place, step: str, variable: str, *, is_data: bool, is_asyn
     return f"{line}: step {step!r} changes `{variable}`, and a replay loses that change. {cure}. {_OTHERWISE}"
 
 
+def writes_twice(effect: str, first: Place, second: Place) -> str:
+    """The message for the function of an atomic effect that writes at both of these lines."""
+    return (
+        f"{second}: effect {effect!r} writes again after {first}, and an error here would hide or repeat the first "
+        f"write. Give each write its own effect, or declare `atomic=False`. {_OTHERWISE}"
+    )
+
+
 def _with_argument(call: ast.Call, variable: str) -> ast.Call:
     for function in call.args[1:2]:
         if isinstance(function, ast.Lambda):

@@ -53,6 +53,8 @@ _SILENT = (
 _HOUSEKEEPING = ("connect", "close", "aclose", "dispose", "__exit__", "__aexit__", "resolve", "_write_to_self")
 """Functions of libraries that open or close a connection, resolve a name, or wake an event loop."""
 _SCHEDULERS = ("asyncio", "concurrent", "asgiref")
+_READS = ("GET", "HEAD", "OPTIONS")
+_CHANGES_ROWS = re.compile(r"\s*(insert|update|delete|merge)\b", re.IGNORECASE)
 _GLOBAL_RANDOM = getattr(random.random, "__self__", None)
 
 
@@ -101,3 +103,18 @@ def _has_path(frame: FrameType, path: object) -> bool:
     """Whether the app has given this path to a library, which also opens files of its own."""
     values = [part for one in frame.f_locals.values() for part in (one if type(one) is tuple else (one,))]
     return any(issubclass(type(one), str | os.PathLike) and str(one) == str(path) for one in values)
+
+
+def write_of(frame: FrameType) -> object:
+    """Return what identifies the write that this call makes, also when it resumes as a coroutine; None for no write."""
+    match frame.f_code.co_qualname:
+        case "SMTP.data":
+            return frame
+        case "HTTPConnection.putrequest" if frame.f_globals["__name__"] == "http.client":
+            return None if frame.f_locals["method"] in _READS else frame
+        case "Client.send" | "AsyncClient.send" | "ClientRequest.send":
+            request = frame.f_locals.get("request", frame.f_locals["self"])
+            return None if request.method in _READS else request
+        case "Cursor.execute" | "AsyncCursor.execute" if _CHANGES_ROWS.match(frame.f_locals["query"]):
+            return frame.f_locals["self"].connection
+    return None

@@ -42,12 +42,16 @@ class Effect:
             unique index does. A call in doubt is then repeated without waiting for `timeout`.
         lookup_lag: how long a performed effect may stay invisible to `lookup`, as in a search index.
         short_key: `idempotency_key()` and the argument of `lookup` are 32 hex digits, which any service accepts.
+        atomic: False for a function that writes several times, so that it can fail halfway. Each of its errors is then
+            a doubt, except `refusals` and `SinkRefused`. It can have no `lookup`, and `dedupe_window` must hold for
+            every write.
 
     Raises:
         ConfigError: an option is invalid.
     """
 
     __slots__ = (
+        "atomic",
         "dedupe_concurrent",
         "dedupe_window_s",
         "key",
@@ -75,6 +79,7 @@ class Effect:
         dedupe_concurrent: bool = False,
         lookup_lag: Duration = 0,
         short_key: bool = False,
+        atomic: bool = True,
     ) -> None:
         check_step_name(name)
         if on_doubt is not None and on_doubt not in get_args(EffectOnDoubt):
@@ -82,6 +87,11 @@ class Effect:
             raise ConfigError(f"effect {name!r}: on_doubt must be one of {allowed}, not {on_doubt!r}")
         if lookup is not None:
             check_call(lookup, "key")
+        if lookup is not None and not atomic:
+            raise ConfigError(
+                f"effect {name!r}: a lookup cannot settle a call that got halfway, so atomic=False allows none: "
+                "give each write its own effect and lookup"
+            )
         if timeout is None and (lookup is not None or dedupe_window is not None or on_doubt == "resend"):
             timeout = RESEND_TIMEOUT_S
         self.name = name
@@ -101,6 +111,7 @@ class Effect:
         )
         self.lookup_lag_s = parse_duration_s(lookup_lag, allow_zero=True) if lookup_lag else 0.0
         self.short_key = short_key
+        self.atomic = atomic
 
     def __repr__(self) -> str:
         return f"Effect({self.name!r})" if self.key is None else f"Effect({self.name!r}, key={self.key!r})"

@@ -15,13 +15,15 @@ from typing import Any, NamedTuple
 from actonce.core.world import World
 from actonce.features.effects.doubts import error_of
 from actonce.features.effects.outbox import Outbox, is_open, note_on
+from actonce.features.replay.recorded import FAILED_CALL
 from actonce.features.steps.service import Steps
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce.tasks.executor import ERROR_CHARS_MAX, Executor
-from actonce_crdt import HISTORY_VERSION, Note, pack_value, stamp_wall_s, unpack_value
+from actonce_crdt import HISTORY_VERSION, Note, pack_value, read_note, stamp_wall_s, unpack_value
 
+FAILED_CALLS_MAX = 10
 POLL_S_MIN = 1.0
 POLL_S_MAX = 300.0
 REPLAYS_MAX = 3
@@ -103,6 +105,14 @@ class Pauses:
         """Tell the operator why an effect is in doubt."""
         if self._ledger.mesh_version >= HISTORY_VERSION:
             self._steps.write_outside_note(run.task, Note.DOUBTED, key, pack_value(error[:ERROR_CHARS_MAX]))
+
+    def note_failed_call(self, run: Run, key: str, error: str) -> None:
+        """Keep the error of one call of a function for `explain`, in any mode."""
+        if not run.revoked:
+            subject = FAILED_CALL + key
+            count = sum(read_note(step)[1] == subject for step in self._ledger.state.steps_of(run.task))
+            if count < FAILED_CALLS_MAX:
+                self.note_error(run, subject, error)
 
     def unload(self, run: Run, wait_s: float) -> None:
         """Stop a handler, and replay it after `wait_s`, or sooner if another of its actions asks for that."""

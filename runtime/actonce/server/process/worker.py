@@ -16,7 +16,6 @@ import traceback
 from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import replace
-from functools import cache
 from typing import Any
 
 from actonce.core.controls import guard_loggers
@@ -27,7 +26,7 @@ from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.context import Context, SyncContext, set_current_context
 from actonce.engine.context_calls import Calls
-from actonce.features.detector.attempt import handler_of, log
+from actonce.features.detector.attempt import handler_of, warn_once
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec
 from actonce.model.failures import is_hook
@@ -38,8 +37,6 @@ from actonce.server.process.errors import ErrorTable
 from actonce.server.process.link import Link
 from actonce.server.process.messages import HEADER, Begin, Ended
 from actonce.server.tracing import continuing_trace
-
-_warn_once = cache(log.warning)
 
 
 def serve(channel: int) -> None:
@@ -137,7 +134,7 @@ class _Worker:
 async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Hook]) -> Any:
     run = Run(
         task=begin.task,
-        spec=replace(spec, report=_warn_once) if begin.is_watched else spec,
+        spec=replace(spec, report=warn_once) if begin.is_watched else spec,
         payload=begin.payload,
         epoch=begin.epoch,
         attempt=begin.attempt,
