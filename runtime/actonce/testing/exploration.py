@@ -42,13 +42,19 @@ class Exploration:
     """How often a task has gone on at another replica, in all trials."""
     needed_operator: list[str]
     """The trials in which a person had to say whether an action had happened."""
+    left_out: dict[str, list[str]]
+    """By trial, a line for each action that a successful rerun has left out, as it does if a key has changed."""
 
     def __str__(self) -> str:
         needed = f"{len(self.needed_operator)} needed an operator: {', '.join(self.needed_operator)}"
-        return (
+        summary = (
             f"{_counted(len(self.trials), 'trial')} passed, with {_counted(self.takeovers, 'takeover')}; "
             f"{needed if self.needed_operator else 'none needed an operator'}"
         )
+        if not self.left_out:
+            return summary
+        trial, lines = next(iter(self.left_out.items()))
+        return f'{summary}; {len(self.left_out)} left out an action, as in "{trial}": {lines[0]}'
 
 
 def explore(
@@ -64,7 +70,7 @@ def explore(
     """Run `scenario(bot)` on three replicas: twice without a fault, and then once for each fault at each point.
 
     Each run gets a new `Harness`, but all runs and replicas share the test's global variables. A pass prints and
-    returns its `trials`, its `takeovers`, and the trials that `needed_operator`.
+    returns its `trials`, its `takeovers`, the trials that `needed_operator`, and the actions that reruns `left_out`.
 
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
@@ -86,6 +92,7 @@ def explore(
     options = {"start": datetime.now(UTC), **options, "seed": seed}
     takeovers = 0
     needed_operator = []
+    left_out = {}
     with closing(TrialLoop()) as loop:
         run = partial(_run, agent, scenario, loop, options)
         chosen = _find_faults(run, kinds) if only is None else [parse_fault(only)]
@@ -97,7 +104,9 @@ def explore(
             takeovers += trial.takeovers
             if trial.needed_operator:
                 needed_operator.append(str(fault))
-    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator)
+            if trial.left_out:
+                left_out[str(fault)] = trial.left_out
+    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator, left_out)
     print(f"explore: {exploration}")
     return exploration
 
@@ -162,6 +171,7 @@ def _report(trial: Trial, fault: Fault | None, error: BaseException, seed: int) 
         struck = next((index for index, line in enumerate(events) if ": FAULT: " in line), len(events))
         first = min(max(0, struck - STORY_LINES_MAX // 4), len(events) - STORY_LINES_MAX)
         events = [*events[first : first + STORY_LINES_MAX], f"({STORY_LINES_MAX} of {len(events)} events)"]
+    events += trial.left_out
     failure = "".join(traceback.format_exception(without_libraries(error), chain=False)[1:]).rstrip()
     if fault is None or not trial.struck_task:
         return "\n".join(["the scenario fails without any fault", *events, "", failure])

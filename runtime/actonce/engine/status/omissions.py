@@ -21,13 +21,20 @@ ROWS_MAX = 20_000
 _SUFFIX, _ = note_fields(Note.DIFFERENCE, "", "")
 
 
+def omission_in(entry: Record) -> tuple[str, str, str] | None:
+    """Return the task, the action and the text, if the entry notes an action that was left out."""
+    if isinstance(entry, Step) and entry.name.endswith(_SUFFIX) and entry.result:
+        return entry.task, unpack_value(entry.result), read_note(entry)[1]
+    return None
+
+
 def read_omissions(ledger: Ledger) -> Steps[list[dict[str, str]]]:
     """Return the rows of the section."""
     found: set[tuple[str, str, str]] = set()
 
     def examine(entry: Record) -> None:
-        if isinstance(entry, Step) and entry.name.endswith(_SUFFIX) and entry.result:
-            found.add((entry.task, unpack_value(entry.result), read_note(entry)[1]))
+        if omission := omission_in(entry):
+            found.add(omission)
 
     for steps in slices(list(ledger.state.steps.values())):
         for step in steps:

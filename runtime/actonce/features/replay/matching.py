@@ -81,6 +81,8 @@ class Matcher:
         self._last = next(reversed(history.records.values()), None)
         self._keyed_before = {(one.group, one.statement) for one in history.records.values() if one.has_key}
         self._keyed_now: set[tuple[Group, bytes]] = set()
+        self.new_actions: dict[object, str] = {}
+        """By `omissions.call_of`, the id of the latest action that was first made while a record was unused."""
         self._reached: dict[str, Moment] = {}
         self._used: set[tuple[Group, bytes]] = set()
         """The group of each used record, with its input and with its statement."""

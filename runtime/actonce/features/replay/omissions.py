@@ -13,6 +13,10 @@ from actonce.features.replay.records import ACTIONS, STEP, Record
 
 OMISSIONS_MAX = 20
 """How many are reported for one handler or step."""
+CHANGED_KEY = (
+    "If the two are one action, its key has changed in the rerun, as a model's call id does: "
+    "take the key from the payload or from a finished step"
+)
 
 
 def omissions(history: History, matcher: Matcher, scope: str) -> Iterator[Record]:
@@ -36,6 +40,17 @@ def _is_accounted_for(record: Record, matcher: Matcher) -> bool:
     return record.is_skippable or is_heartbeat
 
 
-def describe_omission(record: Record) -> str:
-    """Return the line for the operator."""
-    return f"an earlier run has made the {record.group} ({record.id}), and the successful run has left it out"
+def describe_omission(record: Record, history: History, matcher: Matcher) -> str:
+    """Return the line for the operator. It names a new action that differs only in its key, or in that of its step."""
+    text = f"an earlier run has made the {record.group} ({record.id}), and the successful run has left it out"
+    step = history.records.get(record.group.scope)
+    has_key = record.has_key or (step is not None and step.has_key and step in matcher.unused)
+    again = matcher.new_actions.get(call_of(record), record.id)
+    if has_key and again != record.id:
+        return f"{text}, but has made the same call under another key ({again}). {CHANGED_KEY}"
+    return text
+
+
+def call_of(action: Record) -> tuple[object, ...]:
+    """Return what an action does, whatever its key."""
+    return action.group.type, action.group.target, action.input, action.surroundings
