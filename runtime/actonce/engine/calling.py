@@ -30,8 +30,8 @@ async def call_handler(calls: Calls, payload: Any) -> Any:
     run = calls.run
     handler = attempt.handler_of(run)
     inside.set("")
-    if is_hook(run.spec.kind):
-        payload = await calls.failure_of_hook()
+    if is_hook(run.spec.kind) and (payload := await calls.failure_of_hook()) is None:
+        return None
     if run.hooks is not None:
         run.hooks.payload = payload
         handler = run.hooks.wrap("attempt", run.spec.kind, handler, is_async=run.spec.is_async)

@@ -244,7 +244,7 @@ class Calls:
     def failures(self, key: object) -> Coroutine[Any, Any, list[Failure]]:
         return endings.failures(self.services.for_endings, self.services.agent, self.steps, key)
 
-    async def failure_of_hook(self) -> Failure:
+    async def failure_of_hook(self) -> Failure | None:
         return await endings.failure_of_hook(self.services.for_endings, self.services.agent, self.steps)
 
     def cancel(self, task: Child | str) -> Coroutine[Any, Any, str]:

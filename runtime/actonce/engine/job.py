@@ -283,7 +283,11 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
     check_resumption(run, calls.steps.replay)
     try:
         value = await _call_declared(services, run, calls, packed)
+        if run.sent_actions:
+            await calls.steps.deliver_cancellations()
     except BaseException as error:
+        if run.sent_actions and isinstance(error, Exception):
+            await calls.steps.deliver_cancellations()
         if not isinstance(error, ReplayAttempt):
             calls.end_stream(None)
         if isinstance(error, Exception):

@@ -49,8 +49,11 @@ from actonce.features.effects.outbox import Outbox
 from actonce.features.effects.pauses import Pauses
 from actonce.features.effects.resends import Resends
 from actonce.features.effects.restores import Restores
+from actonce.features.effects.settlements import Settlements
 from actonce.features.effects.stalls import Stalls
+from actonce.features.effects.timeouts import Timeouts
 from actonce.features.endings.api import EndingServices
+from actonce.features.endings.in_flight import InFlightActions
 from actonce.features.endings.overruling import Overruling
 from actonce.features.endings.service import Endings
 from actonce.features.memory.corrector import Corrector
@@ -124,6 +127,7 @@ from actonce.storage.retention import RetentionRules
 from actonce.storage.tasks import Scheduled
 from actonce.tasks.admission import Admission
 from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.cancel_answers import CancelAnswers
 from actonce.tasks.cancellations import Cancellations
 from actonce.tasks.children import Children
 from actonce.tasks.claims import Claims
@@ -551,7 +555,19 @@ class Parts:
             minority=self.minority,
         )
         self.values = Values(world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor)
-        self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
+        self.commands = TaskCommands(
+            ledger=self.ledger,
+            membership=self.membership,
+            inbox=self.inbox,
+            answers=CancelAnswers(
+                world=self.world,
+                ledger=self.ledger,
+                membership=self.membership,
+                inbox=self.inbox,
+                confirmations=self.confirmations,
+            ),
+            is_guarded=lambda kind: self.electorate.version is not None and self._needs_grants(kind),
+        )
         self.control = Control(
             world=self.world,
             settings=self.settings,
@@ -882,8 +898,10 @@ class Parts:
         )
 
     def _build_services(self) -> HandlerServices:
+        timeouts = Timeouts(agent=self.agent, ledger=self.ledger)
         steps = self.steps
         polls = Polls(
+            commands=self.commands,
             world=self.world,
             agent=self.agent,
             ledger=self.ledger,
@@ -929,7 +947,9 @@ class Parts:
                 doubts=self.doubts,
                 pauses=self.pauses,
                 restores=self.restores,
+                settlements=Settlements(ledger=self.ledger, executor=self.executor, steps=self.steps),
                 stalls=self.stalls,
+                timeouts=timeouts,
                 endpoints=endpoints,
                 values=self.values,
             ),
@@ -942,7 +962,12 @@ class Parts:
                 telemetry=self.telemetry,
             ),
             for_endings=EndingServices(
-                world=self.world, endings=self.endings, barrier=self.barrier, commits=self.commits
+                world=self.world,
+                endings=self.endings,
+                barrier=self.barrier,
+                commits=self.commits,
+                executor=self.executor,
+                in_flight=InFlightActions(world=self.world, ledger=self.ledger, timeouts=timeouts),
             ),
             for_messages=MessageServices(
                 world=self.world, messages=self.messages, taking=self.taking, values=self.values

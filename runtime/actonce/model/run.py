@@ -121,6 +121,8 @@ class Run:
     the set."""
     open_actions: dict[Callable[[], None], str | None] = field(default_factory=dict, kw_only=True)
     """For each action that may pause: what to call if its step ends without it, and that step's label."""
+    sent_actions: set[str] = field(default_factory=set, kw_only=True)
+    """The keys of the open actions that may have been sent."""
     failed_actions: dict[str, int] = field(default_factory=dict, kw_only=True)
     """How often each such action in a step has failed in this run. Written by the engine."""
     at_gate: dict[object, str] = field(default_factory=dict)

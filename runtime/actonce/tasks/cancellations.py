@@ -34,7 +34,7 @@ class Cancellations:
         tasks = self._ledger.tasks.resident
         for key in keys:
             state = tasks.get(key)
-            if parent := _attached_to(state):
+            if parent := attached_to(state):
                 self._parents[key] = parent
                 self._children.setdefault(parent, {})[key] = None
                 self._check(parent, [key])
@@ -44,8 +44,7 @@ class Cancellations:
                 self._check(key, self._children[key])
 
     def _check(self, parent: str, children: Iterable[str]) -> None:
-        state = self._ledger.task(parent)
-        if state.done is not None and not state.done.ok and (state.cancel or state.done.how == "cancelled"):
+        if cancels_children(self._ledger.task(parent)):
             self._orphans.update(dict.fromkeys(children))
 
     def _detach(self, child: str) -> None:
@@ -71,7 +70,13 @@ class Cancellations:
         return self._claims.owns(placement_key(task, state), state.task.kind)
 
 
-def _attached_to(state: TaskState | None) -> str:
+def cancels_children(state: TaskState) -> bool:
+    """Whether a task has ended so that its attached children are cancelled."""
+    done = state.done
+    return done is not None and not done.ok and (state.cancel is not None or done.how == "cancelled")
+
+
+def attached_to(state: TaskState | None) -> str:
     """The parent with which an open task ends, or "". An operator's retry sets it free."""
     if state is None or state.policy is None or state.task is None or not state.policy.with_parent:
         return ""

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from actonce.core.errors import NoSuchTask, WrongState
+from actonce.core.world import nothing
 from actonce.mesh.membership import Membership
 from actonce.model.sources import POLLER
 from actonce.storage.ledger import Ledger
-from actonce.storage.proposals import due_proposals
+from actonce.tasks.cancel_answers import CancelAnswers, state_after
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.sleepers import is_held
 from actonce_crdt import Cancel, Done, Record, Reopen, TaskState, is_erased, pack_value
@@ -30,6 +32,9 @@ class TaskCommands:
     ledger: Ledger
     membership: Membership
     inbox: Inbox
+    answers: CancelAnswers
+    is_guarded: Callable[[str], bool]
+    """Whether tasks of this kind need grants."""
 
     def cancel(self, task: str, reply: Reply) -> None:
         """No further attempt, no further effect. A task that is over stays as it is.
@@ -38,26 +43,39 @@ class TaskCommands:
             NoSuchTask: not known here.
             WrongState: it polls a source that somebody declares: once over, it would begin anew at once.
         """
+        answer = self.write_cancellation(task)
+        if reply is not nothing:
+            answer(reply)
+
+    def write_cancellation(self, task: str) -> Callable[[Reply], None]:
+        """Write the entry of `cancel`. Returns a function that awaits the answer, for use once that entry counts."""
         state = self._state(task)
-        if state.done is not None:
-            reply(_state_after(state.done))
-            return
+        if (done := state.done) is not None:
+            return lambda reply: reply(state_after(done))
         assert state.task is not None
         kind = state.task.kind
         able = any(map(self.membership.able(kind), self.membership.in_play()))
         if able and kind.startswith(POLLER):
             raise WrongState(f"a source is never over: hold it by `actonce pause --kind {kind}`")
+        is_guarded = bool(state.grants) or self.is_guarded(kind)
+        will_end = able or ((is_guarded or state.claim is not None) and self._is_deployed(kind))
         me = self.membership.me.name
         stamp = self.ledger.stamp()
         epoch = state.epoch + 1
         command: Record = Cancel(task, stamp, me, epoch)
-        if not able:  # nobody would write its outcome
+        if not will_end:  # nobody would write its outcome
             command = Done(task, stamp, me, epoch, False, pack_value("it was cancelled"), "cancelled")
-        if able and any(staged.outcome for staged in due_proposals(self.ledger.state, task)):
-            self.ledger.write(command)  # it counts only if the proposed outcome does not
-            self.inbox.result(task, lambda done: reply(_state_after(done)))
-        else:
-            self._write(command, "cancelled", reply)
+        clock = self.ledger.write(command)
+        if will_end and is_guarded:
+            return lambda reply: self.inbox.when_kept(clock, partial(self.answers.answer, task, reply))
+        return lambda reply: self.inbox.when_kept(clock, partial(reply, "cancelled"))
+
+    def _is_deployed(self, kind: str) -> bool:
+        """Whether a member has this kind, though it may be leaving. Witnesses alone cannot say that it was removed."""
+        membership = self.membership
+        peers = (peer for peer in membership.peers.values() if peer.member in membership.in_play())
+        kinds = set(membership.kinds).union(*(peer.metadata.kinds for peer in peers if peer.metadata is not None))
+        return not kind.startswith(POLLER) and (kind in kinds or (not kinds and self.is_guarded(kind)))
 
     def retry(self, task: str, reply: Reply, *, prepare: Callable[[int], None] | None = None) -> None:
         """Give a failed, quarantined, cancelled, dropped or held task a fresh set of attempts.
@@ -120,7 +138,3 @@ class TaskCommands:
     def _write(self, record: Record, outcome: str, reply: Reply) -> None:
         clock = self.ledger.write(record)
         self.inbox.when_kept(clock, lambda: reply(outcome))
-
-
-def _state_after(done: Done) -> str:
-    return done.how or ("done" if done.ok else "failed")

@@ -187,10 +187,6 @@ def test_a_rerun_reverses_parallel_branches(latencies):
     assert results == [[0, 1, 2], [2, 1, 0]]
 
 
-@pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match=r"assert \('cancelled', {'hotel'}\) in"),
-    reason="a failure hook does not wait for an action that is under way",
-)
 def test_a_cancelled_booking_is_undone():
     booked = set()
 

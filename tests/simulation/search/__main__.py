@@ -55,9 +55,9 @@ def show(arguments):
         trial = subject.trial(subject.plans(None if arguments.every else arguments.show)[arguments.show])
         print(pformat(trial.plan, width=120), trial.points[-1], sep="\n")
     print("", *trial.log, "", sep="\n")
-    for difference in subject.differences(trial):
-        print(f"{difference.kind}: {difference.text}")
     findings = subject.findings(trial)
+    for finding in findings:
+        print(f"{finding.kind}: {finding.text}")
     print("Findings:", ", ".join(sorted(labels(findings))) or "none")
     return bool(new_among(findings))
 

@@ -41,11 +41,11 @@ def check_retries(evidence):
 
 
 def count_hooks(program, evidence):
-    """Each failure has one hook."""
+    """Each failure has one hook, unless a retry overtakes the hook of a cancellation."""
     keys = (*program.turn_keys, *program.targets)
     due = Counter(f"{key}:{value}" for key in keys for ok, value in evidence.all_results(key) if not ok)
     begun = Counter(hook.word for hook in evidence.hooks.values())
-    for word in due - begun:
+    for word in due - begun - Counter(f"{key}:cancelled" for key in evidence.retries):
         yield Difference("missing hook", word)
     for word in begun - due:
         yield Difference("needless hook", word)

@@ -76,11 +76,7 @@ class Services:
         return text
 
     def receipt(self, caller, key):
-        word = self.done[key].word
-        text = self.answer(caller, word)
-        if self.setup.has_equal_receipts:
-            return next(answer.text for answer in self.evidence.answers[word] if not answer.is_error)
-        return text
+        return self.answer(caller, self.done[key].word)
 
     async def fail_if_offline(self, world, error_type, word=None):
         """Raise if the replica has lost its services. With a `word`, a handler may rightly see that error."""

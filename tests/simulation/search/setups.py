@@ -30,7 +30,6 @@ class Setup:
     """Whether the services also fail without a fault."""
     script: tuple = ()
     """How the first calls for an action go, in a story."""
-    has_equal_receipts: bool = False
     archives_early: bool = False
     unloads: bool = True
     """Whether a long wait unloads its handler."""

@@ -73,16 +73,6 @@ def test_a_hook_must_follow_each_action_and_know_it(is_listed, at, kinds):
     assert [one.kind for one in check_undoing(Evidence(actions=[booking], hooks={"hook": hook}))] == kinds
 
 
-@pytest.mark.parametrize("member", ["a", "w"])
-def test_a_known_fault_of_a_cancellation_hides_no_other_finding(subject, member):
-    def cancel(evidence):
-        evidence.cancellation = Cancellation("turn0", member, state="cancelled", at=100)
-
-    alone = kinds_after(subject, cancel)
-    assert len(alone) == 1
-    assert kinds_after(subject, cancel, FORGERIES["posts"]) == {*alone, "posts"}
-
-
 @pytest.mark.slow
 def test_forked_trials_equal_trials_in_one_process():
     code = """

@@ -10,7 +10,7 @@ from unittest.mock import patch
 from tests.runtime.harness import run
 from tests.simulation.search import items
 from tests.simulation.search.evidence import Difference, Evidence
-from tests.simulation.search.known import KNOWN, name_known
+from tests.simulation.search.known import KNOWN
 from tests.simulation.search.mesh import Mesh
 from tests.simulation.search.oracle import judge_history
 from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans
@@ -54,9 +54,6 @@ class Subject:
     def draw(cls, seed, *, members=None, older_modes=False):
         program = Generator(seed, pauses=not older_modes).program()
         return cls(program, draw_setup(seed, members=members, older_modes=older_modes), seed)
-
-    def with_setup(self, **changes):
-        return Subject(self.program, replace(self.setup, **changes), self.seed)
 
     @cached_property
     def without_faults(self):
@@ -125,17 +122,13 @@ class Subject:
             return None
         return items.judge_chore(self.program.chore, trial.evidence, self.calm_items)
 
-    def differences(self, trial):
+    def findings(self, trial):
         """Return all that is wrong with a trial."""
         if trial.breakdowns:
             return trial.breakdowns
         found = judge_history(self.program, self.setup, trial.evidence) + broken_promises(self.program, trial.evidence)
         verdict = self.chore_verdict(trial)
         return [*found, verdict] if verdict and verdict.kind in items.WRONG else found
-
-    def findings(self, trial):
-        """Return a trial's differences, with the name of a known fault in place of those that it explains."""
-        return name_known(self, trial)
 
 
 async def stop_other_tasks():

@@ -144,6 +144,8 @@ class _Receipts:
     def skipped(self, run: Run, key: str, reply: Callable[[], None]) -> None:
         reply()
 
+    fence = skipped
+
     def given_up(self, run: Run, key: str, *, in_doubt: bool, reply: Callable[[], None]) -> None:
         reply()
 

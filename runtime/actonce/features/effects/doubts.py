@@ -18,8 +18,9 @@ from functools import partial
 
 from actonce.core.errors import NoSuchTask, PayloadTooLarge, WrongState
 from actonce.core.world import nothing
-from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on, round_of
+from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on
 from actonce.features.effects.resends import Resends
+from actonce.features.effects.rounds import fenced_round
 from actonce.features.replay.recorded import summary
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
@@ -179,8 +180,11 @@ class Doubts:
             return
         if answer == "skip":
             epoch = OPERATOR_EPOCH
+        if answer != "resend":
+            task = self._ledger.task(effect.intent.task)
+            count = fenced_round(effect, task, task.epoch)
         if result is not None:
-            self._steps.write_outside_note(effect.intent.task, Note.SUPPLIED, round_of(key, effect), result)
+            self._steps.write_outside_note(effect.intent.task, Note.SUPPLIED, f"{count} {key}", result)
         clock = self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, resolution, count))
         self._inbox.when_kept(clock, confirm)
 

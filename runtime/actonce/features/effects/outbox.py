@@ -17,20 +17,34 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
 from actonce.core.errors import GateClosed, KeyReused
+from actonce.features.effects.rounds import current_round, fenced_round
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce_crdt import OPERATOR_EPOCH, Done, Doubt, EffectState, Intent, Note, Receipt, Step, is_dismissed, read_note
+from actonce_crdt import (
+    OPERATOR_EPOCH,
+    Done,
+    Doubt,
+    EffectState,
+    Intent,
+    Note,
+    Receipt,
+    Step,
+    is_dismissed,
+    note_fields,
+    read_note,
+)
 
 BLOCKED = "-blocked"
 """Ends the key under which a blocked repeat is listed."""
+RECEIPT = "receipt"
 SWEEP_MIN = 256
 """Per-effect notes are not swept until there are more than this many."""
 
@@ -78,6 +92,19 @@ Plan = Replay | Publish | Settle | Refuse
 _NO_RESEND: tuple[int, str | None] = (0, None)
 
 
+class Settlement(NamedTuple):
+    """The outcome of an effect that a run has used: see `settlements.py`."""
+
+    how: str
+    """`RECEIPT`, "posted", "skipped" by a policy, or "dismissed"."""
+    value: bytes | None
+
+    @property
+    def resolution(self) -> str:
+        """As `Outbox.resolution`."""
+        return {RECEIPT: "", "dismissed": "skipped"}.get(self.how, self.how)
+
+
 class EffectLog(Protocol):
     """What a post or an effect needs of `Outbox`."""
 
@@ -90,6 +117,8 @@ class EffectLog(Protocol):
     def resolution(self, key: str) -> str: ...
 
     def may_repeat(self, run: Run, earlier: str, key: str, sink: str, body: bytes) -> bool: ...
+
+    def fence(self, run: Run, key: str, reply: Callable[[], None]) -> None: ...
 
     def leaving(self, run: Run, key: str) -> None: ...
 
@@ -154,6 +183,8 @@ class Outbox:
         elif effect is not None and effect.intent is not None and effect.intent.task != run.task:
             other = effect.intent.task  # key c of task a/b, and key b/c of task a
             reply(Refuse(KeyReused(f"effect {key!r} is one of task {other!r}: leave slashes out of the keys of posts")))
+        elif effect is not None and (used := used_settlement(self._ledger, effect)):
+            reply(Replay(used.value, recorded, is_confirmed=used.how == "posted", is_dismissed=used.how == "dismissed"))
         elif effect is not None and effect.receipt is not None:
             reply(Replay(effect.receipt.receipt, recorded))
         elif effect is not None and resolution == "skipped":
@@ -257,6 +288,15 @@ class Outbox:
 
     def _unknown_since(self, run: Run) -> float | None:
         return self._guards.of(run.spec.kind).unknown_since(run)
+
+    def fence(self, run: Run, key: str, reply: Callable[[], None]) -> None:
+        """Before a resend in doubt: reply once no late refusal of an earlier claim's request can close that doubt."""
+        effect = self._ledger.state.effects.get(key)
+        if effect is None or run.revoked or self.is_answered(key):
+            return reply()
+        if (count := fenced_round(effect, self._ledger.task(run.task), run.epoch)) > current_round(effect):
+            self._ledger.write(Doubt(key, self._ledger.stamp(), self._ledger.name, run.epoch, "open", count))
+        self._barrier.when_safe(run, reply)
 
     def leaving(self, run: Run, key: str) -> None:
         """The effect is past the gate: from here on its outcome is unknown until the sink answers."""
@@ -395,6 +435,8 @@ class Outbox:
     def resolution(self, key: str) -> str:
         """How an effect without a receipt was resolved so far, or ""."""
         effect = self._ledger.tasks.effect(key)
+        if effect is not None and (used := used_settlement(self._ledger, effect)):
+            return used.resolution
         return effect.doubt.settled if effect is not None and effect.receipt is None and effect.doubt else ""
 
     def may_repeat(self, run: Run, earlier: str, key: str, sink: str, body: bytes) -> bool:
@@ -428,10 +470,12 @@ class Outbox:
         known = effect.doubt
         if settled == "open" and known is not None and known.settled == "refused":
             again = 1  # the refusal covered only one side of a partition
-        count = (known.round if known is not None else 0) + again
+        count = current_round(effect)
+        if settled == "sending" or self._tried[key, run.epoch] > 0:
+            count = fenced_round(effect, self._ledger.task(run.task), run.epoch)
         me = self._membership.me.name
         stamp = self._ledger.stamp()
-        return self._ledger.write(Doubt(key, stamp, me, run.epoch, settled, count))
+        return self._ledger.write(Doubt(key, stamp, me, run.epoch, settled, count + again))
 
     def _release(self, clock: int, run: Run, plan: Publish | Settle, reply: Callable[[Plan], None]) -> None:
         """Reply with `plan` once our entries below `clock` are replicated."""
@@ -440,7 +484,27 @@ class Outbox:
 
 def round_of(key: str, effect: EffectState) -> str:
     """The subject of a note that holds only for the effect's current round."""
-    return f"{effect.doubt.round if effect.doubt is not None else 0} {key}"
+    return f"{current_round(effect)} {key}"
+
+
+def used_settlement(ledger: Ledger, effect: EffectState) -> Settlement | None:
+    """Return the outcome of an effect that a run has noted, if it still holds.
+
+    A receipt holds for good, and an answer for its round. An answer without a value may have made the task fail, so it
+    also ends with an operator's retry.
+    """
+    intent = effect.intent
+    if intent is None or intent.key not in ledger.state.disputes.disputed:
+        return None
+    reopen = ledger.task(intent.task).reopen
+    ending = note_fields(Note.SETTLED, f" {intent.key}", "")[0]
+    notes = [step for step in ledger.state.steps_of(intent.task) if step.name.endswith(ending)]
+    for note in sorted(notes, key=lambda step: (step.base_epoch, step.stamp, step.author), reverse=True):
+        how, count, key = read_note(note)[1].split(" ", 2)
+        is_retried = not note.result and reopen is not None and note.base_epoch <= reopen.epoch
+        if key == intent.key and (how == RECEIPT or (int(count) == current_round(effect) and not is_retried)):
+            return Settlement(how, note.result or None)
+    return None
 
 
 def note_on(ledger: Ledger, task: str, note: Note, subject: str) -> bytes | None:

@@ -6,6 +6,7 @@ replicated. After a takeover the new owner replays the handler, comes to that do
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import Counter
 from collections.abc import Iterable
@@ -22,6 +23,8 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce.tasks.executor import ERROR_CHARS_MAX, Executor
 from actonce_crdt import HISTORY_VERSION, Note, pack_value, read_note, stamp_wall_s, unpack_value
+
+log = logging.getLogger("actonce.handlers")
 
 FAILED_CALLS_MAX = 10
 POLL_S_MIN = 1.0
@@ -154,6 +157,11 @@ class Pauses:
         elif count < REPLAYS_MAX or is_cut_off:
             self.unload(run, count**2 * POLL_S_MIN)
             self.tasks[run.task].cancellations[key] += not is_cut_off
+        elif self._has_happened(key):
+            text = f"it has gone on after cancelling {key}, which has happened all the same"
+            if note_on(self._ledger, run.task, Note.DIFFERENCE, text) is None:
+                log.warning("task %s: %s", run.task, text)
+                self._steps.report(run, text)
 
     def _is_running(self, run: Run) -> bool:
         """False for a dry run too."""

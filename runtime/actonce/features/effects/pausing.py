@@ -30,14 +30,13 @@ from actonce.features.effects.function_sink import Failure
 from actonce.features.effects.outbox import Replay, Settle
 from actonce.features.effects.pauses import Ending
 from actonce.features.effects.restores import Restore
+from actonce.features.effects.timeouts import OUTLASTS_S
 from actonce.features.replay.branches import GRACE_S
 from actonce.features.steps.functions import inside
 from actonce.model.run import Run
 from actonce.tasks.executor import ERROR_CHARS_MAX
 from actonce_crdt import Json, stamp_wall_s
 
-OUTLASTS_S = 60.0
-"""How long a call without a timeout may go on after its caller was cancelled."""
 RESTORED = "the mesh was restored from a backup, and the task may have acted since that was made"
 
 _Result = TypeVar("_Result")
@@ -69,6 +68,8 @@ async def guard_action(
             raise
     finally:
         del run.open_actions[abandon]
+        if run.sent_actions:
+            run.sent_actions.discard(key())
     await _stop()
 
 
@@ -129,6 +130,9 @@ class PausingEffect(Effect):
             task.exception()  # a cancelled caller does not ask for it
         if not self._has_paused and (self._holds_replay or (self._is_calling and self.run.revoked)):
             self.services.tell(partial(self.services.pauses.resume, self.run.task))
+
+    def _planned(self) -> None:
+        self.run.sent_actions.add(self.key)
 
     def _without_receipt(self, plan: Replay) -> Json:
         if plan.is_dismissed:
@@ -260,15 +264,20 @@ class PausingEffect(Effect):
             progress.is_absent = False
             self.services.tell(partial(self.services.pauses.absent, self.run, self.key))
             return True
-        if self._overlaps:
-            return False
+        if not self._overlaps:
+            await self._wait_to_resend(doubt, left_s, is_running=is_running)
+        with self.deadline.for_others(self.services.gate, self.run):
+            await self.services.wait(partial(self.services.outbox.fence, self.run, self.key))
+        return False
+
+    async def _wait_to_resend(self, doubt: Settle, left_s: float, *, is_running: bool) -> None:
+        """Unload the handler, unless the service would recognize a resend now."""
         if dedupes_concurrent(self.sink):  # no refusal of a resend is trusted here, so a wait would gain nothing
             left_s = 0.0
         if is_running or not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
             await self._wait(math.inf)
         if left_s > 0 or self._failure:
             await self._wait(left_s)
-        return False
 
     async def _is_found(self, doubt: Settle) -> bool:
         self._is_calling = True

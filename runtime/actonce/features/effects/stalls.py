@@ -83,7 +83,7 @@ class Stalls:
             return  # another attempt under the same claim may send it
         del self._unsent[key]
         effect = self._ledger.view_of(runs[0].task).effects.get(key)
-        if not superseded or effect is None or effect.receipt is not None:
+        if not (superseded or runs[0].spec.pauses) or effect is None or effect.receipt is not None:
             return
         known = effect.doubt
         waits_for_operator = known is not None and (known.settled, known.round) == ("open", 0) and task.done is None

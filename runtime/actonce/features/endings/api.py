@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+import anyio
+
 from actonce.core.errors import NoSuchTask, PayloadInvalid
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import unpack_typed
+from actonce.core.world import nothing
 from actonce.features.cells import tasks as cells
 from actonce.features.cells.relay import for_handler
 from actonce.features.conversations.api import message_kind
 from actonce.features.conversations.failure_log import Failed
 from actonce.features.conversations.taking_api import BATCH_BYTES_MAX
+from actonce.features.endings.in_flight import InFlightActions
 from actonce.features.endings.past_effects import EffectList
 from actonce.features.endings.service import Endings
+from actonce.features.replay.recorded import moment_of
 from actonce.features.sources.services import SourceServices
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.entropy import recorded
@@ -25,11 +31,16 @@ from actonce.model.agent import Agent
 from actonce.model.failures import HOOK, Failure
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import check_run, child_key
+from actonce.tasks.commands import Reply
 from actonce.tasks.commits import Commits
-from actonce_crdt import unpack_value
+from actonce.tasks.executor import Executor
+from actonce_crdt import Note, pack_value, read_note, unpack_value
+
+log = logging.getLogger("actonce.handlers")
 
 FAILURES = "ctx.failures"
 """Begins the names of its steps."""
+POLL_S = 0.25
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +50,8 @@ class EndingServices(ThreadBridge):
     endings: Endings
     barrier: ReplicationBarrier
     commits: Commits
+    executor: Executor
+    in_flight: InFlightActions
 
 
 def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
@@ -46,14 +59,10 @@ def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner,
 
     def write(reply: Callable[[str], None]) -> None:
         check_run(steps.run)
-        answers: list[str] = []
-
-        def arrive(answer: str = "") -> None:
-            answers.append(answer)
-            if len(answers) == 2:  # the command's answer, and the end of its commit
-                reply(max(answers))
-
-        services.commits.commit(steps.run, partial(services.endings.cancel, task, arrive), arrive)
+        answers: list[Callable[[Reply], None]] = []
+        services.commits.commit(
+            steps.run, lambda: answers.append(services.endings.write_cancellation(task)), lambda: answers[0](reply)
+        )
 
     async def in_its_cell(sources: SourceServices) -> str:
         found = await cells.locate(sources, task)
@@ -65,7 +74,7 @@ def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner,
     async def attempt() -> str:
         await services.wait(partial(services.barrier.when_open, steps.run))
         if not sources.ledger.slots.cell:
-            with steps.deadline.for_others(steps.services.gate, steps.run):
+            with steps.deadline.waiting():
                 return await services.ask(write)
         with steps.deadline.waiting():
             if steps.run.spec.guard == "majority":  # another cell cannot take part in a proposal
@@ -95,6 +104,8 @@ def failures(
     conversation = steps.run.turn.conversation
 
     async def effects_of(task: str) -> list[Any]:
+        if steps.run.spec.pauses:
+            await _wait_for_actions(services, steps, task)
         return await services.ask(lambda reply: reply(services.endings.effects_of(task)))
 
     async def read(steps: StepRunner) -> Any:
@@ -118,8 +129,8 @@ def failures(
     return recorded(steps, FAILURES, key, read, restore)
 
 
-async def failure_of_hook(services: EndingServices, agent: Agent, steps: StepRunner) -> Failure:
-    """What the hook of this run is called with.
+async def failure_of_hook(services: EndingServices, agent: Agent, steps: StepRunner) -> Failure | None:
+    """What the hook of this run is called with. None if a retry has overtaken it, so that it must undo nothing.
 
     Raises:
         PayloadInvalid: the failed task has expired, as it may before a hook that failed itself is retried.
@@ -128,11 +139,66 @@ async def failure_of_hook(services: EndingServices, agent: Agent, steps: StepRun
     fields = unpack_value(run.payload)
     effects = EffectList(*fields.pop("effects", ()))
     failed = Failed(**fields)
+    if run.spec.pauses and steps.replay.history.is_empty and services.executor.running.get(run.task) is run:
+        if (final := await _final_effects(services, steps, failed.task, effects)) is None:
+            log.warning("hook %s is skipped, since its task was retried while an action was under way", run.task)
+            return None
+        effects = final
+    for note in sorted(run.steps, key=moment_of):
+        if read_note(note)[0] is Note.EFFECTS:
+            effects = EffectList(*unpack_value(note.result))
     messages = await _messages_of(services, steps, failed.task)
     if not messages:
         raise PayloadInvalid(f"the failed task {failed.task!r} is no longer known")
     kind = run.spec.kind.removeprefix(HOOK)
     return _failure(failed, messages, effects, agent, kind, kind if run.turn is None else message_kind(run))
+
+
+async def _final_effects(
+    services: EndingServices, steps: StepRunner, task: str, listed: EffectList
+) -> EffectList | None:
+    """Wait for the actions of a hook's task, and record their outcomes. None if a retry came before those."""
+    endings = services.endings
+    has_waited = await _wait_for_actions(services, steps, task)
+    in_doubt = [key for key, _, is_in_doubt, _, _ in listed.rows if is_in_doubt]
+
+    def read() -> EffectList | None:
+        if endings.is_retried(task, steps.run.task):
+            return None if has_waited or endings.has_unrefused(in_doubt) else listed
+        return EffectList(*endings.effects_of(task))
+
+    final: EffectList | None = await services.ask(lambda reply: reply(read()))
+    if final is not None and final != listed:
+        steps.replay.note(Note.EFFECTS, task, pack_value(list(final)))
+    return final
+
+
+async def _wait_for_actions(services: EndingServices, steps: StepRunner, task: str) -> bool:
+    """Wait, without a worker slot, until no action of a task or its stopped children can happen. True if any could."""
+    run = steps.run
+    began = services.world.now()
+    tasks = [task]
+
+    def may_act(reply: Callable[[bool], None]) -> None:
+        while tasks and not services.in_flight.may_act(tasks[-1], services.world.now() - began):
+            tasks.extend(services.in_flight.stopped_children(tasks.pop()))
+        reply(bool(tasks))
+
+    if not await services.ask(may_act):
+        return False
+    run.doing.add(activity := f"waits for the actions of {task}")
+    services.tell(partial(services.executor.park, run))
+    with steps.deadline.waiting():
+        try:
+            while await services.ask(may_act):  # noqa: ASYNC110
+                await anyio.sleep(POLL_S)
+        except BaseException:
+            services.tell(partial(services.executor.unpark, run, nothing))
+            raise
+        finally:
+            run.doing.discard(activity)
+        await services.wait(partial(services.executor.unpark, run))
+    return True
 
 
 async def _messages_of(services: EndingServices, steps: StepRunner, task: str) -> list[bytes]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from actonce.core.world import nothing
@@ -17,12 +17,12 @@ from actonce.model.agent import Agent
 from actonce.model.failures import HOOK, Cause
 from actonce.storage.ledger import Ledger
 from actonce.tasks.children import child_key
-from actonce.tasks.commands import TaskCommands
+from actonce.tasks.commands import Reply, TaskCommands
 from actonce.tasks.executor import Finished
 from actonce.tasks.inbox import Inbox, task_id
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import POLICY_VERSION
-from actonce_crdt import Done, TaskState, pack_value, unpack_value
+from actonce_crdt import Done, TaskState, is_skipped, pack_value, unpack_value
 
 _CAUSES: dict[str, Cause] = {"aside": "crash", "cancelled": "cancelled", "interrupted": "interrupted"}
 
@@ -51,6 +51,10 @@ class Endings:
         """As `TaskCommands.cancel`. A message that a turn has taken is cancelled by cancelling that turn."""
         self._commands.cancel(taker_of(self._ledger, task) or task, reply)
 
+    def write_cancellation(self, task: str) -> Callable[[Reply], None]:
+        """The same for `TaskCommands.write_cancellation`."""
+        return self._commands.write_cancellation(taker_of(self._ledger, task) or task)
+
     def _failure(self, done: Done, how: Finished) -> Failed | None:
         if done.ok or self._ledger.mesh_version < POLICY_VERSION or is_resend(done.key):
             return None
@@ -72,12 +76,11 @@ class Endings:
         conversation = state.turn.conversation if state.turn is not None else ""
         kind = HOOK + state.task.kind
         if kind in self._agent.tasks:
-            retry = state.reopen.epoch if state.reopen is not None else 0
             payload: dict[str, Any] = {"task": failed.task, "cause": failed.cause, "error": failed.error}
             if effects := self.effects_of(done.key):
                 payload["effects"] = effects
             terms = Terms(priority=state.task.priority, parent=done.key, conversation=conversation, goes_first=True)
-            self._inbox.add(task_id(kind, child_key(done.key, str(retry))), kind, pack_value(payload), terms)
+            self._inbox.add(_hook_of(state), kind, pack_value(payload), terms)
         if done.how == "cancelled" and state.task.kind not in self._agent.chats and self._ends_with_stop(state):
             self._commands.drop(done.key, nothing)
 
@@ -90,6 +93,15 @@ class Endings:
             if state.task.kind in self._agent.chats:
                 return True
         return False
+
+    def is_retried(self, task: str, hook: str) -> bool:
+        """Whether a task was retried after the failure that this hook is for."""
+        state = self._ledger.task(task)
+        return state.task is not None and _hook_of(state) != hook
+
+    def has_unrefused(self, keys: Iterable[str]) -> bool:
+        """Whether any of these effects was not closed by its function's error, or by a skip."""
+        return any(effect is not None and not is_skipped(effect) for effect in map(self._ledger.tasks.effect, keys))
 
     def effects_of(self, task: str) -> list[Any]:
         """The fields of the task's `EffectList`; none while a replica might be unable to read them."""
@@ -110,6 +122,13 @@ class Endings:
             return []
         steps = results_of(self._ledger, task)
         return [submission.payload, *(step.result for step in steps if holds_messages(step.name))]
+
+
+def _hook_of(state: TaskState) -> str:
+    """Return the id of the hook for a failure since the task's latest retry."""
+    assert state.task is not None
+    retry = state.reopen.epoch if state.reopen is not None else 0
+    return task_id(HOOK + state.task.kind, child_key(state.task.key, str(retry)))
 
 
 def holds_messages(label: str) -> bool:

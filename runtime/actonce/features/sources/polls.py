@@ -76,6 +76,7 @@ class Polls:
         controls: ActiveControls,
         admission: Admission,
         guards: Guards,
+        commands: TaskCommands,
     ) -> None:
         self._guards = guards
         self._admission = admission
@@ -87,7 +88,7 @@ class Polls:
         self._barrier = barrier
         self._executor = executor
         self._controls = controls
-        self._commands = TaskCommands(ledger, membership, inbox)
+        self._commands = commands
         self._suspended: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
         """Runs that wait for a control command to be lifted."""
         self._held: list[tuple[Run, Poll, Batch, Callable[[bool], None]]] = []

@@ -148,8 +148,8 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Ho
     backend = WorkerBackend(link, run, packs_digests=begin.packs_digests)
     context = Context(backend)
     inside.set("")
-    if is_hook(spec.kind):
-        payload = await backend.ask(Calls.failure_of_hook)
+    if is_hook(spec.kind) and (payload := await backend.ask(Calls.failure_of_hook)) is None:
+        return None
     set_current_context(context)
     handler = handler_of(run)
     if hooks:

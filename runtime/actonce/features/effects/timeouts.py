@@ -1,0 +1,61 @@
+"""Lets every replica know for how long a request may act. Only the caller of a function knows its options."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from actonce.core.sink import Sink
+from actonce.features.effects.outbox import note_on
+from actonce.features.steps.service import Steps
+from actonce.model.agent import Agent
+from actonce.model.failures import is_hook
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
+from actonce_crdt import HISTORY_VERSION, Intent, Note, pack_value, unpack_value
+
+OUTLASTS_S = 60.0
+"""How long a call without a timeout may go on after its caller was cancelled."""
+
+
+class Timeout(NamedTuple):
+    """The content of `Note.TIMEOUT`. The defaults need no note."""
+
+    quiet_s: float = OUTLASTS_S
+    """How long a request may act, or stay invisible to a lookup."""
+    is_resent: bool = False
+    """Requests may leave while its doubt is open."""
+
+
+NOT_AWAITED = Timeout(0.0)
+
+
+def timeout_of(sink: Sink, *, pauses: bool) -> Timeout:
+    """Return the timeout of a sink's requests. Nobody waits for an action that does not pause."""
+    if not pauses or getattr(sink, "never_pauses", False):
+        return NOT_AWAITED
+    quiet_s = (sink.publish_timeout_s or OUTLASTS_S) + getattr(sink, "lookup_lag_s", 0.0)
+    return Timeout(quiet_s, sink.dedupe_window_s > 0)
+
+
+class Timeouts:
+    """Used on the engine."""
+
+    def __init__(self, *, agent: Agent, ledger: Ledger) -> None:
+        self._agent = agent
+        self._ledger = ledger
+        self._has_hooks = any(map(is_hook, agent.tasks))
+
+    def record(self, steps: Steps, run: Run, key: str, timeout: Timeout) -> None:
+        """Note the timeout of a function before its intent, if a hook or a later turn may wait for it."""
+        is_needed = timeout != Timeout() and (self._has_hooks or run.conversation)
+        if is_needed and key not in self._ledger.state.effects and self._ledger.mesh_version >= HISTORY_VERSION:
+            steps.write_note(run, Note.TIMEOUT, key, pack_value(list(timeout)))
+
+    def of(self, intent: Intent, kind: str) -> Timeout:
+        """Return the timeout of a post or a function that a task of this kind has sent."""
+        spec = self._agent.tasks.get(kind)
+        if (sink := self._agent.sinks.get(intent.sink)) is not None:
+            return timeout_of(sink, pauses=spec is None or spec.on_doubt != "skip")
+        packed = note_on(self._ledger, intent.task, Note.TIMEOUT, intent.key)
+        fields: Any = unpack_value(packed) if packed else ()
+        return Timeout(*fields)
