@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple, TypedDict
 
 from actonce.core.cells import SLOT_BY_TEXT
@@ -18,6 +20,7 @@ from actonce.model.errands import ERRAND
 from actonce.model.reclaim import RECLAIM
 from actonce.model.sources import POLLER
 from actonce.storage.slots import slot_of_task
+from actonce.tasks.commands import Reply
 from actonce_crdt import TaskState
 
 NAMED_ONLY = ("cancelled", "late")
@@ -77,6 +80,8 @@ class BulkAction:
     dry_run: bool
     skip_continued: bool
     accept_differences: bool
+    _answers: dict[str, Callable[[Reply], None]] = field(default_factory=dict)
+    """For each task that was cancelled, what awaits its final state."""
 
     def apply(self, ref: Ref) -> BulkRow:
         """Check the task and write its command in one step. The caller waits until that is stored.
@@ -105,6 +110,20 @@ class BulkAction:
             return row | {"state": "refused", "reason": str(error)}
         return row
 
+    def when_decided(self, reply: Callable[[set[str]], None]) -> None:
+        """Reply with the tasks that have ended in another way before their cancellation reached them."""
+        states: dict[str, str] = {}
+
+        def answered(task: str, state: str) -> None:
+            states[task] = state
+            if len(states) == len(self._answers):
+                reply({one for one in states if states[one] != "cancelled"})
+
+        for task, answer in self._answers.items():
+            answer(partial(answered, task))
+        if not self._answers:
+            reply(set())
+
     def _is_applied(self, ref: Ref, state: TaskState) -> bool:
         if state.done is not None and state.done.stamp == ref.stamp:  # whatever the clock of an earlier retry showed
             return False
@@ -131,7 +150,7 @@ class BulkAction:
             if self.action == "retry":
                 self.commands.check_retry(task)
         elif self.action == "cancel":
-            self.commands.cancel(task, nothing)
+            self._answers[task] = self.commands.write_cancellation(task)
         elif self.action == "drop":
             self.commands.drop(task, nothing)
         elif self.accept_differences:

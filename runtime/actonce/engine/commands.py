@@ -129,6 +129,10 @@ class Commands:
         """Cancel a task. Replies as `Handle.cancel` returns."""
         self._engine.endings.cancel(task, reply)
 
+    def write_cancellation(self, task: str) -> Callable[[Callable[[str], None]], None]:
+        """Cancel a task, and return a function that awaits the reply of `cancel`."""
+        return self._engine.endings.write_cancellation(task)
+
     def signal(
         self,
         reply: Callable[[bool | ActonceError], None],

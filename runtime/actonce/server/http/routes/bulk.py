@@ -255,8 +255,9 @@ async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
             rows += map(bulk.apply, some)
             await anyio.lowlevel.checkpoint()
         await call.command(call.commands.when_stored)
+        outrun: set[str] = await call.command(bulk.when_decided)
     _check_served(call, refs)  # the last copy of a split may have missed the commands
-    return rows
+    return [row | {"state": "skipped", "reason": "changed"} if row["task"] in outrun else row for row in rows]
 
 
 def _check_served(call: Call, refs: Sequence[Ref]) -> None:
