@@ -14,11 +14,12 @@ from actonce_crdt import unpack_value
 class Voters(Lab):
     """Runs `handler(ctx, mesh)` as the task "job". The sink "out" keeps duplicates, and has no lookup."""
 
-    def __init__(self, handler, names="abc", settings=LAN, roster=(), guard="majority"):
+    def __init__(self, handler, names="abc", settings=LAN, roster=(), guard="majority", hook=None):
         self.posts = []
         self.runs = []
         """The replica of each run of the handler."""
         self._handler = handler
+        self._hook = hook
         self._guard = guard
         self._keys = map(str, count())
         super().__init__(self._agent, names, settings, roster=roster)
@@ -37,6 +38,8 @@ class Voters(Lab):
             self.runs.append(world.name)
             return await self._handler(ctx, self)
 
+        if self._hook is not None:
+            agent.on_failure("job")(self._hook)
         return agent
 
     async def open(self):
@@ -66,6 +69,15 @@ class Voters(Lab):
         told = self.ask(task, on)
         await self.sure(lambda: told, 15)
         return told[0]
+
+    async def cancel(self, task, on):
+        told = []
+        self.engine(on).endings.cancel(task, told.append)
+        await self.sure(lambda: told, 15)
+        return told[0]
+
+    def doubts(self, on):
+        return [doubt.key for doubt in self.engine(on).doubts.open()]
 
     async def rejoin(self):
         """End all cuts, and wait until the replicas have the same entries."""

@@ -6,6 +6,8 @@ from tests.simulation.search.plans import CUTS, Heal, Kind
 from tests.simulation.search.trials import Subject, new_among, search
 
 from actonce.engine.queries import Queries
+from actonce.features.effects.settlements import Settlements
+from actonce.features.endings.in_flight import InFlightActions
 
 TRIALS_MAX = 20
 
@@ -79,3 +81,14 @@ def test_a_minority_that_acknowledges_commands_is_caught(bug_patch):
     subject = Subject.draw(seed)
     trials = subject.trials_where(is_wanted, TRIALS_MAX)
     assert any(finding.kind == "minority's answer" for trial in trials for finding in subject.findings(trial))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "rule"), [("late receipt", (Settlements, "record")), ("early hook", (InFlightActions, "may_act"))]
+)
+def test_a_missing_rule_is_caught(name, rule, bug_patch):
+    bug_patch.setattr(*rule, lambda *_: None)
+    seed, is_wanted = HUNTS[name]
+    subject = Subject.draw(seed)
+    assert any(new_among(subject.findings(trial)) for trial in subject.trials_where(is_wanted, TRIALS_MAX))
