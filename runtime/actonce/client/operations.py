@@ -141,7 +141,8 @@ class TaskOperations:
 
         Returns "cancelled", or the state in which the task had already ended: "done", "failed", "aside"
         (quarantined), "cancelled", "late", "skipped", "dropped" or "interrupted". `result` then raises TaskFailed,
-        unless the task is done or skipped. A message that a turn has taken stands for that turn.
+        unless the task is done or skipped. A message that a turn has taken stands for that turn. Only without
+        `guard="majority"` can a task that is just ending still succeed after the answer "cancelled".
 
         Raises:
             NoSuchTask: this replica does not know the task.

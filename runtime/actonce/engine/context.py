@@ -434,6 +434,7 @@ class Context:
         Their writes to memory were discarded, so this is where their messages are. It returns the latest 20 within
         their retention, up to 16 MiB, and is recorded as `now` is. Turns of other kinds do not count. Check the
         `cause` before you act on one: unless a user has stopped it, it is a dead letter that an operator may retry.
+        It waits for their actions as a failure hook does.
 
         Raises:
             ConfigError: the task belongs to no conversation.

@@ -359,7 +359,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
 
         That is after its last attempt has failed or timed out, and after a cancellation, an interrupt or quarantine.
         The hook gets a `Failure`. It is a task of the kind `failure:KIND`, so it may post, and has no hook itself. For
-        a turn, it is the next turn of the conversation.
+        a turn, it is the next turn of the conversation. With `on_doubt="pause"`, it first waits for the task's
+        actions that are still under way.
 
         Args:
             kind: a kind, or the name of a schedule, that is already declared. The hook has its other options.
