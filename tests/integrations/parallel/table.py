@@ -40,10 +40,18 @@ OWN = {
         "send": TWO,
         "subgraphs": TWO,
         "tasks": TWO,
+        "tool_node": TWO,
         "without_threads": TWO,
     },
 }
-ALSO_STEADY = {"gather_after_lookups", "semaphore_after_lookups", "sub_agents", "gathering_tool", "retry_of_tools"}
+ALSO_STEADY = {
+    "gather_after_lookups",
+    "semaphore_after_lookups",
+    "sub_agents",
+    "gathering_tool",
+    "retry_of_tools",
+    "tool_node",
+}
 PLANS = ({"faults": ["fail", "rerun"], "sample": 14}, {"faults": ["crash", "cut", "offline"], "sample": 5})
 
 

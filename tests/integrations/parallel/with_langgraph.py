@@ -11,6 +11,7 @@ from langchain_core.messages import AIMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.func import task
 from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode, tools_condition
 from langgraph.types import Command, RetryPolicy, Send
 from tests.integrations.parallel.programs import TWO, delegating, joined
 from tests.integrations.parallel.services import latency, prompt, refund, request_id, think
@@ -90,6 +91,18 @@ def handoff():
 def without_threads():
     delegate = delegating(partial(ask, durable(define("clerk", pay))))
     return lambda: joined(map(delegate, TWO))
+
+
+def tool_node():
+    """Run both sub-agents in one node. `create_agent` gives each tool call its own."""
+
+    async def boss(state):
+        return {"messages": [await Model(tool="delegate").ainvoke(state["messages"])]}
+
+    tools = ToolNode([delegating(assistant("clerk", pay, is_inner=True))])
+    builder = StateGraph(MessagesState).add_node(boss).add_node(tools)
+    builder.add_edge(START, "boss").add_conditional_edges("boss", tools_condition).add_edge("tools", "boss")
+    return partial(on_new_threads(builder.compile()), "ann bob")
 
 
 def send():
