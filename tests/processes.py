@@ -123,13 +123,14 @@ class Replicas(contextlib.ExitStack):
         joining = [f"--join={address}" for address in self.addresses.values()] or ["--new"]
         self.run(["run", "bot.py:agent", "--name", name, "--listen", "127.0.0.1:0", *joining, *options], program)
 
-    def run(self, arguments, program=CURRENT):
+    def run(self, arguments, program=CURRENT, *, waits=True):
         name = arguments[arguments.index("--name") + 1]
         environment = program.environment(**self._variables)
         process = Process(self.folder, *arguments, "--json", command=program.command, environment=environment)
         self.processes[name] = self.enter_context(process)
         self.addresses[name] = process.event("listening")["address"]
-        self.until_started(name)
+        if waits:
+            self.until_started(name)
 
     def until_started(self, name):
         self.processes[name].event("settled")

@@ -4,8 +4,10 @@ replicas run.
 Try it, each command in a terminal of its own; `DIGEST_CRON="*/30 * * * * *"` makes a digest each half minute:
 
     actonce feed --port 7430
-    actonce run digest_agent.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run digest_agent.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run digest_agent.py:agent --name a --listen 127.0.0.1:7421
+    actonce run digest_agent.py:agent --name b --listen 127.0.0.1:7422
+    actonce run digest_agent.py:agent --name c --listen 127.0.0.1:7423
     actonce schedules --at 127.0.0.1:7422
 """
 

@@ -8,9 +8,10 @@ Try it with a copy of this file in a folder of its own, each of the long command
 
     echo '{"id": "first", "text": "Hello, feed.", "at": "'$(date -u +%FT%TZ)'"}' >> calendar.jsonl
     actonce feed --port 7430
-    actonce run feed_agent.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run feed_agent.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
-    actonce run feed_agent.py:agent --name c --listen 127.0.0.1:7423 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run feed_agent.py:agent --name a --listen 127.0.0.1:7421
+    actonce run feed_agent.py:agent --name b --listen 127.0.0.1:7422
+    actonce run feed_agent.py:agent --name c --listen 127.0.0.1:7423
 
 For an account at a Mastodon server, which refuses a repeated key for an hour, start each replica with FEED_TOKEN, an
 access token that may write statuses, and FEED_URL=https://mastodon.example/api/v1/statuses.

@@ -7,9 +7,10 @@ answer), and put it into the environment of each replica:
         "identifier": {"type": "m.id.user", "user": "bot"}, "password": "..."}'
     export MATRIX_HOMESERVER=https://matrix.example MATRIX_TOKEN=syt_...
 
-    actonce run matrix_agent.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run matrix_agent.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
-    actonce run matrix_agent.py:agent --name c --listen 127.0.0.1:7423 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run matrix_agent.py:agent --name a --listen 127.0.0.1:7421
+    actonce run matrix_agent.py:agent --name b --listen 127.0.0.1:7422
+    actonce run matrix_agent.py:agent --name c --listen 127.0.0.1:7423
 
 Then invite the bot to the room, write something, kill replicas. Homeservers limit how fast an account may write,
 Synapse by default to ten at once and then one each five seconds: the replicas share MATRIX_LIMIT in 50 seconds.

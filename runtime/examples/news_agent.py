@@ -4,8 +4,10 @@ It needs `pip install feedparser`. NEWS_URL, in the environment of each replica,
 terminal of its own:
 
     actonce feed --port 7430
-    actonce run news_agent.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run news_agent.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run news_agent.py:agent --name a --listen 127.0.0.1:7421
+    actonce run news_agent.py:agent --name b --listen 127.0.0.1:7422
+    actonce run news_agent.py:agent --name c --listen 127.0.0.1:7423
 """
 
 import hashlib

@@ -3,8 +3,10 @@
 The "model" is a stand-in for a slow, paid call. Each of the long commands in a terminal of its own:
 
     actonce feed --port 7430
-    actonce run stepwise_agent.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run stepwise_agent.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run stepwise_agent.py:agent --name a --listen 127.0.0.1:7421
+    actonce run stepwise_agent.py:agent --name b --listen 127.0.0.1:7422
+    actonce run stepwise_agent.py:agent --name c --listen 127.0.0.1:7423
     actonce submit report '{"topic": "herons"}' --at 127.0.0.1:7421
 """
 

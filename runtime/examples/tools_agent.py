@@ -8,8 +8,10 @@ this machine, each of the long commands in a terminal of its own:
 
     ollama pull llama3.2
     actonce feed --port 7430
-    actonce run tools_agent.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run tools_agent.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run tools_agent.py:agent --name a --listen 127.0.0.1:7421
+    actonce run tools_agent.py:agent --name b --listen 127.0.0.1:7422
+    actonce run tools_agent.py:agent --name c --listen 127.0.0.1:7423
     actonce submit ask '{"text": "Remind me in 2 minutes to feed the herons."}' --at 127.0.0.1:7421
 """
 

@@ -9,6 +9,7 @@ import shlex
 import signal
 import subprocess
 import sys
+from collections import defaultdict
 
 import httpx
 import pytest
@@ -17,6 +18,7 @@ from tests.processes import Replicas
 from tests.release.program import CURRENT
 
 from actonce import SyncClient
+from actonce.lab.processes import free_port
 
 pytestmark = pytest.mark.slow
 WAIT_S = 90
@@ -29,13 +31,13 @@ class Guide:
         self.programs = [block for language, block in found if language == "python"]
         self.commands = [line for language, block in found if language == "console" for line in commands(block)]
         self.replicas = replicas
-        self.addresses = {}
+        self.addresses = defaultdict(lambda: f"127.0.0.1:{free_port()}")
 
     def command(self, prefix):
         return shlex.split(next(line for line in self.commands if line.startswith(prefix)))
 
     def localized(self, text):
-        return re.sub(r"127\.0\.0\.1:74\d\d", lambda found: self.addresses.get(found[0], "127.0.0.1:0"), text)
+        return re.sub(r"127\.0\.0\.1:74\d\d", lambda found: self.addresses[found[0]], text)
 
     def save(self, name, program):
         file = self.replicas.folder / name
@@ -45,9 +47,10 @@ class Guide:
     def start_replicas(self):
         self.save("bot.py", self.programs[0])
         for line in self.commands:
-            if found := re.match(r"actonce run .*--name (\w+) --listen (\S+)", line):
-                self.replicas.run(shlex.split(self.localized(line))[1:])
-                self.addresses[found[2]] = self.replicas.addresses[found[1]]
+            if line.startswith("actonce run"):
+                self.replicas.run(shlex.split(self.localized(line))[1:], waits=False)
+        for name in self.replicas.processes:
+            self.replicas.until_started(name)
 
 
 @pytest.fixture

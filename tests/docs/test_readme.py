@@ -8,10 +8,12 @@ import os
 import re
 import runpy
 import shlex
+import shutil
 import signal
 import sys
 from collections import defaultdict
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -22,7 +24,8 @@ from tests.processes import WAIT_S, Process, Terminal
 
 from actonce import CallableSink, HttpSink
 from actonce.cli.main import commands as command_line
-from actonce.lab.processes import free_port
+from actonce.core.settings import LAN
+from actonce.lab.processes import ChildFailed, free_port
 
 ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.md"
@@ -32,6 +35,11 @@ TEXT = " ".join(README.read_text(encoding="utf-8").split())
 def block_with(text):
     (block,) = (block for _, block in blocks(README) if text in block)
     return block
+
+
+def on_ports(ports, text):
+    """Return the block with this text, with other ports in place of its own."""
+    return re.sub(r"\b74\d\d\b", lambda found: str(ports[found[0]]), block_with(text))
 
 
 def arguments(block):
@@ -74,11 +82,7 @@ def test_the_agent_passes_its_exploration(tmp_path):
 
 @pytest.mark.slow
 def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
-    ports = defaultdict(free_port)
-
-    def localized(text):
-        return re.sub(r"\b74\d\d\b", lambda found: str(ports[found[0]]), block_with(text))
-
+    localized = partial(on_ports, defaultdict(free_port))
     (tmp_path / "bot.py").write_text(localized("@agent.poll"))
     (tmp_path / "main.py").write_text(localized("Replica("))
     feed, *runs = arguments(localized("actonce feed"))
@@ -114,6 +118,49 @@ def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
             with Process(tmp_path, "main.py", command=[sys.executable]) as program:
                 assert program.ended()[:2] == (0, f"{expected[-1]}\n"), program.tail()
         assert answers() == expected
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("are_others_frozen", [False, True], ids=["at once", "alone"])
+def test_a_founder_that_has_lost_its_data_repeats_its_command_and_no_reply(tmp_path, are_others_frozen):
+    localized = partial(on_ports, defaultdict(free_port))
+    (tmp_path / "bot.py").write_text(localized("@agent.poll"))
+    feed, *runs = arguments(localized("actonce feed"))
+    (url, _, _), status = arguments(localized("curl"))
+
+    def answers():
+        return [post["body"]["text"] for post in http.get(url).json() if "from" not in post["body"]]
+
+    def ask_for(item):
+        http.post(url, json={"from": item, "text": item}).raise_for_status()
+        room.until("an answer", lambda: f"You need {item}" in answers(), WAIT_S)
+
+    def is_safe():
+        return "can lose any one replica" in CliRunner().invoke(command_line, status).output
+
+    items = ["milk", "tea", "jam", "rice", "salt"]
+    with httpx.Client(timeout=WAIT_S) as http, ExitStack() as stack:
+        room = stack.enter_context(Process(tmp_path, *feed))
+        room.line("http://")
+        founder, *others = (stack.enter_context(Process(tmp_path, *run, "--json")) for run in runs)
+        founder.until("three voters", is_safe, WAIT_S)
+        for item in items:
+            ask_for(item)
+        founder.kill()
+        shutil.rmtree(tmp_path / "actonce-data" / "a")
+        frozen = others if are_others_frozen else []
+        for replica in frozen:
+            replica.freeze()
+        founder = stack.enter_context(Process(tmp_path, *runs[0], "--json"))
+        if frozen:
+            with pytest.raises(ChildFailed):
+                room.until("a repeated reply", lambda: len(answers()) > len(items), LAN.start_alone_after_s + 10)
+        for replica in frozen:
+            replica.signal(signal.SIGCONT)
+        founder.until("its vote", is_safe, WAIT_S)
+        others[0].kill()
+        ask_for("oil")
+        assert answers() == [f"You need {item}" for item in (*items, "oil")]
 
 
 @pytest.mark.slow

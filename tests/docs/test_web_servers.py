@@ -60,8 +60,12 @@ class Site(Replicas):
     def local(self, text):
         return re.sub(r"742\d", lambda port: str(self.ports[port[0]]), text)
 
-    def run_replica(self, guide, name):
-        self.run([self.local(word) for word in command(guide, f"actonce run bot.py:agent --name {name}")[1:]])
+    def run_replicas(self, guide, names):
+        for name in names:
+            words = command(guide, f"actonce run bot.py:agent --name {name}")[1:]
+            self.run([self.local(word) for word in words], waits=False)
+        for name in names:
+            self.until_started(name)
 
     def serve(self, line):
         port = free_port()
@@ -108,12 +112,11 @@ def test_several_workers_and_an_overlapping_deploy_do_everything_once(tmp_path, 
     require(framework)
     require(line.split()[0])
     with Site(tmp_path, guide, f"from {framework}") as site:
-        for name in "abc":
-            site.run_replica("client", name)
+        site.run_replicas("client", "abc")
         old = site.serve(line)
         assert say(old, "before") == "You said: before"
 
-        site.run_replica("embedding", "d")
+        site.run_replicas("embedding", "d")
         new = site.serve(line)
         assert {say(server, "during") for server in (old, new) * 3} == {"You said: during"}
         await_occurrences(new, notes)

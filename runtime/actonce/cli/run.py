@@ -154,9 +154,10 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     Example on one host, each in a terminal of its own (or use `actonce dev`):
 
     \b
-    actonce run bot:agent --name a --new
-    actonce run bot:agent --name b --listen 127.0.0.1:7421 --join 127.0.0.1:7420
-    actonce run bot:agent --name c --listen 127.0.0.1:7422 --join 127.0.0.1:7420""",
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7420,127.0.0.1:7421,127.0.0.1:7422
+    actonce run bot:agent --name a --listen 127.0.0.1:7420
+    actonce run bot:agent --name b --listen 127.0.0.1:7421
+    actonce run bot:agent --name c --listen 127.0.0.1:7422""",
 )
 @click.argument("target", metavar="MODULE:AGENT|FILE.py:AGENT", envvar="ACTONCE_AGENT")
 @env_file_option

@@ -3,9 +3,10 @@
     actonce install telegram slack discord
     export TELEGRAM_TOKEN=123456:ABC... SLACK_BOT_TOKEN=xoxb-... SLACK_APP_TOKEN=xapp-... DISCORD_TOKEN=...
 
-    actonce run assistant.py:agent --name a --listen 127.0.0.1:7421 --new
-    actonce run assistant.py:agent --name b --listen 127.0.0.1:7422 --join 127.0.0.1:7421
-    actonce run assistant.py:agent --name c --listen 127.0.0.1:7423 --join 127.0.0.1:7421
+    export ACTONCE_BOOTSTRAP_EXPECT=3 ACTONCE_JOIN=127.0.0.1:7421,127.0.0.1:7422,127.0.0.1:7423    # in each terminal
+    actonce run assistant.py:agent --name a --listen 127.0.0.1:7421
+    actonce run assistant.py:agent --name b --listen 127.0.0.1:7422
+    actonce run assistant.py:agent --name c --listen 127.0.0.1:7423
 
 Write to the bot, and kill replicas. It remembers each chat, and answers every message once and in order. Send it
 a file, or say /forget. ALLOW, a list of ids with commas, limits who may use a bot that is on one service.
