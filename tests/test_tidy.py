@@ -109,6 +109,7 @@ BLACK_BOX = (
     "tests/release/rig.py",
     "tests/release/record.py",
     "tests/release/programs/runner.py",
+    "tests/release/test_settled.py",
 )
 
 # Agents that must stay as they were when a release stored their data.
