@@ -117,10 +117,6 @@ def test_an_order_is_refunded_once(make_handler, sample):
     assert explore(agent, scenario, sample=sample).takeovers
 
 
-@pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="(?s)in the trial.*AssertionError: paid twice"),
-    reason="the LangGraph adapter numbers a node's effects in the order in which they arrive",
-)
 def test_a_node_that_gathers_payments_pays_each_once():
     graphs = require("langgraph.graph")
     from actonce.integrations.langgraph import durable, effect

@@ -51,6 +51,8 @@ class Backend(Protocol):
 
     def is_on_loop(self) -> bool: ...
 
+    def loop_time(self) -> float: ...
+
     def from_thread(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         """Run `function()` on the handler loop, and block until it ends."""
 
@@ -123,6 +125,9 @@ class LocalBackend:
 
     def is_on_loop(self) -> bool:
         return is_on_loop(self.calls.services.world.runner.loop)
+
+    def loop_time(self) -> float:
+        return self.calls.steps.replay.now()
 
     def from_thread(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         return run_from_thread(self.calls.services.world.runner.from_thread, function)

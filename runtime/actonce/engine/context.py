@@ -38,6 +38,7 @@ from actonce.features.steps.diagnostics import Began, Observation
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import differing, may_be_skipped, run_from_thread
 from actonce.features.steps.inputs import capture
+from actonce.features.steps.numbering import Numbering
 from actonce.features.steps.options import Step, check_step_name, keyed_name
 from actonce.features.steps.run_state import RunState
 from actonce.features.steps.substeps import note_action, perform_substep
@@ -274,6 +275,25 @@ class Context:
             bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label), pauses=self._pauses
         )
 
+    @cached_property
+    def _numbering(self) -> Numbering:
+        """The adapters number their calls with it."""
+        backend = self._backend
+        made = Numbering(
+            backend.call(Calls.past),
+            self._run.spec,
+            is_main_flow=backend.is_main_flow,
+            now=backend.loop_time,
+            pause=lambda pause_s: backend.ask(Calls.await_branches, pause_s),
+            stop=lambda why: backend.call(Calls.diverge, why),
+        )
+        first: Numbering = vars(self).setdefault("_numbering", made)  # several threads may get here at once
+        return first
+
+    def _skip_work(self, work: list[str]) -> None:
+        """Account for the actions inside these nodes, calls or runs, which an adapter does not run again."""
+        self._backend.notify(Calls.skip_work, work)
+
     async def _block(self, step: Step, fn: Callable[[], Awaitable[Any]]) -> tuple[Any, bool]:
         """Run `fn` as a block, unless it has finished before. Return its result, and whether its trace has writes."""
         result = trace = None
@@ -295,7 +315,12 @@ class Context:
 
     @property
     def _acted_before_retry(self) -> bool:
-        """Whether the task had begun an action before an operator last retried it."""
+        """Whether the task had begun an action before an operator last retried it.
+
+        In a lenient agent, only those effects of a graph count that no `Debt` protects.
+        """
+        if not self._is_exact:
+            return self._backend.call(Calls.has_unmarked_graph_effect)
         return any(one.intent and one.intent.epoch <= self._run.reopened_epoch for one in self._run.effects)
 
     def _is_turn(self, *, of_chat: bool) -> bool:
@@ -778,6 +803,10 @@ class SyncContext:
     @property
     def _repeat_guard(self) -> RepeatGuard:
         return self._context._repeat_guard
+
+    @property
+    def _numbering(self) -> Numbering:
+        return self._context._numbering
 
     def _is_turn(self, *, of_chat: bool) -> bool:
         return self._context._is_turn(of_chat=of_chat)

@@ -30,7 +30,7 @@ from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.quotas.pool import Pool
 from actonce.features.replay.operations import Operation
-from actonce.features.replay.recorded import GATHER
+from actonce.features.replay.recorded import BEGINNING, GATHER
 from actonce.features.replay.records import CHILD, POST, WAIT
 from actonce.features.schedules.api import ScheduleCalls
 from actonce.features.schedules.definitions import Arguments
@@ -40,6 +40,7 @@ from actonce.features.steps.blocks import Block, unpack_trace, unpack_write
 from actonce.features.steps.diagnostics import Began, Ended
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import skippable
+from actonce.features.steps.numbering import Past
 from actonce.features.steps.options import Step, check_step_name
 from actonce.features.steps.timeouts import has_timed_out
 from actonce.features.streams.api import Emitter
@@ -144,6 +145,23 @@ class Calls:
     def observe(self, call: object, event: Began | Ended) -> None:
         if self.steps.call_log is not None:
             self.steps.call_log.report(call, event)
+
+    def past(self) -> Past:
+        replay = self.steps.replay
+        debts = replay.debts
+        return Past(list(debts.slots()), debts.unnumbered(), not replay.history.is_empty, debts.cleared > BEGINNING)
+
+    async def await_branches(self, pause_s: float) -> None:
+        await self.steps.replay.pause(pause_s)
+
+    def diverge(self, why: str) -> None:
+        self.steps.replay.stop(why)
+
+    def skip_work(self, work: list[str]) -> None:
+        self.steps.replay.debts.skipped.update(work)
+
+    def has_unmarked_graph_effect(self) -> bool:
+        return self.steps.replay.debts.has_unmarked_graph_effect()
 
     def skippable(self) -> None:
         self.steps.replay.may_skip_steps = True

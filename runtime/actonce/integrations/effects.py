@@ -15,7 +15,7 @@ from typing import Any, Literal, TypeVar, Union, get_type_hints, overload
 import anyio.from_thread
 import anyio.lowlevel
 
-from actonce import ConfigError, Context, Duration, Effect, SyncContext, current_context
+from actonce import ConfigError, Context, Duration, Effect, Step, SyncContext, current_context
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.lost_answers import doubting, framework_refusals, is_pausing
 from actonce.integrations.past_calls import note_effect
@@ -41,26 +41,33 @@ _RUN_CONTEXTS = {
 @dataclass(slots=True)
 class _ToolCall:
     key: str
+    its_try: Any
+    debt: Any
     counts: Counter[str] = field(default_factory=Counter)
 
     def next_key(self, name: str) -> str:
         """A tool may call a marked helper several times."""
         self.counts[name] += 1
-        return self.key if self.counts[name] == 1 else f"{self.key}#{self.counts[name]}"
+        return self.key_of(self.counts[name])
+
+    def key_of(self, number: int) -> str:
+        return self.key if number == 1 else f"{self.key}#{number}"
 
 
 _tool_call: ContextVar[_ToolCall | None] = ContextVar("actonce_tool_call", default=None)
 
 
 @contextmanager
-def tool_call(key: str) -> Iterator[None]:
+def tool_call(key: str, debt: Any = None) -> Iterator[None]:
     """For adapters: the block in which one call of a tool runs.
 
     Args:
         key: equal in every replay of this call, and different from that of any other call in the task. Some models
             reuse the ids of their tool calls, so include the position of the model's response.
+        debt: the mark of its agent run.
     """
-    token = _tool_call.set(_ToolCall(key))
+    context = current_context()
+    token = _tool_call.set(_ToolCall(key, context and context._numbering.begin(runs_here=True), debt))
     try:
         with guarding_tool():
             yield
@@ -86,6 +93,8 @@ class EffectCall:
     function: Callable[..., Any]
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
+    claim: Callable[..., Any] | None
+    """Begins to number it at a place, in an agent that numbers calls by their input."""
 
 
 Performer = Callable[[EffectCall, Context], Awaitable[Any]]
@@ -111,6 +120,28 @@ def options_of_call(declared: Effect, *, key: str | None = None, returns: Any = 
     options.returns = returns
     options.refusals = (*declared.refusals, *framework_refusals(atomic=declared.atomic))
     note_effect(options)
+    return options
+
+
+def _claim_in_tool(context: Context | SyncContext, effect: EffectCall) -> Any:
+    """Begin to number a marked call among those of its tool call. Return None where the order alone counts."""
+    call = _tool_call.get()
+    if call is None or effect.claim is None:
+        return None
+    name = effect.options.name
+
+    def is_unnumbered(number: int) -> bool:
+        return context._label_of(Step(name, key=call.key_of(number))) in context._numbering.past.unnumbered
+
+    return effect.claim(f"{name}:{call.key}", within=call.its_try, is_unnumbered=is_unnumbered)
+
+
+def _options_of_claim(declared: Effect, claim: Any, returns: Any) -> Effect:
+    call = _tool_call.get()
+    if call is None or claim is None:
+        return options_of_call(declared, returns=returns)
+    options = options_of_call(declared, key=call.key_of(claim.slot.number), returns=returns)
+    options._debt = (call.debt or claim.numbering.debt())._replace(slots=(claim.slot,))
     return options
 
 
@@ -246,9 +277,12 @@ class _Marked:
         if context is None:
             return self.function(*args, **kwargs)
         function, returns = self._prepare(context)
+        described = self._describe(context, function, args, kwargs)
         if performer := _performer.get():
-            return run_blocking(functools.partial(performer, self._describe(function, args, kwargs)))
-        options = options_of_call(self.options, returns=returns)
+            return run_blocking(functools.partial(performer, described))
+        if (claim := _claim_in_tool(context, described)) and not claim.decide():
+            run_blocking(lambda _: claim.wait())
+        options = _options_of_claim(self.options, claim, returns)
         with context._repeat_guard.effect(options):
             if isinstance(context, SyncContext):
                 return _result(options, make_effect(context, options, function, args, kwargs))
@@ -261,9 +295,12 @@ class _Marked:
         function, returns = self._prepare(context)
         if not isinstance(context, Context):
             function = _bound_to_this_loop(function)
+        described = self._describe(context, function, args, kwargs)
         if performer := _performer.get():
-            return await run_async(functools.partial(performer, self._describe(function, args, kwargs)))
-        options = options_of_call(self.options, returns=returns)
+            return await run_async(functools.partial(performer, described))
+        if (claim := _claim_in_tool(context, described)) and not claim.decide():
+            await run_async(lambda _: claim.wait())
+        options = _options_of_claim(self.options, claim, returns)
         with context._repeat_guard.effect(options):
             return _result(options, await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs)))
 
@@ -275,8 +312,20 @@ class _Marked:
             return function, Union[returns, Any]  # noqa: UP007
         return doubting(self.function, context, self.options), None
 
-    def _describe(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> EffectCall:
-        return EffectCall(options=self.options, function=function, args=args, kwargs=kwargs)
+    def _describe(
+        self,
+        context: Context | SyncContext,
+        function: Callable[..., Any],
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+    ) -> EffectCall:
+        numbering = context._numbering
+        claim = None
+        if numbering.is_active:
+            given = {name: one for name, one in (*enumerate(args), *kwargs.items()) if not _is_run_context(one)}
+            name = self.options.name
+            claim = functools.partial(numbering.claim_effect, name, self.function, given, caller=numbering.caller())
+        return EffectCall(options=self.options, function=function, args=args, kwargs=kwargs, claim=claim)
 
 
 def _result(options: Effect, receipt: Any) -> Any:

@@ -53,12 +53,14 @@ class Twins:
         """Whether any attempt has numbered a run with this name."""
         return await context.has_step(Step("parallel run", key=f"{name}-1"))
 
-    async def name(self, context: Context, *, name: str, traits: list[str]) -> str:
+    async def name(self, context: Context, *, name: str, traits: list[str], debt: Any = None) -> str:
         """`name` with a number that this run keeps in every replay. Call it on the handler's event loop."""
         numbers = self._numbers[name]
 
         def next_step() -> Step:
-            return Step("parallel run", key=f"{name}-{numbers.count + 1}")
+            step = Step("parallel run", key=f"{name}-{numbers.count + 1}")
+            step._debt = debt
+            return step
 
         async with numbers.lock:
             while await context.has_step(next_step()):

@@ -51,6 +51,7 @@ class Effect:
     """
 
     __slots__ = (
+        "_debt",
         "atomic",
         "dedupe_concurrent",
         "dedupe_window_s",
@@ -112,6 +113,7 @@ class Effect:
         self.lookup_lag_s = parse_duration_s(lookup_lag, allow_zero=True) if lookup_lag else 0.0
         self.short_key = short_key
         self.atomic = atomic
+        self._debt: Any = None
 
     def __repr__(self) -> str:
         return f"Effect({self.name!r})" if self.key is None else f"Effect({self.name!r}, key={self.key!r})"

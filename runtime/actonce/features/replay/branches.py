@@ -94,5 +94,12 @@ class Branches:
         return due_s
 
 
+def siblings_of(task: asyncio.Task[Any] | None) -> set[asyncio.Task[Any]]:
+    """Return the other unfinished tasks that run the same function."""
+    if task is None:
+        return set()
+    return {other for other in asyncio.all_tasks(task.get_loop()) - {task} if _code_of(other) is _code_of(task)}
+
+
 def _code_of(task: asyncio.Task[Any]) -> object:
     return getattr(task.get_coro(), "cr_code", None)

@@ -19,13 +19,13 @@ CHANGED_KEY = (
 )
 
 
-def omissions(history: History, matcher: Matcher, scope: str) -> Iterator[Record]:
+def omissions(history: History, matcher: Matcher, scope: str, skipped: set[str]) -> Iterator[Record]:
     """Yield the actions that the step with this label has returned without; for "", the handler."""
     made_again = matcher.ids_in(scope)
     for record in list(matcher.unused):
         if record.group.scope != scope or record.id in made_again or not record.has_acted:
             continue
-        if _is_accounted_for(record, matcher):
+        if _is_accounted_for(record, matcher, skipped):
             continue
         if record.group.type in ACTIONS:
             yield record
@@ -34,10 +34,12 @@ def omissions(history: History, matcher: Matcher, scope: str) -> Iterator[Record
             yield from (one for one in within if one.group.type in ACTIONS and not matcher.has_used_input_of(one))
 
 
-def _is_accounted_for(record: Record, matcher: Matcher) -> bool:
+def _is_accounted_for(record: Record, matcher: Matcher, skipped: set[str]) -> bool:
     """Whether a framework resumes behind the record, or it is a heartbeat's round for which a replay has no time."""
+    if record.debt is not None and record.debt.within:
+        return not skipped.isdisjoint((record.debt.run, *record.debt.within))
     is_heartbeat = matcher.is_spare(record) and (record.follows_pause or matcher.has_used_input_of(record))
-    return record.is_skippable or is_heartbeat
+    return record.is_skippable or (is_heartbeat and record.debt is None)
 
 
 def describe_omission(record: Record, history: History, matcher: Matcher) -> str:

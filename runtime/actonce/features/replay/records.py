@@ -51,6 +51,33 @@ class Position(NamedTuple):
     """How many others follow that one and run beside it, as the arguments of one `asyncio.gather` do."""
 
 
+class Slot(NamedTuple):
+    """The number that an adapter has given a call. See `features/steps/numbering.py`."""
+
+    place: str
+    """Names the calls that are numbered together."""
+    number: int
+    digests: tuple[bytes, ...]
+    """Of its input. Each leaves out more than the one before."""
+    branch: str
+    delay_ms: int
+    """How long its handler, node or tool took to come to it."""
+
+
+class Debt(NamedTuple):
+    """Marks a call whose key an adapter has made up. See `debts.py`."""
+
+    run: str = ""
+    """The label of the first step of its agent run, if a rerun could give that run another name."""
+    starter: str = MAIN
+    """The branch that has started that run."""
+    within: tuple[str, ...] = ()
+    """The work around it that the adapter skips once it has finished."""
+    slots: tuple[Slot, ...] = ()
+    siblings: tuple[str, ...] = ()
+    """The branches that ran the same function as `starter`. They are not stored."""
+
+
 class Pin(IntEnum):
     """What may still match a record that was once mistaken."""
 
@@ -103,6 +130,7 @@ class Record:
     """As `words`, of the surroundings."""
     item: bytes = b""
     """The digest of the variables of the `for` loops around it; empty for none. It counts only after an edit."""
+    debt: Debt | None = None
 
     # Not stored: `History` derives these.
     began: Moment = NOW
@@ -138,15 +166,20 @@ class Record:
 
     def pack(self) -> bytes:
         """The content of its note."""
-        shown = [self.shown] if self.shown else []
-        packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self), *shown])
+        optional: list[object] = [self.shown] if self.shown else []
+        if self.debt is not None:
+            optional = [self.shown, self.debt[:-1]]
+        packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self), *optional])
         return packed
 
     @classmethod
     def unpack(cls, subject: str, packed: bytes, moment: Moment) -> Record:
         """The inverse of `pack`."""
-        group, position, *values = msgpack.unpackb(packed)
-        fields = dict(zip((*_STORED, "shown"), values, strict=False))
+        group, position, *values = msgpack.unpackb(packed, use_list=False)
+        fields = dict(zip((*_STORED, "shown", "debt"), values, strict=False))
+        if "debt" in fields:
+            run, starter, within, slots, *_ = fields["debt"]
+            fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))
         fields.setdefault("version", fields.get("verbatim_version", b""))
         return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
 
@@ -173,7 +206,7 @@ _STORED = (
     "event",
     "is_packed",
 )
-"""In the order of the stored format, which may only be extended. `shown` follows them unless it is empty."""
+"""In the order of the stored format, which may only be extended. `shown` and `debt` follow unless they are empty."""
 _stored_values = attrgetter(*_STORED)
 
 

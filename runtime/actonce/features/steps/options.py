@@ -32,7 +32,7 @@ class Step:
         ConfigError: an option is invalid.
     """
 
-    __slots__ = ("backoff_s", "key", "name", "retries", "retry_on", "returns", "timeout_s")
+    __slots__ = ("_debt", "backoff_s", "key", "name", "retries", "retry_on", "returns", "timeout_s")
 
     def __init__(
         self,
@@ -57,6 +57,7 @@ class Step:
         self.backoff_s = parse_duration_s(backoff)
         self.retry_on = retry_on
         self.returns = returns
+        self._debt: Any = None
 
     def __repr__(self) -> str:
         return f"Step({self.name!r})" if self.key is None else f"Step({self.name!r}, key={self.key!r})"

@@ -12,7 +12,7 @@ from langchain_core.outputs import ChatGeneration, LLMResult
 from langchain_core.runnables import RunnableConfig
 from langgraph.types import Command
 
-from actonce.integrations.langgraph.calls import enclosing_work, tasks_in
+from actonce.integrations.langgraph.calls import enclosing_work, retry_tool, tasks_in
 from actonce.integrations.langgraph.journal import SEALED
 from actonce.integrations.langgraph.resuming import UNTRACKED
 from actonce.integrations.langgraph.run import Run
@@ -59,6 +59,8 @@ class TaskWatcher(BaseCallbackHandler):
         with run.session.lock:
             if run.mutations.is_running(task):
                 return
+            run.starts[task] = run.numbering.begin(is_retry=task in run.starts or run.has_slots)
+            run.running.add(task)
             run.task_names[task] = name
             self._tasks[run_id] = (outer, task)
             enclosing = (*enclosing_work(), *tasks_in(outer))
@@ -76,6 +78,7 @@ class TaskWatcher(BaseCallbackHandler):
                     self._run.context._repeat_guard._bar_label(label)
             with self._run.session.lock:
                 self._run.mutations.end(task)
+                self._run.running.discard(task)
             for key, value in _updates_in(outputs):
                 if key in self._untracked:
                     with suppress(TypeError):
@@ -84,6 +87,11 @@ class TaskWatcher(BaseCallbackHandler):
     def on_chain_error(self, error: BaseException, *, run_id: UUID, **options: Any) -> None:
         """Also for an interrupt."""
         self.on_chain_end(None, run_id=run_id)
+
+    def on_tool_error(self, error: BaseException, *, tool_call_id: str | None = None, **options: Any) -> None:
+        """A middleware may call the tool again."""
+        if tool_call_id is not None:
+            retry_tool(self._run)
 
 
 def restore_usage(run: Run, config: RunnableConfig) -> list[BaseCallbackHandler]:

@@ -23,15 +23,20 @@ from langchain_core.runnables.config import var_child_runnable_config
 from langgraph.checkpoint.serde.types import RESUME
 from langgraph.types import interrupt
 
-from actonce import EffectInDoubt
-from actonce.integrations.langgraph.journal import left
+from actonce import EffectFailed, EffectInDoubt, Step
+from actonce.integrations.langgraph.journal import SEALED, left
 from actonce.integrations.langgraph.records import Call, StorePut
-from actonce.integrations.langgraph.run import Run, current_run, graphs_in
+from actonce.integrations.langgraph.run import Run, acted_key, current_run, graphs_in
 from actonce.integrations.langgraph.values import digest
 
 SCRATCHPAD = "__pregel_scratchpad"
 RUNTIME = "__pregel_runtime"
 SEND = "__pregel_send"
+TRY = "__pregel_actonce_try"
+"""Holds the try of the enclosing tool with the namespace of its node, or that of a subgraph."""
+GRAPHS = "__pregel_actonce_graphs"
+"""Holds the names of the enclosing subgraphs."""
+_TOOL_CURE = "make the ToolNode a node of its own, or ask the model in a @task"
 _COUNTERS = ("interrupt_counter", "subgraph_counter", "call_counter")
 REPEATED = ("the question of a finished call",)
 """A skipped call passes this to `interrupt`, and takes its answers unchecked."""
@@ -56,6 +61,20 @@ def enclosing_tool() -> Any:
     """Return the tool of a `ToolNode` if its call is the innermost that runs here, or else None."""
     calls = _enclosing_calls.get()
     return calls[-1].tool if calls else None
+
+
+def retry_tool(run: Run) -> None:
+    """Begin the next try of the tool that has failed here. What the failed one has left running keeps its own."""
+    for call in _enclosing_calls.get()[-1:]:
+        if call.tool_config is not call.config:
+            options = call.tool_config["configurable"]
+            namespace, failed_try = options[TRY]
+            options[TRY] = namespace, run.numbering.begin(is_retry=True).fresh(failed_try.failed)
+
+
+async def admit_tools() -> list[Any]:
+    """Wait until the enclosing tool calls may act, and return their slots. See `NodeCall.may_vary`."""
+    return [await call.first_action.wait() for call in _enclosing_calls.get() if call.first_action is not None]
 
 
 def put_in_store(run: Run, put: StorePut) -> None:
@@ -87,20 +106,23 @@ class _Sender:
 
 
 class NodeCall:
-    """One tool call or effect, in the node that has this config."""
+    """One tool call or effect, in the node that has this config. An effect may bring the `claim` to its number."""
 
-    def __init__(self, run: Run, config: RunnableConfig, name: str, tool: Any = None) -> None:
+    def __init__(self, run: Run, config: RunnableConfig, name: str, tool: Any = None, claim: Any = None) -> None:
         self.tool = tool
+        self._claim = claim
+        self.first_action: Any = None
+        """See `may_vary`."""
         self._run = run
         self._uses = Counter[str]()
         self._checkpoints: dict[str, str] = config["configurable"]["checkpoint_map"]
         with run.session.lock:
             unstored = unstored_graph(run, config)
             self._task = unstored or config["configurable"]["checkpoint_ns"]
-            task, enclosing = _enclosing.get()
-            place = f"{enclosing if task == self._task else self._task} {name}"
-            number = number_call(run, None if unstored else config, place)
-            self.key = digest(f"{place} {number}".encode(errors="replace")).hex()
+            place = _place(self._task, name)
+            number = claim.slot.number if claim else number_call(run, None if unstored else config, place)
+            self.key = _key(place, number)
+            self._slot = claim and claim.slot._replace(place=_key(place, 0))
             self._record = run.thread.calls.get(self.key)
             options = config["configurable"]
             if not isinstance(options[SEND], _Sender):  # the node may pass its own config to an effect
@@ -109,7 +131,10 @@ class NodeCall:
         self.writes: list[tuple[str, Any]] = []
         self.puts: list[StorePut] = []
         self._original = config
-        self.config = self._counting(config)
+        self.config = self.tool_config = self._counting(config)
+        if tool is not None and run.numbering.is_active:
+            self.config["configurable"][TRY] = self._task, run.numbering.begin(is_retry=run.has_slots)
+            self.tool_config = {**self.config, "configurable": self.config["configurable"].copy()}
 
     @property
     def is_finished(self) -> bool:
@@ -127,9 +152,22 @@ class NodeCall:
     def can_be_skipped(self) -> bool:
         return not self._uses["subgraph_counter"] and not self._uses["call_counter"]
 
+    def may_vary(self) -> None:
+        """Mark a tool call whose id may come from a model that its own node asks, and so differ in a rerun.
+
+        Its effects would get new keys. So it acts only once the node's calls that have acted are back.
+        """
+        run = self._run
+        if run.numbering.is_active:
+            place, digests = run.place(f"{self._task} tools"), (bytes.fromhex(self.key)[:8],)
+            options = {"kind": "effect", "within": try_of(run, self._original), "cure": _TOOL_CURE}
+            self.first_action = run.numbering.claim("tool call", place, digests, **options)
+            self.first_action.take_equal()
+
     def recorded_result(self) -> Any:
         assert self._record is not None
         assert self._record.result is not None
+        self._run.skip([self.key])
         self.repeat_interrupts(self._record.answers)
         with self._run.session.lock:
             self._run.mutations.skip({self.key})
@@ -172,6 +210,7 @@ class NodeCall:
                 result=run.session.values.add(result, run.serde),
                 answers=answers,
                 writes=run.session.values.add(tuple(self.writes), run.serde) if self.writes else None,
+                slot=self._slot,
             )
             run.add(record, until=(self.key,))
             run.mutations.finish(self.key, self._checkpoints.values())
@@ -183,6 +222,29 @@ class NodeCall:
         root = self._checkpoints[""]
         record = Call(thread=run.thread.id, checkpoint=root, key=self.key, result=None, pauses=self.pauses + 1)
         run.add(record, until=(left(root),))
+
+    @contextmanager
+    def acting(self) -> Iterator[None]:
+        """The block of a numbered effect. It tells a retry which of the subgraphs and tasks around it have acted."""
+        run, options = self._run, self.config["configurable"]
+        around = (*options.get(GRAPHS, ()), *tasks_in(options["checkpoint_ns"])[1:])
+        record = functools.partial(Call, thread=run.thread.id, checkpoint=self._checkpoints[""], result=None)
+        run.acted.update(around)
+        run.running.add(self.key)
+        try:
+            yield
+        except BaseException as error:
+            if isinstance(error, Exception):
+                self._claim.within.failed.append(self._claim)
+                run.acted.subtract(() if isinstance(error, EffectFailed) else around)
+            if self.key not in run.thread.calls:  # so that a later run takes this number by order
+                run.add(record(key=self.key), until=(SEALED,))
+            raise
+        finally:
+            run.running.discard(self.key)
+        for key in map(acted_key, around):
+            if key not in run.thread.calls:
+                run.add(record(key=key), until=(self.key,))
 
     @contextmanager
     def keeping_doubt(self) -> Iterator[None]:
@@ -244,14 +306,50 @@ def unstored_graph(run: Run, config: RunnableConfig, *, keeps_old_keys: bool = T
 
 def number_call(run: Run, config: RunnableConfig | None, place: str) -> int:
     """Counts the calls at one place from 1: anew in each execution of the node with this config, or else in the run."""
-    execution = None
-    attempt = 1
-    if config is not None:
-        execution = config["configurable"][SCRATCHPAD].resume  # the one object that all copies of a scratchpad share
-        attempt = getattr(config["configurable"][RUNTIME].execution_info, "node_attempt", 1)
+    execution, attempt = (None, 1) if config is None else _execution(config)
     _, counts = run.call_counts.setdefault((id(execution), attempt), (execution, Counter()))
     counts[place] += 1
     return counts[place]
+
+
+def _execution(config: RunnableConfig) -> tuple[object, int]:
+    """Return the one object that all copies of a node's scratchpad share, and the number of the node's try."""
+    options = config["configurable"]
+    return options[SCRATCHPAD].resume, getattr(options[RUNTIME].execution_info, "node_attempt", 1)
+
+
+def _place(task: str, name: str) -> str:
+    enclosing_task, enclosing = _enclosing.get()
+    return f"{enclosing if enclosing_task == task else task} {name}"
+
+
+def _key(place: str, number: int) -> str:
+    return digest(f"{place} {number}".encode(errors="replace")).hex()
+
+
+def try_of(run: Run, config: RunnableConfig) -> Any:
+    """Return the try of the tool or node that has this config, or of its subgraph if that has no checkpoints."""
+    options = config["configurable"]
+    namespace, inner = options.get(TRY, (None, run.numbering.handler))
+    if namespace == options["checkpoint_ns"] or unstored_graph(run, config):
+        return inner
+    execution, attempt = _execution(config)
+    start = run.starts.get(tasks_in(options["checkpoint_ns"])[-1], run.numbering.handler)
+    return run.tries.setdefault((id(execution), attempt), (execution, start.fresh()))[1]
+
+
+async def number_effect(run: Run, config: RunnableConfig, name: str, begin: Callable[..., Any]) -> Any:
+    """Return the decided claim of an effect. `begin` makes that claim."""
+    place = _place(unstored_graph(run, config) or config["configurable"]["checkpoint_ns"], name)
+
+    def is_unnumbered(number: int) -> bool:
+        key = _key(place, number)
+        label = run.context._label_of(Step(name, key=f"{key}.0"))
+        return key in run.thread.calls or label in run.numbering.past.unnumbered
+
+    claim = begin(run.place(_key(place, 0)), within=try_of(run, config), is_unnumbered=is_unnumbered)
+    await run.await_end(_key(place, (await claim.wait()).number))
+    return claim
 
 
 def is_in(run: Run, config: RunnableConfig) -> bool:

@@ -12,6 +12,8 @@ from types import CodeType
 TESTED = "langgraph==1.3.6 langgraph-prebuilt==1.2.0 langchain-core==1.9.6"
 
 _SIGNATURES = {
+    "langgraph.pregel.main:SyncPregelLoop.accept_push": ["self", "task", "write_idx", "call"],
+    "langgraph.pregel.main:AsyncPregelLoop.aaccept_push": ["self", "task", "write_idx", "call"],
     "langgraph.prebuilt:ToolNode._parse_input": ["self", "input"],
     "langgraph.prebuilt:ToolNode._run_one": ["self", "call", "input_type", "tool_runtime"],
     "langgraph.prebuilt:ToolNode._arun_one": ["self", "call", "input_type", "tool_runtime"],
@@ -19,8 +21,8 @@ _SIGNATURES = {
 _USES = {
     "langgraph.prebuilt:ToolNode._func": {"_parse_input", "_run_one"},
     "langgraph.prebuilt:ToolNode._afunc": {"_parse_input", "_arun_one"},
-    "langgraph.pregel.main:Pregel.stream": {"SyncQueue", "put"},
-    "langgraph.pregel.main:Pregel.astream": {"AsyncQueue", "put_nowait"},
+    "langgraph.pregel.main:Pregel.stream": {"SyncQueue", "put", "ensure_config", "accept_push"},
+    "langgraph.pregel.main:Pregel.astream": {"AsyncQueue", "put_nowait", "ensure_config", "aaccept_push"},
     "langgraph._internal._scratchpad:PregelScratchpad.__init__": {
         "resume",
         "interrupt_counter",
@@ -31,6 +33,7 @@ _USES = {
 }
 """The names that a function must use. A patch of something that is no longer called would silently record nothing."""
 _CONSTANTS = {
+    "langgraph._internal._constants:CONFIG_KEY_RESUMING": "__pregel_resuming",
     "langgraph._internal._constants:CONFIG_KEY_SEND": "__pregel_send",
     "langgraph._internal._constants:CONFIG_KEY_SCRATCHPAD": "__pregel_scratchpad",
     "langgraph._internal._constants:CONFIG_KEY_RUNTIME": "__pregel_runtime",

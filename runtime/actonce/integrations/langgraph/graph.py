@@ -23,6 +23,7 @@ from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.compatibility import allow_subgraphs_without_checkpoints
 from actonce.integrations.langgraph.hooks import use_hooks
 from actonce.integrations.langgraph.importing import Import
+from actonce.integrations.langgraph.inner_work import number_inner_work
 from actonce.integrations.langgraph.interrupts import check_interrupts
 from actonce.integrations.langgraph.invocation import Invocation, named_thread, with_thread
 from actonce.integrations.langgraph.models import record_model_calls
@@ -96,6 +97,7 @@ def durable(
     allow_subgraphs_without_checkpoints()
     record_model_calls()
     record_tool_calls()
+    number_inner_work()
     record_streams()
     check_interrupts()
     for part in graphs:

@@ -29,7 +29,7 @@ from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
 from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
-from actonce.integrations.langgraph.session import current_session
+from actonce.integrations.langgraph.session import current_session, require_context
 from actonce.integrations.langgraph.streams import EventTap, check_log_stream, event_handler
 from actonce.integrations.langgraph.text_stream import Said, TextStream
 from actonce.integrations.langgraph.tool_events import ToolEvents
@@ -97,6 +97,8 @@ class Invocation:
         self._outer_config = var_child_runnable_config.get() or {}
         self._event_handler = event_handler(self._config) or event_handler(self._outer_config)
         self._events: EventTap | None = None
+        numbering = require_context()._numbering
+        self._start = numbering.caller(), numbering.items() if self._is_explicit else b""
         self._run: Run
 
     def stream(self) -> Generator[Any, None, None]:
@@ -188,6 +190,7 @@ class Invocation:
         run.verdicts = self._verdicts
         try:
             await Import(session, run.thread, graph._owner).perform(context)
+            await run.identify(graph._owner.label, self._input, *self._start)
             if self._calls is None:
                 self._calls, self._input = await open_log(context, graph, self._input, f"langgraph {run.thread.id}")
             run.calls = self._calls
@@ -200,6 +203,7 @@ class Invocation:
                 await self._address_answer()
             with session.lock:
                 run.recover(records)
+                run.restore_slots()
             run.save()
         finally:
             run.journal.is_advancing = False

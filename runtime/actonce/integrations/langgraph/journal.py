@@ -20,6 +20,7 @@ import asyncio
 import threading
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from actonce import Context, Step
 from actonce.integrations.langgraph.records import (
@@ -66,6 +67,8 @@ class Journal:
 
     def __init__(self, *, name: str, values: Values, stored: Container[Ref], lock: threading.RLock) -> None:
         self.name = name
+        self.debt: Any = None
+        """The mark of its first step."""
         self.is_ended = False
         self.is_advancing = False
         """The graph is running, as opposed to waiting for the reader of its stream."""
@@ -173,7 +176,9 @@ class Journal:
         return SEALED in self._events or not held.until or bool(events)
 
     def _next_step(self) -> Step:
-        return Step(STEP_NAME, key=f"{self.name}.{self._steps}")
+        step = Step(STEP_NAME, key=f"{self.name}.{self._steps}")
+        step._debt = None if self._steps else self.debt
+        return step
 
 
 def _with_notes_apart(segment: Segment) -> Segment:

@@ -8,13 +8,23 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any, get_args, get_origin
 
 from langgraph.errors import GraphInterrupt
 
 from actonce import ConfigError, Context
 from actonce.integrations.effects import CONFIRMED, EffectCall, make_effect, options_of_call, return_annotation
-from actonce.integrations.langgraph.calls import NodeCall, current_node, enclosing_tool, put_in_store, tasks_in
+from actonce.integrations.langgraph.calls import (
+    NodeCall,
+    admit_tools,
+    current_node,
+    enclosing_tool,
+    enclosing_work,
+    number_effect,
+    put_in_store,
+    tasks_in,
+)
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.lost_answers import is_pausing
@@ -36,16 +46,21 @@ async def perform_effect(effect: EffectCall, context: Context) -> Any:
             "could not recognize it: call the inner graph without a thread_id, as a subgraph"
         )
     run, config = node
-    call = NodeCall(run, config, name)
+    claim = None if effect.claim is None else await number_effect(run, config, name, effect.claim)
+    call = NodeCall(run, config, name, claim=claim)
     if call.is_finished:
         return call.recorded_result()
-    with run.effect_under_way():
-        return await _perform(effect, context, run, call)
+    debt = run.debt
+    if claim is not None:
+        debt = debt._replace(within=(*enclosing_work(), call.key), slots=(claim.slot, *await admit_tools()))
+    with run.effect_under_way(), call.acting() if claim else nullcontext():
+        return await _perform(effect, context, run, call, debt)
 
 
-async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall) -> Any:
+async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall, debt: Any) -> Any:
     await call.enter()
     options = options_of_call(effect.options, key=f"{call.key}.{call.pauses}", returns=Any)
+    options._debt = debt
     envelope = _Envelope(call, run)
     label = f"{options.name}:{options.key}"
     is_unguarded = is_pausing(context, options) and enclosing_tool() is None

@@ -31,7 +31,7 @@ async def open_log(context: Context, graph: Any, input: Any, history: str) -> tu
         past += convert_to_messages(
             one | {"name": names.get(one.get("tool_call_id", ""))} for one in turn.as_messages()
         )
-    if context.task in log.retried and context._is_exact and context._acted_before_retry:
+    if context.task in log.retried and context._acted_before_retry:
         raise NonRetryable(
             "this turn has acted, and its chat has gone on since. Its graph would start anew and could act twice, so "
             "drop the turn: the model has read its tool calls"

@@ -108,6 +108,8 @@ class Call(_Stored, frozen=True, tag="call"):
     """The key of its effect, if that was left in doubt."""
     writes: Ref | None = None
     """What it has written to the state through its config, beside its result."""
+    slot: tuple[str, int, tuple[bytes, ...], str, int] | None = None
+    """Binds the number of an effect, a subgraph or a task to its input. Release 0.7.0 ignores it."""
 
     def refs(self) -> list[Ref]:
         return list(filter(None, (self.result, self.writes)))

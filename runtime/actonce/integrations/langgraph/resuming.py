@@ -46,7 +46,9 @@ def _drop_spent_answer(thread: Thread, namespace: str, loaded: CheckpointTuple) 
 def _restore_unstored(run: Run, namespace: str, loaded: CheckpointTuple) -> None:
     """Add what an uninterrupted run would still have in RAM. LangGraph applies a `Command`'s writes before any task."""
     run.mutations.load_checkpoint(namespace, loaded.checkpoint)
-    run.mutations.skip(run.thread.finished_tasks(namespace))
+    skipped = run.thread.finished_tasks(namespace)
+    run.mutations.skip(skipped)
+    run.skip(skipped)
     writes = loaded.pending_writes
     finished = {task for task, channel, _ in writes if channel not in WRITES_IDX_MAP}
     nodes = finished - {task for task, channel, _ in writes if channel == RETURN}

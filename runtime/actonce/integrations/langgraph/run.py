@@ -7,15 +7,17 @@ import contextvars
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, TypeVar
 
 import anyio.to_thread
+import msgspec
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
-from actonce import ConfigError, Context, GateClosed
+from actonce import ConfigError, Context, GateClosed, Step
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.items import write_item
-from actonce.integrations.langgraph.journal import Journal, next_checkpoint
+from actonce.integrations.langgraph.journal import STEP_NAME, Journal, next_checkpoint
 from actonce.integrations.langgraph.mutations import Mutations
 from actonce.integrations.langgraph.notes import Notes
 from actonce.integrations.langgraph.options import Options
@@ -31,6 +33,7 @@ from actonce.integrations.langgraph.records import (
     ThreadRecord,
 )
 from actonce.integrations.langgraph.session import Session
+from actonce.integrations.langgraph.values import digest
 from actonce.integrations.past_calls import CallLog
 
 _Result = TypeVar("_Result")
@@ -44,6 +47,10 @@ it from streams."""
 
 ANSWER_DELAY_S = 0.01
 """How long a model's answer waits for the end of its node, to share a step with the node's writes."""
+END_POLL_S = 0.05
+
+_RENAMED = "renamed"
+"""The kind of note that holds the fresh id which an attempt has given the run's thread."""
 
 _current: contextvars.ContextVar[Run | None] = contextvars.ContextVar("actonce_langgraph_run", default=None)
 
@@ -51,6 +58,11 @@ _current: contextvars.ContextVar[Run | None] = contextvars.ContextVar("actonce_l
 def current_run() -> Run | None:
     """The run to which this node, tool or subgraph belongs."""
     return _current.get()
+
+
+def acted_key(work: str) -> str:
+    """Return the key of the record which says that a subgraph or a task has made an effect."""
+    return f"{work} acted"
 
 
 def graphs_in(checkpoints: dict[str, str]) -> dict[str, str]:
@@ -91,6 +103,20 @@ class Run:
         self.has_unwritten_answer = False
         self.call_counts: dict[tuple[int, int], tuple[object, Counter[str]]] = {}
         """For each execution of a node: an object that keeps its id taken, and the calls that it has made."""
+        self.numbering = context._numbering
+        self.debt: Any = None
+        """The mark of its effects."""
+        self.has_slots = False
+        self.starts: dict[str, Any] = {}
+        """By the id of a task, how its latest try has begun."""
+        self.tries: dict[tuple[int, int], tuple[object, Any]] = {}
+        """As `call_counts`, for the calls that are numbered by their input."""
+        self.inner_work: dict[str, str] = {}
+        """By the key of its slot, the name of each subgraph or `@task` that has begun in this run."""
+        self.running: set[str] = set()
+        """The subgraphs, tasks and effects that are under way."""
+        self.acted = Counter[str]()
+        """How many effects each subgraph or task has begun that were not refused."""
         self.modes = modes
         self.options = options
         self.verdicts: Verdicts = {}
@@ -137,12 +163,72 @@ class Run:
 
     # Recovery
 
+    async def identify(self, label: str, input: object, caller: Any, items: bytes) -> None:
+        """Find the journal of a run whose `thread_id` is fresh, and refuse that of another branch's run.
+
+        Args:
+            label: that of its graph.
+            caller: the branch that starts it, and `items` those of the loops around that call.
+        """
+        numbering, thread, session = self.numbering, self.thread, self.session
+        slots = []
+        is_named = thread.id.partition("#")[0] != session.default_thread
+        if numbering.is_active and is_named and thread.is_new and self._previous is None:
+            slots.append(await numbering.name_run(STEP_NAME, thread.origin, [label, items, input], thread.id, caller))
+            thread.is_renamed = thread.origin != slots[0].digests[0].hex()
+            thread.origin = slots[0].digests[0].hex()
+            self.journal.name = f"{thread.origin}.1"
+        if numbering.is_active and caller.task is not None:
+            digests = (*numbering.digests_of((), input), b"")
+            options = {"caller": caller, "kind": "work", "within": numbering.handler}
+            slots.append(await numbering.claim("run", self.place(""), digests, **options).wait())
+            if slots[-1].number > 1:
+                numbering.stop(f"parallel runs take the thread {thread.id!r} in another order: give each a thread_id")
+        self.journal.debt = numbering.debt()._replace(slots=tuple(slots)) if slots else None
+        self.debt = numbering.debt(self.context._label_of(Step(STEP_NAME, key=f"{self.journal.name}.0")), caller)
+
     async def read(self) -> list[Record]:
         """The records of earlier attempts, for `recover`. The previous run's end is written first."""
         if self._previous is not None:
             self._previous.seal()
             await self._previous.flush(self.context)
-        return await self.journal.read(self.context)
+        records = await self.journal.read(self.context)
+        return self._with_own_thread(records) if self.thread.is_renamed else records
+
+    def _with_own_thread(self, records: list[Record]) -> list[Record]:
+        """Give the records of earlier attempts the id that this attempt has for their thread."""
+        notes = (one for one in records if isinstance(one, Note) and one.kind == _RENAMED)
+        names = [self.session.values.load(one.value, self.serde) for one in notes]
+        names += [one.thread for one in records if isinstance(one, ThreadRecord)][:1]
+        if not self.journal.is_ended:
+            self.notes.add(_RENAMED, self.thread.id)
+        rename = partial(msgspec.structs.replace, thread=self.thread.id)
+        return [rename(one) if isinstance(one, ThreadRecord) and one.thread in names else one for one in records]
+
+    def restore_slots(self) -> None:
+        """Bind the numbers in its thread, also those of an earlier turn that an interrupt has ended."""
+        for call in self.thread.calls.values():
+            if call.slot is not None:
+                self.has_slots = True
+                self.numbering.restore(self.place(call.slot[0]), *call.slot[1:])
+
+    def place(self, name: str) -> str:
+        """Return the task-wide name for a place at which this run numbers calls."""
+        return digest(self.journal.name.encode(), name.encode())[:8].hex()
+
+    def skip(self, work: Iterable[str]) -> None:
+        """Account for the effects inside this finished work."""
+        if self.numbering.past.is_rerun:
+            self.context._skip_work(list(work))
+
+    def has_acted(self, work: str) -> bool:
+        """Return whether this subgraph or task may have made an effect."""
+        return self.acted[work] > 0 or acted_key(work) in self.thread.calls
+
+    async def await_end(self, work: str) -> None:
+        """Wait for work that a failed try of its node has left running, as `asyncio.gather` does."""
+        while work in self.running:  # noqa: ASYNC110 - any thread may end it
+            await asyncio.sleep(END_POLL_S)
 
     def recover(self, records: list[Record]) -> None:
         """Bring the thread and the store to where earlier attempts left them."""
@@ -175,6 +261,7 @@ class Run:
                 closed.add(recorded.after)
             else:
                 self._end = recorded
+                self.skip([self.debt.run])
         latest = self.thread.latest("")
         self._is_muted = latest is not None and latest.id in closed
         if self.has_advanced and latest is not None:

@@ -71,11 +71,11 @@ def _recording(run_one: Callable[..., Any]) -> Callable[..., Any]:
             return run_one(node, tool_call, input_type, runtime)
         if (answer := _verdict(run, tool_call, runtime)) is not True:
             return denial(tool_call, answer)
-        call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
+        call = _begin(run, node, tool_call, runtime)
         if call.is_finished:
             return call.recorded_result()
         with _noting(run, call, tool_call, runtime) as returned, call.running(), guarding_tool():
-            result = run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.config))
+            result = run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.tool_config))
         note_result(returned, tool_call, result)
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
@@ -92,11 +92,11 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
             return await run_one(node, tool_call, input_type, runtime)
         if (answer := _verdict(run, tool_call, runtime)) is not True:
             return denial(tool_call, answer)
-        call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
+        call = _begin(run, node, tool_call, runtime)
         if call.is_finished:
             return call.recorded_result()
         with _noting(run, call, tool_call, runtime) as returned, call.running(), guarding_tool():
-            result = await run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.config))
+            result = await run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.tool_config))
         note_result(returned, tool_call, result)
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
@@ -104,6 +104,13 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
         return result
 
     return recording
+
+
+def _begin(run: Run, node: ToolNode, tool_call: Any, runtime: Any) -> NodeCall:
+    call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
+    if not hasattr(node, _MARK):
+        call.may_vary()
+    return call
 
 
 def _noting(run: Run, call: NodeCall, tool_call: Any, runtime: Any) -> AbstractContextManager[Callable[..., None]]:

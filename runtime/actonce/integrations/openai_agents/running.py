@@ -204,7 +204,14 @@ async def _name_run(context: Context, attempt: _Attempt, request: _Request) -> s
     if context.in_main_flow:
         return numbered(name, attempt.runs)
     traits = traits_of(agent.instructions, getattr(agent.model, "model", agent.model), request.options.get("context"))
-    return await attempt.twins.name(context, name=f"p{name.partition('-')[0]}", traits=traits)
+    name, debt = name.partition("-")[0], None
+    numbering = context._numbering
+    if numbering.is_active and (outer := current_scope()) is not None:  # the step may be that of another tool call
+        names = (slot.digests[0].hex() for slot, _ in numbering.past.slots)
+        own = proposed.partition("-")[0] if name in names else name
+        slot = await numbering.name_run(outer.keys.key, own, agent.name, request.input, numbering.caller(), "work")
+        name, debt = slot.digests[0].hex(), numbering.debt()._replace(slots=(slot,))
+    return await attempt.twins.name(context, name=f"p{name}", traits=traits, debt=debt)
 
 
 async def _record_name(name: str) -> str:
@@ -326,6 +333,7 @@ class _Request:
             if outer is not None and outer.guardrail is not None and self.key is None:
                 keys = outer.guardrail.next_run(self.agent.name, self.input, former=keys)
             scope = Scope(context=context, keys=keys) if outer is None else replace(outer, keys=keys, guardrail=None)
+            scope = scope.with_debt() if self.key is None else scope
         if outer is None:
             scope = replace(scope, calls=await open_log(self.options.get("session"), self.input))
         own = {one.name if isinstance(one, Effect) else one: one for one in self.effects}

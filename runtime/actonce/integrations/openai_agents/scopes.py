@@ -103,6 +103,8 @@ class Scope:
     context: Context
     keys: Keys
     calls: CallLog = field(default_factory=CallLog)
+    debt: Any = None
+    """The mark for the run's tool calls."""
     quota: str | None = None
     effects: dict[str, str | Effect] = field(default_factory=dict)
     """The tools in `effects=`, by name."""
@@ -130,7 +132,15 @@ class Scope:
         keys = self.keys.child(agent_name, input)
         if self.guardrail is not None:
             keys = self.guardrail.next_run(agent_name, input, former=keys)
-        return replace(self, keys=keys, guardrail=None, keeps_events=True)
+        return replace(self, keys=keys, guardrail=None, keeps_events=True).with_debt()
+
+    def with_debt(self) -> Scope:
+        """Return it with the mark of the run that starts here, whose keys come from its input."""
+        numbering = self.context._numbering
+        if not numbering.is_active or self.recording_tool is not None:
+            return self
+        first_step = self.context._label_of(Step("model", key=f"{self.keys.key}.1"))
+        return replace(self, debt=numbering.debt(first_step, numbering.caller()))
 
     async def model_step(self, body: Body) -> Any:
         """The recorded result of the run's next model call, or else that of `body`."""

@@ -174,7 +174,7 @@ async def _invocation(
     if scope.recording_tool is not None or (is_container and not is_listed):
         inner = replace(scope, keys=keys, is_reserved=_runs_agent(tool), keeps_events=True)
         watching = state.unrecorded(keys.key) if scope.recording_tool is None else state.watching_effects()
-        with entered(inner), tool_call(keys.key), watching:
+        with entered(inner), tool_call(keys.key, scope.debt), watching:
             return await (invoke() if is_container else _inner_invocation(scope, keys.key, invoke, tool, tool_context))
 
     notes: dict[str, Any] = {}
@@ -198,9 +198,11 @@ async def _invocation(
             with state.watching_effects(are_given_it=getattr(tool, "__wrapped__", None) is not None):
                 return await _listed_call(scope, call_tool, tool, tool_context)
 
+    step = Step(f"tool {tool.name}", key=keys.key, returns=str | None)
+    step._debt = scope.debt
     try:
         with tool_call(keys.key):
-            text = await state.step(Step(f"tool {tool.name}", key=keys.key, returns=str | None), body, notes)
+            text = await state.step(step, body, notes)
     finally:
         if not has_run:
             restore_usage(tool_context, notes)

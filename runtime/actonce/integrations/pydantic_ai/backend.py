@@ -163,6 +163,7 @@ async def run_step(
 ) -> Any:
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
     step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
+    step._debt = current_attempt().debt_of(params.ctx) if hasattr(params, "tool_args") else None
     has_run = False
     guarding = guarding_tool if hasattr(params, "tool_args") else nullcontext
 

@@ -257,7 +257,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         rerun = deps_of(ctx).unrecorded(key) if tool_def.durable is False else nullcontext()
         log = call_log(ctx)
         noting = log.calling(key, call.tool_call_id, call.tool_name, call.args or {})
-        with noting as returned, executing(ctx, key), tool_call(key), rerun:
+        with noting as returned, executing(ctx, key), tool_call(key, current_attempt().debt_of(ctx)), rerun:
             result = await execute()
         if log:
             with suppress(ValueError):  # a hook may yet turn it into something that can be serialized

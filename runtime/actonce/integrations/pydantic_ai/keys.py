@@ -48,6 +48,9 @@ class Attempt:
         self._run_keys: dict[str, str] = {}
         self._streamed_keys: dict[str, str] = {}
         self._twins = Twins()
+        self._starts: dict[str, tuple[Any, bytes]] = {}
+        """By run id, the branch that has started a parallel run, and the items of its loops."""
+        self._debts: dict[str, Any] = {}
 
     def next_number(self, *what: str) -> int:
         """1 for the first call with these arguments, then 2, and so on. Any thread."""
@@ -55,10 +58,14 @@ class Attempt:
 
     def begin_run(self, run_id: str, *, is_ordered: bool, is_streamed: bool) -> None:
         """Call it where the run is started."""
+        numbering = running_context()._numbering
+        self._debts[run_id] = numbering.debt() if numbering.is_active else None
         if is_ordered:
             self._run_keys[run_id] = str(self.next_number("ordered run"))
         else:
             self._run_keys.pop(run_id, None)
+            if numbering.is_active:
+                self._starts[run_id] = numbering.caller(), numbering.items()
             if is_streamed:
                 self._streamed_keys[run_id] = f"s{self.next_number('streamed run')}"
 
@@ -92,7 +99,20 @@ class Attempt:
             if not await self._twins.has_record(context, name) or await context.has_step(marker):
                 await context.step(marker, _nothing)
                 return key
-        return await self._twins.name(context, name=name, traits=traits)
+        if str(run.run_id) not in self._starts:
+            return await self._twins.name(context, name=name, traits=traits)
+        numbering = context._numbering
+        caller, items = self._starts.pop(str(run.run_id))
+        prompt = [outer_call(run), items, getattr(run.agent, "name", None), run.prompt, _contents_of(run)]
+        slot = await numbering.name_run("pydantic_ai", name, prompt, run.deps, caller)
+        debt = numbering.debt()._replace(slots=(slot,))
+        key = await self._twins.name(context, name=slot.digests[0].hex(), traits=traits, debt=debt)
+        self._debts[str(run.run_id)] = numbering.debt(context._label_of(Step("parallel run", key=key)), caller)
+        return key
+
+    def debt_of(self, run: RunContext[Any]) -> Any:
+        """Return the mark for the run's tool calls, or None in an agent of the older modes."""
+        return self._debts.get(str(run.run_id))
 
     def has_run(self, run: RunContext[Any]) -> bool:
         """Whether this run is durable."""
@@ -174,9 +194,12 @@ def _known_by(run: RunContext[Any]) -> str:
 
 def _input_of(run: RunContext[Any]) -> object:
     """The agent, the prompt, the dependencies and the content of the history, whose times differ in a replay."""
-    contents = [getattr(part, "content", None) for message in run.messages for part in message.parts]
-    given = [tuple(one) if isinstance(one, list) else one for one in (run.prompt, run.deps, *contents)]
+    given = [tuple(one) if isinstance(one, list) else one for one in (run.prompt, run.deps, *_contents_of(run))]
     return [getattr(run.agent, "name", None), [_plain(one, depth=0) for one in given]]
+
+
+def _contents_of(run: RunContext[Any]) -> list[Any]:
+    return [getattr(part, "content", None) for message in run.messages for part in message.parts]
 
 
 def _plain(value: Any, depth: int) -> object:

@@ -179,6 +179,9 @@ class WorkerBackend:
     def is_on_loop(self) -> bool:
         return is_on_loop(self._link.loop)
 
+    def loop_time(self) -> float:
+        return self._link.loop.time()
+
     def from_thread(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         return self._link.from_thread(function)
 

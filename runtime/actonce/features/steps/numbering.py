@@ -1,0 +1,312 @@
+"""Gives an adapter's calls the numbers that they had before, in whatever order they come. See `replay/debts.py`.
+
+Frameworks number effects, subgraphs and tasks as they arrive. Here each number is recorded with digests of its call's
+input, as a `Slot`, and a rerun's call takes the free slot that is closest to it. A call without an equal slot first
+gives the other branches time to take theirs. All this lives in the handler's process, and any thread may use it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import threading
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any, Literal, NamedTuple
+
+from actonce.features.replay import identity
+from actonce.features.replay.branches import GRACE_S, JITTER_S, SLOWDOWN_MAX, Branches, siblings_of
+from actonce.features.replay.debts import OWED_WAIT_S
+from actonce.features.replay.exact import ACCEPT, INPUT_CURE
+from actonce.features.replay.records import MAIN, Debt, Slot
+from actonce.features.steps.calls import current_task
+from actonce.features.steps.functions import may_differ
+from actonce.model.agent import TaskSpec
+
+EQUAL, SIMILAR, BY_ORDER = range(3)
+"""How close two calls are: the first position at which their digests agree."""
+POLL_S = 0.02
+ORDER_CURE = f"take what varies in their input from a step, or start them in a fixed order; {ACCEPT}"
+_NAMELESS = ("task", identity.THREAD_BRANCH.digest)
+"""The digests of branches that have no plain arguments."""
+
+
+class Past(NamedTuple):
+    """What the task's records say. See `Debts`."""
+
+    slots: list[tuple[Slot, bool]]
+    unnumbered: set[str]
+    is_rerun: bool
+    is_cleared: bool
+
+
+class Caller(NamedTuple):
+    """The branch that makes a call."""
+
+    branch: str
+    task: asyncio.Task[Any] | None
+
+
+@dataclass(eq=False, slots=True)
+class Try:
+    """One execution of a handler, a node or a tool. It takes each number once."""
+
+    started_s: float
+    outsiders: set[asyncio.Task[Any]] | None
+    """The other asyncio tasks that existed as it began, if it may be a rerun."""
+    taken: dict[str, dict[int, Claim]] = field(default_factory=lambda: defaultdict(dict))
+    waiting: list[Claim] = field(default_factory=list)
+    first_wait_s: float = math.inf
+    released: dict[tuple[str, bytes], Slot] = field(default_factory=dict)
+    """By place and digest, the failed work that an equal call resumes."""
+    failed: list[Claim] = field(default_factory=list)
+    """The effects that have raised, and that the next try of a tool makes anew."""
+
+    def fresh(self, failed: Iterable[Claim] = ()) -> Try:
+        """Return a try with the same start, in which only the numbers of these calls are taken."""
+        made = Try(self.started_s, self.outsiders, failed=list(failed))
+        for claim in made.failed:
+            made.taken[claim.place][claim.slot.number] = claim
+        return made
+
+
+class Numbering:
+    """The slots of one attempt. Adapters use them only if `is_active`, in an exact agent that pauses."""
+
+    digests_of = staticmethod(identity.of_input)
+
+    def __init__(
+        self,
+        past: Past,
+        spec: TaskSpec,
+        *,
+        is_main_flow: Callable[[], bool],
+        now: Callable[[], float],
+        pause: Callable[[float], Awaitable[None]],
+        stop: Callable[[str], None],
+    ) -> None:
+        self.past = past
+        self.is_active = spec.is_exact and spec.pauses
+        self._source = spec.source
+        self._is_main_flow = is_main_flow
+        self.now = now
+        self.pause = pause
+        self.stop = stop
+        self.lock = threading.RLock()
+        self.slots: dict[str, dict[int, Slot]] = defaultdict(dict)
+        self.excused = {slot for slot, is_binding in past.slots if not is_binding}
+        self._branches = Branches(is_rerun=False, now_s=0)
+        self.handler = Try(now(), None)
+        for slot, _ in past.slots:
+            self.slots[slot.place][slot.number] = slot
+
+    def restore(self, place: str, number: int, *fields: Any) -> None:
+        """Add a slot that an adapter has stored itself."""
+        slot = Slot(place, number, *fields)
+        if self.slots[place].setdefault(number, slot) is slot and self.past.is_cleared:
+            self.excused.add(slot)
+
+    def begin(self, *, is_retry: bool = False, runs_here: bool = False) -> Try:
+        """Return the try of the node or tool that begins here. Without `runs_here`, it gets a new asyncio task."""
+        may_wait = self.is_active and (is_retry or self.past.is_rerun) and current_task() is not None
+        own = {current_task()} if runs_here else set()
+        return Try(self.now(), asyncio.all_tasks() - own if may_wait else None)
+
+    def caller(self) -> Caller:
+        """Return the branch that runs here."""
+        if self._is_main_flow():
+            return Caller(MAIN, None)
+        task = current_task()
+        return Caller((identity.THREAD_BRANCH if task is None else self._branches.of_task(task)).digest, task)
+
+    def items(self) -> bytes:
+        """Return the digest of the items of the handler's loops around this call."""
+        return identity.of_items(self._source.calling_statement()[1])
+
+    def siblings(self, caller: Caller, *, without: Iterable[object] = ()) -> set[str]:
+        """Return the other branches that run the same function as this one."""
+        return {self._branches.of_task(one).digest for one in siblings_of(caller.task).difference(without)}
+
+    def debt(self, run: str = "", caller: Caller | None = None) -> Debt:
+        """Return the mark for the calls of the agent run whose first step has this label."""
+        if caller is None:
+            return Debt(run)
+        return Debt(run, caller.branch, siblings=tuple(self.siblings(caller)) if self.past.is_rerun else ())
+
+    def claim(self, what: str, place: str, digests: tuple[bytes, ...], **options: Any) -> Claim:
+        """Begin to number a call. See `Claim`."""
+        caller = options.pop("caller", None) or self.caller()
+        return Claim(self, what, place, digests, caller, self.now(), may_differ.get(), **options)
+
+    async def name_run(
+        self, place: str, name: str, prompt: object, rest: object, caller: Caller, kind: str = "run"
+    ) -> Slot:
+        """Return the slot of an agent run. Its first digest is the hexadecimal name under which the run goes on."""
+        digests = (bytes.fromhex(name), identity.of_input(prompt, rest)[1], b"")
+        return await self.claim("agent run", place, digests, caller=caller, kind=kind, within=self.handler).wait()
+
+    def claim_effect(self, name: str, function: Callable[..., Any], given: object, place: str, **options: Any) -> Claim:
+        """As `claim`. Only its arguments must be equal, but its closure and their attributes tell equal calls apart."""
+        call = identity.of_call(function, (given,), {}, packs=True)
+        digests = (identity.of_value((call.digest, call.surrounding_words)), identity.of_value(given), b"")
+        return self.claim(f"effect {name!r}", place, digests, kind="effect", **options)
+
+
+@dataclass(eq=False, slots=True)
+class Claim:
+    """One call on its way to a number. Await `wait`, unless `decide` returns True."""
+
+    numbering: Numbering
+    what: str
+    place: str
+    digests: tuple[bytes, ...]
+    caller: Caller
+    came_s: float
+    may_differ: bool
+    kind: Literal["effect", "work", "run"]
+    """A new effect waits for all slots. Work falls back to the order. An agent run takes only a clear match."""
+    within: Try
+    is_unnumbered: Callable[[int], bool] = lambda number: False
+    """Whether a call without a slot has this number. It is matched by order."""
+    cure: str = INPUT_CURE
+    closeness: int = EQUAL
+    is_decided: bool = False
+    is_new: bool = False
+    slot: Slot = field(init=False)
+
+    async def wait(self) -> Slot:
+        """Return its slot, once that is decided. Raises `StepsChanged`."""
+        self.within.waiting.append(self)
+        try:
+            while not self.decide():
+                await self.numbering.pause(POLL_S + (self.numbering.now() - self.came_s) / 20)
+        finally:
+            self.within.waiting.remove(self)
+        return self.slot
+
+    def decide(self) -> bool:
+        """Take a slot, unless the call must wait for other branches. Raises `StepsChanged`."""
+        with self.numbering.lock:
+            if self.is_decided or self.take_equal():
+                return True
+            free = self._free()
+            fitting = sorted(filter(self._fits, free), key=self._rank)
+            siblings = self._siblings() if free else set()
+            for slot in fitting:
+                if slot.branch not in siblings:
+                    if not self._is_clear(slot, fitting):
+                        break
+                    return self._is_due(slot) and self._take(slot)
+                if self._compare(slot) == SIMILAR and self._has_time(GRACE_S):  # workers may have swapped their items
+                    return False
+            self._check_not_mistaken(BY_ORDER)
+            return (self.kind != "effect" or self._may_act(free, siblings)) and self._take(self._new_slot())
+
+    def take_equal(self) -> bool:
+        """Take the slot of an equal call. Returns whether there is one."""
+        with self.numbering.lock:
+            if released := self.within.released.pop((self.place, self.digests[EQUAL]), None):
+                return self._take(released)
+            equal = [slot for slot in self._free() if slot.digests[EQUAL] == self.digests[EQUAL]]
+            return bool(equal) and self._take(min(equal, key=self._rank))
+
+    def give_up(self) -> Slot:
+        """Empty its slot, so that no later call takes that number. Returns the empty slot."""
+        empty = self.numbering.slots[self.place][self.slot.number] = self.slot._replace(digests=())
+        self.closeness = EQUAL
+        return empty
+
+    def start_anew(self) -> None:
+        """Take a new number."""
+        with self.numbering.lock:
+            self._take(self._new_slot())
+
+    def _free(self) -> list[Slot]:
+        slots = self.numbering.slots[self.place]
+        return [slots[number] for number in slots.keys() - self.within.taken[self.place] if slots[number].digests]
+
+    def _compare(self, slot: Slot) -> int:
+        pairs = enumerate(zip(self.digests, slot.digests, strict=False))
+        return next((closeness for closeness, (mine, theirs) in pairs if mine == theirs), BY_ORDER + 1)
+
+    def _fits(self, slot: Slot) -> bool:
+        is_exempt = self.may_differ or slot in self.numbering.excused
+        takes_order = self.kind == "work" or (self.kind == "effect" and is_exempt)
+        return self._compare(slot) <= (BY_ORDER if takes_order else SIMILAR)
+
+    def _rank(self, slot: Slot) -> tuple[int, bool, int]:
+        return self._compare(slot), slot.branch != self.caller.branch, slot.number
+
+    def _has_branch_of(self, slot: Slot) -> bool:
+        return slot.branch == self.caller.branch and slot.branch not in _NAMELESS
+
+    def _siblings(self) -> set[str]:
+        """Return the branches of its try that may still come for their slots."""
+        absent = [*(self.within.outsiders or ()), *(one.caller.task for one in self.within.waiting)]
+        return self.numbering.siblings(self.caller, without=absent) - {self.caller.branch}
+
+    def _is_clear(self, slot: Slot, fitting: list[Slot]) -> bool:
+        if self.kind != "run" or self._has_branch_of(slot):
+            return True
+        rivals = {*self.within.waiting, *(one for one in self.within.taken[self.place].values() if one.is_new)} - {self}
+        return len(fitting) == 1 and all(one._compare(slot) != SIMILAR for one in rivals)
+
+    def _is_due(self, slot: Slot) -> bool:
+        """Return whether no call with a better claim to this slot can be expected."""
+        if self not in self.within.waiting:
+            return False
+        rivals = (one for one in self.within.waiting if one.place == self.place and one._fits(slot))
+        if any(one._rank(slot) < self._rank(slot) for one in rivals):
+            return False
+        if self._has_branch_of(slot) and (self.kind == "effect" or self._compare(slot) == SIMILAR):
+            return True
+        now_s = self.numbering.now()
+        self.within.first_wait_s = min(self.within.first_wait_s, now_s)
+        allowed_s = min(GRACE_S, JITTER_S + SLOWDOWN_MAX * slot.delay_ms / 1000)
+        return now_s >= self.within.first_wait_s + allowed_s or not self._has_time(GRACE_S)
+
+    def _has_time(self, limit_s: float) -> bool:
+        """Return whether it may wait on. That is of no use once all asyncio tasks of its try are waiting here."""
+        waited_s = self.numbering.now() - self.came_s
+        task, outsiders = self.caller.task, self.within.outsiders
+        if outsiders is None or task is None or task in outsiders or waited_s < POLL_S:
+            return waited_s < limit_s
+        others = asyncio.all_tasks(task.get_loop()) - outsiders
+        return waited_s < limit_s and bool(others.difference(one.caller.task for one in self.within.waiting))
+
+    def _may_act(self, free: list[Slot], siblings: set[str]) -> bool:
+        """Return whether a new effect replaces none of these. A sibling may be waiting for it, as at a semaphore."""
+        owed = [slot for slot in free if slot not in self.numbering.excused]
+        if not owed or self.is_unnumbered(self._new_slot().number):
+            return True
+        if all(slot.branch in siblings for slot in owed):
+            return not self._has_time(GRACE_S)
+        if not self._has_time(OWED_WAIT_S):
+            self.numbering.stop(f"the {self.what} was made with other input than this run gives it: {self.cure}")
+        return False
+
+    def _check_not_mistaken(self, closeness: int) -> None:
+        """Stop if another call has taken a slot that is closer to this one than any which is left."""
+        for other in self.within.taken[self.place].values():
+            if other.closeness != EQUAL and other.slot not in self.numbering.excused:
+                mine = self._compare(other.slot)
+                is_as_close = self.kind == "run" and mine == other.closeness and not other._has_branch_of(other.slot)
+                if mine < closeness and (mine < other.closeness or is_as_close):
+                    self.numbering.stop(f"another {self.what} was taken for one that comes only now: {ORDER_CURE}")
+
+    def _new_slot(self) -> Slot:
+        slots = self.numbering.slots[self.place]
+        number = next(number for number in count(1) if number not in slots)
+        delay_ms = int((self.came_s - self.within.started_s) * 1000)
+        return Slot(self.place, number, self.digests, self.caller.branch, delay_ms)
+
+    def _take(self, slot: Slot) -> bool:
+        self.closeness = self._compare(slot)
+        self._check_not_mistaken(self.closeness)
+        self.is_decided = True
+        self.is_new = slot.number not in self.numbering.slots[self.place]
+        self.slot = self.numbering.slots[self.place][slot.number] = slot
+        self.within.taken[self.place][slot.number] = self
+        return True
