@@ -471,7 +471,7 @@ class Outbox:
         if settled == "open" and known is not None and known.settled == "refused":
             again = 1  # the refusal covered only one side of a partition
         count = current_round(effect)
-        if settled == "sending" or self._tried[key, run.epoch] > 0:
+        if settled in ("sending", "skipped") or self._tried[key, run.epoch] > 0:
             count = fenced_round(effect, self._ledger.task(run.task), run.epoch)
         me = self._membership.me.name
         stamp = self._ledger.stamp()
