@@ -77,9 +77,8 @@ def test_the_search_does_not_find(name):
 @pytest.mark.slow
 def test_a_minority_that_acknowledges_commands_is_caught(bug_patch):
     bug_patch.setattr(Queries, "strict_guard", lambda self, kind=None: "available")
-    seed, is_wanted = HUNTS["minority's answer"]
-    subject = Subject.draw(seed)
-    trials = subject.trials_where(is_wanted, TRIALS_MAX)
+    subject = Subject.draw(39)  # its first turn fails, and is retried
+    trials = subject.trials_where(lambda plan, point: plan.first.kind in CUTS and plan.heal is Heal.END, TRIALS_MAX)
     assert any(finding.kind == "minority's answer" for trial in trials for finding in subject.findings(trial))
 
 
