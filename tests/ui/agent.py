@@ -58,7 +58,7 @@ async def transfer(text):
 
 @agent.task("pay")
 async def pay(ctx, text):
-    return await ctx.effect(Effect("bank", on_doubt="ask"), transfer, text)
+    return (await ctx.effect(Effect("bank", on_doubt="ask"), transfer, text)).lower()
 
 
 @agent.task("ship")

@@ -320,3 +320,19 @@ def test_every_page_counts_the_attempts_that_failed(page, expect, replicas):
     expect(page.locator("tr", has_text=recovered).locator(".tag")).to_have_text("1 failed attempt")
     replicas.call(f"/drop/{dead}", {})
     expect(page.locator("tr", has_text=dead).locator(".tag")).to_have_text("1 retry")
+
+
+def test_a_task_that_has_failed_without_a_result_gets_it_later(page, expect, replicas):
+    replicas.start("a")
+    task = replicas.submit("pay", "1", "rent")
+    page.goto(f"{replicas.dashboards['a']}#/tasks/{quote(task, safe='')}")
+    dialog = page.get_by_role("dialog")
+    button(page, "Mark as posted").click()
+    button(dialog, "Mark as posted").click()
+    button(page, "Add result").click()
+    dialog.get_by_label("Result").fill('"BY HAND"')
+    with page.expect_response(lambda response: response.request.method == "POST"):
+        button(dialog, "Add result").click()
+    button(page, "Retry").click()
+    expect(button(page, "Add result")).to_have_count(0)
+    assert replicas.result(task) == "by hand"

@@ -69,20 +69,20 @@ def _print_blocks(rows: list[dict[str, Any]], names: tuple[str, ...]) -> None:
 
 @doubts.command(epilog="Example: actonce doubts resolve 'pay/order-7/#1' --posted")
 @click.argument("effect", required=False)
-@click.option("--posted", "answer", flag_value="posted", help="It happened. The handler continues.")
+@click.option("--posted", is_flag=True, help="It happened. The handler continues.")
 @click.option("--result", metavar="JSON", help="With --posted: what the call returns to the handler, as its receipt.")
-@click.option(
-    "--resend", "answer", flag_value="resend", help="It did not happen, or a duplicate is harmless. Send it once more."
-)
-@click.option("--skip", "answer", flag_value="skip", help='Give it up. With on_doubt="pause", the call raises.')
+@click.option("--resend", is_flag=True, help="It did not happen, or a duplicate is harmless. Send it once more.")
+@click.option("--skip", is_flag=True, help='Give it up. With on_doubt="pause", the call raises.')
 @click.option("--all-skipped", is_flag=True, help="Apply to the newest 10,000 effects of `doubts list --skipped`.")
 @click.option("--sink", metavar="NAME", help="With --all-skipped: only the effects of this sink.")
 @cell_option
 @client_options
 def resolve(
     effect: str | None,
-    answer: str | None,
+    posted: bool,
     result: str | None,
+    resend: bool,
+    skip: bool,
     all_skipped: bool,
     sink: str | None,
     at: str,
@@ -94,9 +94,14 @@ def resolve(
     Any replica takes the answer for EFFECT. If two answers conflict, the one that sends nothing wins. An answer
     covers one send: if that also ends in doubt, you are asked again. A skipped effect is resent with its recorded body
     and key, also after its task has finished.
+
+    A result that does not fit the effect's type is an error. If a task has failed because --posted lacked the right
+    result, run the command again with --result, and then `actonce dead retry`.
     """
-    if answer is None:
-        raise click.UsageError("give one of --posted, --resend, --skip")
+    answers = [name for name, is_given in (("posted", posted), ("resend", resend), ("skip", skip)) if is_given]
+    if len(answers) != 1:
+        raise click.UsageError("give one of --posted, --resend, --skip" + (", not several" if answers else ""))
+    [answer] = answers
     if (effect is not None) == all_skipped or (sink is not None and not all_skipped):
         raise click.UsageError("name an effect, or give --all-skipped with an optional --sink")
     body: dict[str, Any] = {"answer": answer}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -109,6 +110,7 @@ def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None
             *([f"rank     {_rank(facts)}"] if facts["rank"] else []),  # a follower knows no rank
             *([f"held     it {facts['held']}"] if facts["held"] else []),
             *([f"waits    {facts['waits']}"] if facts["waits"] else []),
+            *map(_result_advice, facts.get("takes_result", ())),  # release 0.7.0 reports none
             *(f"view     {view}" for view in facts["views"]),
             *facts["guard"],
             "",
@@ -118,6 +120,11 @@ def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None
             *(["", *facts["traceback"].splitlines()] if facts.get("traceback") else []),  # release 0.2.0 reports none
         ]
     )
+
+
+def _result_advice(effect: str) -> str:
+    command = f"actonce doubts resolve {shlex.quote(effect)} --posted --result JSON"
+    return f"advice   if it has failed for lack of the right result, run `{command}`, and retry it"
 
 
 def _rank(facts: dict[str, Any]) -> str:

@@ -179,6 +179,8 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
                 if not is_cancelled():
                     check_reads(run)
                 _tell_where(run, error, late=scope.cancel_called)
+                if scope.cancel_called and run.spec.pauses:
+                    services.tell(partial(services.for_effects.pauses.timed_out, run))
                 raise
         if scope.cancelled_caught and anyio.current_time() >= scope.deadline:
             raise TimeoutError

@@ -66,6 +66,7 @@ from actonce.features.chats.activity import Activity, read_activity
 from actonce.features.chats.replacements import is_marked
 from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.titles import is_indexed
+from actonce.features.effects.supplied import is_unchecked
 from actonce.features.memory.scopes import AFTER_SCOPES
 from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation, read_name
 from actonce.features.schedules.listing import ListedSchedule, page
@@ -368,6 +369,10 @@ class Queries:
     def doubts(self, selection: Selection, *, resolved: bool) -> Steps[Page[DoubtRow]]:
         """Open in-doubt effects; with `resolved`, followed by the resolved ones."""
         return listings.doubts(self._engine.doubts, self._engine.ledger, selection, resolved=resolved)
+
+    def is_result_unchecked(self, effect: str) -> bool:
+        """See `supplied.is_unchecked`."""
+        return is_unchecked(self._engine.ledger, effect)
 
     def skipped(self, selection: Selection) -> Steps[Page[DoubtRow]]:
         """A page of the skipped effects that no operator has dealt with."""

@@ -11,6 +11,7 @@ from actonce.core.naming import Key, parse_duration_s
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.reporting import task_state
 from actonce.engine.status.states import effect_state, outcome_state
+from actonce.features.effects.supplied import is_unchecked, late_results
 from actonce.features.steps.rewinds import RewindRequest
 from actonce.features.streams.readers import Batch, Position
 from actonce.model.agent import unpack_result
@@ -137,10 +138,12 @@ class Task:
         """Resolve its first post or effect that is in doubt or was skipped, as `actonce doubts resolve` does.
 
         Args:
-            result: with "posted", what the handler gets from the post or effect.
+            result: with "posted", what the handler gets from the post or effect. If the task has failed for lack of it,
+                give it afterwards, for the latest confirmed action, and `retry`.
 
         Raises:
             WrongState: it has none, or no handler would get the result.
+            PayloadInvalid: the result does not fit the effect's type.
         """
         __tracebackhide__ = True
         if answer not in ("posted", "resend", "skip"):
@@ -148,6 +151,9 @@ class Task:
         view = self._replica.engine.ledger.view_of(self.id)
         states = {key: effect_state(view.effects[key]) for key in view.effects_of(self.id)}
         keys = [key for wanted in ("in doubt", "skipped") for key, state in states.items() if state == wanted]
+        if not keys and result is not None:
+            keys = late_results(self._replica.engine.ledger, self.id)
+            keys.sort(key=lambda key: view.history_of_effect(key)[0].stamp, reverse=True)
         if not keys:
             raise WrongState(f"task {self.id!r} has no effect that is in doubt or was skipped")
         packed = None if result is None else pack_payload("the result", result, with_notes=True)
@@ -155,6 +161,8 @@ class Task:
             lambda commands, reply: commands.resolve_doubt(keys[0], answer, reply, result=packed), repeats=False
         )
         self._replica.run()
+        if result is not None:
+            is_unchecked(self._replica.engine.ledger, keys[0])  # raises if the handler has rejected it
 
 
 def read_value(replica: HarnessReplica, stored: bytes) -> Any:

@@ -16,6 +16,7 @@ from actonce.cli.main import commands
         (["pay/1/#1", "--posted", "--result", "ch_1"], "not JSON"),
         (["pay/1/#1", "--skip", "--result", "1"], "give --posted"),
         (["--all-skipped", "--posted", "--result", "1"], "one effect"),
+        (["pay/1/#1", "--posted", "--resend"], "not several"),
     ],
 )
 def test_a_wrong_result_is_a_usage_error(arguments, message):

@@ -14,6 +14,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status import archive, blobs, copies, counts, encryption, versions
 from actonce.features.cells import errands
 from actonce.features.effects.doubts import Doubts
+from actonce.features.effects.supplied import RESULT_HINT
 from actonce.features.memory.service import PLACES_MAX, Memory
 from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
 from actonce.mesh.condition import Condition
@@ -236,7 +237,7 @@ def doubts(tracker: Doubts, *, may_pause: bool) -> Iterator[str]:
         yield (
             f"effect {undecided[0]} is in doubt{more}. {waits} at the sink whether "
             f"it happened, then run `actonce doubts resolve {shlex.quote(undecided[0])}` with --posted, --resend or "
-            "--skip."
+            f"--skip. {RESULT_HINT}"
         )
 
 

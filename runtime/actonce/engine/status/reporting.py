@@ -43,6 +43,7 @@ from actonce.engine.status.results import (
 )
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, effect_state, outcome_state
 from actonce.engine.status.steps import Steps, finish
+from actonce.features.effects.supplied import late_results
 from actonce.features.replay.recorded import describe_step, is_bookkeeping, moment_of
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.mesh.condition import UNFIT
@@ -387,6 +388,7 @@ def explain(engine: Engine, task: str) -> Explanation | None:
         "waits": wait_reasons.waits(engine, task, state, first) if held is None else None,
         "waiting_for": wait_report.rows(engine, state),
         "replaced": _is_replaced(engine, task, state),
+        "takes_result": late_results(engine.ledger, task),
         "views": wait_reasons.views(engine) if state.done is None and not engine.follow else [],
         "story": [_story_line(record) for record in without_diagnostics(records) if not is_bookkeeping(record)],
         "traceback": traceback_at(records, state.done or (state.tries if state.attempts else None)),

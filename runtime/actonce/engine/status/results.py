@@ -336,6 +336,7 @@ class Explanation(TypedDict):
     waits: str | None
     waiting_for: list[WaitRow]
     replaced: bool
+    takes_result: list[str]
     views: list[str]
     story: list[str]
     traceback: str | None

@@ -15,6 +15,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status import blobs, control, elections, followers, outages
 from actonce.engine.status import waits as wait_report
 from actonce.features.conversations.taking import taker_of
+from actonce.features.effects.supplied import RESULT_HINT
 from actonce.mesh.condition import Condition
 from actonce.mesh.peers import Peer
 from actonce.model.run import Run
@@ -305,9 +306,10 @@ def person(engine: Engine, task: str) -> str | None:
         return None
     due_s = engine.pauses.due_in_s(task)
     awaited = "a person" if due_s in (None, math.inf) else "its service, which is asked again, or for a person"
+    hint = f" {RESULT_HINT}" if engine.agent.on_doubt == "pause" or engine.witness is not None else ""
     return (
         f"waits for {awaited}: an effect is in doubt. Check at the sink, then run "
-        f"`actonce doubts resolve {shlex.quote(pending[0])}` with --posted, --resend or --skip."
+        f"`actonce doubts resolve {shlex.quote(pending[0])}` with --posted, --resend or --skip.{hint}"
     )
 
 

@@ -18,9 +18,10 @@ from functools import partial
 
 from actonce.core.errors import NoSuchTask, PayloadTooLarge, WrongState
 from actonce.core.world import nothing
-from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on
+from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on, round_of
 from actonce.features.effects.resends import Resends
 from actonce.features.effects.rounds import fenced_round
+from actonce.features.effects.supplied import is_confirmed, takes_late_result
 from actonce.features.replay.recorded import summary
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
@@ -160,6 +161,9 @@ class Doubts:
         confirm = partial(reply, resolution)
         if result is not None:
             self._check_result(key, effect, answer, result)
+            if is_confirmed(effect):
+                self._add_result(effect, result, confirm)
+                return
         if is_skipped(effect) and answer == "resend":
             self.resends.check(key, effect.intent)
             self.resends.request(key, confirm)
@@ -186,6 +190,22 @@ class Doubts:
         if result is not None:
             self._steps.write_outside_note(effect.intent.task, Note.SUPPLIED, f"{count} {key}", result)
         clock = self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, resolution, count))
+        self._inbox.when_kept(clock, confirm)
+
+    def _add_result(self, effect: EffectState, result: bytes, confirm: Callable[[], None]) -> None:
+        """Give the retry of a task the result of a confirmed effect. Only a new round replaces an earlier result."""
+        assert effect.intent is not None
+        assert effect.doubt is not None
+        ledger = self._ledger
+        task, key = effect.intent.task, effect.intent.key
+        if not takes_late_result(ledger, task, key):
+            raise WrongState(
+                f"effect {key!r} is not in doubt: posted. It takes a result only after its task has failed or was "
+                "cancelled, and not in place of one with which the handler has gone on"
+            )
+        count = effect.doubt.round + (note_on(ledger, task, Note.SUPPLIED, round_of(key, effect)) is not None)
+        self._steps.write_outside_note(task, Note.SUPPLIED, f"{count} {key}", result)
+        clock = ledger.write(Doubt(key, ledger.stamp(), self._name, effect.doubt.epoch, "posted", count))
         self._inbox.when_kept(clock, confirm)
 
     def _check_result(self, key: str, effect: EffectState, answer: str, result: bytes) -> None:

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from actonce.core.world import World
 from actonce.features.effects.doubts import error_of
-from actonce.features.effects.outbox import Outbox, is_open, note_on
+from actonce.features.effects.outbox import Outbox, is_open, note_on, round_of
 from actonce.features.replay.recorded import FAILED_CALL
 from actonce.features.steps.service import Steps
 from actonce.model.run import Gate, Run
@@ -116,6 +116,23 @@ class Pauses:
             count = sum(read_note(step)[1] == subject for step in self._ledger.state.steps_of(run.task))
             if count < FAILED_CALLS_MAX:
                 self.note_error(run, subject, error)
+
+    def note_result_taken(self, run: Run, key: str) -> None:
+        """Tell the replica at which an operator waits that the supplied result fits: see `supplied.is_unchecked`."""
+        if self._is_running(run):
+            subject = round_of(key, self._ledger.state.effects[key])
+            if note_on(self._ledger, run.task, Note.DOUBTED, subject) is None:
+                self.note_error(run, subject, "")
+
+    def timed_out(self, run: Run) -> None:
+        """Name the attempt's timeout as the cause of the doubts that it leaves."""
+        state = self._ledger.state
+        why = f"its task timed out after {run.spec.timeout_s:g} s: if the call needs longer, raise the task's timeout="
+        for key in state.effects_of(run.task):
+            has_cause = is_open(state.effects[key]) and error_of(self._ledger, key)
+            if self._outbox.may_have_left(run, key) and not has_cause:
+                self.note_error(run, key, why)
+                self.note_error(run, FAILED_CALL + key, why)
 
     def unload(self, run: Run, wait_s: float) -> None:
         """Stop a handler, and replay it after `wait_s`, or sooner if another of its actions asks for that."""

@@ -286,6 +286,7 @@ class WorkerBackend:
             what = f"the result of effect {options.name!r}"
             return None if result is None else unpack_receipt(result.data, returns, what=what)
 
+        callbacks[Function.CHECK] = Callback(fn=convert, pack=lambda value: pack_payload("the result", None))
         return _Declared(self._link, number, callbacks=callbacks, convert=convert, changes=changes).perform()
 
     def _hooked(self, type: CallType, name: str, fn: Callable[..., Any]) -> Any:

@@ -6,6 +6,7 @@ import math
 from collections.abc import Coroutine, Iterator
 from contextvars import Context
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import Any, Protocol
 
@@ -85,7 +86,8 @@ class Operations:
         self._identify(identity)
         options.lookup = lookup if has_lookup else None
         described: Any = unpack_value(call)
-        return self._calls.effects.declare(options, function, tuple(described["args"]), described["kwargs"])
+        check = partial(self._invoker.invoke, Function.CHECK)
+        return self._calls.effects.declare(options, function, tuple(described["args"]), described["kwargs"], check)
 
     def _identify(self, identity: Identity, *, input: Any = None) -> None:
         """Each object that the digest does not cover has a stand-in here, by its id in the worker."""

@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from dataclasses import dataclass
 
 import anyio
 import pytest
@@ -81,23 +82,37 @@ def test_explain_shows_the_error_of_each_call_up_to_a_limit(count, error):
             assert f"{error.__name__}: {raised}" in line
 
 
+@dataclass
+class Refund:
+    id: int
+
+
 in_worker = new_agent("shop", guard="available")
 
 
 @in_worker.task("refund", executor="process")
 async def refund_in_worker(ctx, _):
-    return await ctx.effect(Effect("refund", atomic=False), failing([], ConnectionRefusedError("no log")))
+    return await ctx.effect(
+        Effect("refund", atomic=False, returns=Refund), failing([], ConnectionRefusedError("no log"))
+    )
 
 
 @pytest.mark.slow
 @pytest.mark.anyio
-async def test_a_refused_connection_in_a_worker_process_is_a_doubt(tmp_path):
+async def test_a_refused_connection_in_a_worker_process_is_a_doubt_that_takes_only_a_fitting_result(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("actonce.server.http.routes.effects.CHECK_S", 14)
     async with Replica(in_worker, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
-        await replica.submit("refund", None)
+        handle = await replica.submit("refund", None)
         with anyio.fail_after(60):
             while not (rows := await Asked(replica).json("doubts", "list")):
                 await anyio.lowlevel.checkpoint()
         assert rows[0]["error"] == "ConnectionRefusedError: no log"
+        resolve = ("doubts", "resolve", rows[0]["effect"], "--posted", "--result")
+        assert "was not taken" in (await Asked(replica)(*resolve, '"seven"')).stderr
+        await Asked(replica)(*resolve, '{"id": 7}')
+        assert await handle.result(60) == {"id": 7}
 
 
 def store(*transactions):

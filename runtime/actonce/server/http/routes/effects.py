@@ -3,6 +3,7 @@
 from functools import partial
 from typing import Annotated, Any, Literal, TypedDict
 
+import anyio
 from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
@@ -20,6 +21,10 @@ from actonce.server.http.places import this_cell
 from actonce.server.http.route import Parameter, Route
 from actonce.server.http.routes.tasks import guard_of_task
 from actonce_transports import HttpResponse
+
+CHECK_S = 5.0
+"""How long an answer waits for the handler to check its result. A later rejection only opens the doubt again."""
+CHECK_POLL_S = 0.05
 
 EffectPath = Annotated[str, Meta(description="The id of an effect, percent-encoded.", examples=["reply/m-1/#1"])]
 Flag = Annotated[str, one_of("0", "1")]
@@ -92,4 +97,7 @@ async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Res
             raise PayloadInvalid('only an effect that has happened has a result: answer "posted", or give no result')
         result = await call.work_on_body(partial(pack_payload, "the result", body.result))
     answer: str = await call.command(partial(call.commands.resolve_doubt, effect, body.answer, result=result))
+    with anyio.move_on_after(CHECK_S):
+        while result is not None and call.queries.is_result_unchecked(effect):  # noqa: ASYNC110
+            await anyio.sleep(CHECK_POLL_S)
     return Resolved(effect=effect, answer=answer)

@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { setbacks } from "../lib/states.js";
 import { eventValue } from "./event-values.js";
-import { deadLetterButtons, doubtButtons, heldButton, signalButtons } from "./task-actions.js";
+import { deadLetterButtons, doubtButtons, heldButton, lateResultButton, signalButtons } from "./task-actions.js";
 import { taskName } from "./turn.js";
 import { valueView } from "./value.js";
 import { badge, replica, time } from "./widgets.js";
@@ -87,6 +87,16 @@ export function doubtRequest(row) {
     ],
     values: [["Body", row.body], ...known].map(([label, value]) => [label, valueView(value)]),
     actions: doubtButtons(row.effect),
+  });
+}
+
+export function resultRequest(effect) {
+  return block({
+    key: effect,
+    title: [h("code", null, effect), badge("marked as posted", "warn")],
+    details: ["If the task has failed for lack of the right result, add it, and retry the task."],
+    values: [],
+    actions: lateResultButton(effect),
   });
 }
 

@@ -98,22 +98,31 @@ export function checkJson({ target }) {
   }
 }
 
-export function doubtButtons(effect) {
-  function button(label, answer, dialog) {
-    async function run({ result }) {
-      const resolved = await post(pathOf("doubts", effect), { answer, result: result ? parseJson(result) : undefined });
-      return `Resolved ${effect}: ${resolved.answer}.`;
-    }
-    return action({ label, subject: effect, dialog, run });
+function answerButton(effect, label, answer, dialog) {
+  async function run({ result }) {
+    const resolved = await post(pathOf("doubts", effect), { answer, result: result ? parseJson(result) : undefined });
+    return `Resolved ${effect}: ${resolved.answer}.`;
   }
-  function askForResult() {
-    const dialog = confirmation("Did it happen?", effect, "It counts as posted, and is never sent.")();
+  return action({ label, subject: effect, dialog, run });
+}
+
+function postedButton(effect, label, question, consequence) {
+  return answerButton(effect, label, "posted", () => {
+    const dialog = confirmation(question, effect, consequence)();
     const input = h("textarea", { name: "result", rows: 3, spellcheck: "false", oninput: checkJson });
-    return { ...dialog, body: [...dialog.body, field("Result for the handler, as JSON (optional)", input)] };
-  }
+    return { ...dialog, body: [...dialog.body, field("Result as JSON, needed if the handler uses it", input)] };
+  });
+}
+
+export function doubtButtons(effect) {
+  const button = (label, answer, dialog) => answerButton(effect, label, answer, dialog);
   return [
-    button("Mark as posted", "posted", askForResult),
+    postedButton(effect, "Mark as posted", "Did it happen?", "It counts as posted, and is never sent."),
     button("Send again", "resend", confirmation("Send it again?", effect, "If it did arrive, it may happen twice.")),
     button("Give up", "skip", confirmation("Give it up?", effect, "If it did not arrive, it never happens.")),
   ];
+}
+
+export function lateResultButton(effect) {
+  return postedButton(effect, "Add result", "What did it return?", "The handler gets it when you retry the task.");
 }

@@ -3,7 +3,7 @@
 import { eventValue } from "../components/event-values.js";
 import { eventList, isInternal, usageText } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
-import { doubtRequest, heldRequests, signalRequests } from "../components/requests.js";
+import { doubtRequest, heldRequests, resultRequest, signalRequests } from "../components/requests.js";
 import { cancelButton, deadLetterButtons, resumeButton, rewindButton } from "../components/task-actions.js";
 import { isPlaceholder, valueView } from "../components/value.js";
 import { badge, callout, card, facts, heading, link, prose, replica, time } from "../components/widgets.js";
@@ -30,6 +30,7 @@ export function view({ explained, timeline, doubts }, route) {
     ? timeline.events.findLast((one) => one.type === "outcome" && one.name === timeline.state)
     : null;
   const requests = [...signalRequests(explained, timeline), ...heldRequests(explained), ...doubts.map(doubtRequest)];
+  requests.push(...(explained.takes_result ?? []).map(resultRequest));
   const reason = explained.replaced ? REPLACED : (explained.held ?? explained.waits);
   const notes = [...explained.guard, ...explained.notes];
   const withInternals = Boolean(route.params.notes);

@@ -1,0 +1,62 @@
+"""What has become of the results that operators give for effects in doubt. Read-only.
+
+Only the handler knows the type of a result, and whether it needs one. So it notes whether it has taken a result, and a
+task that has failed without a fitting one can get it for its retry.
+"""
+
+from __future__ import annotations
+
+from actonce.core.errors import PayloadInvalid
+from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.features.effects.outbox import is_open, note_on, round_of
+from actonce.features.replay.history import History
+from actonce.storage.ledger import Ledger
+from actonce_crdt import NO_BASE, EffectState, Note, lineage, unpack_value
+
+NOT_TAKEN = "the supplied result was not taken"
+RESULT_HINT = "If the handler uses what the call returns, give --posted with --result JSON."
+
+
+def is_confirmed(effect: EffectState) -> bool:
+    """Whether only an operator says that the effect has happened."""
+    return effect.receipt is None and effect.doubt is not None and effect.doubt.settled == "posted"
+
+
+def takes_late_result(ledger: Ledger, task: str, key: str) -> bool:
+    """Whether a confirmed effect of a failed or cancelled task has no result, or one that nothing has come of."""
+    view = ledger.view_of(task)
+    effect = view.effects[key]
+    done = ledger.task(task).done
+    if done is None or done.ok or not is_confirmed(effect) or note_on(ledger, task, Note.SKIPPED, key) is not None:
+        return False
+    if note_on(ledger, task, Note.SUPPLIED, round_of(key, effect)) is None:
+        return True
+    assert effect.doubt is not None
+    steps = view.steps_of(task)
+    effects = [view.effects[one] for one in view.effects_of(task)]
+    history = History(task=task, steps=steps, lineage=lineage(steps, NO_BASE), effects=effects, reopened=done.epoch)
+    return not any(one.is_binding and one.began[1] > effect.doubt.stamp for one in history.records.values())
+
+
+def late_results(ledger: Ledger, task: str) -> list[str]:
+    """Return the keys of the task's effects for which `takes_late_result` holds."""
+    view = ledger.view_of(task)
+    confirmed = (key for key in view.effects_of(task) if is_confirmed(view.effects[key]))
+    return [key for key in confirmed if takes_late_result(ledger, task, key)]
+
+
+def is_unchecked(ledger: Ledger, key: str) -> bool:
+    """Whether a handler has yet to check the result that was just given for this effect.
+
+    Raises:
+        PayloadInvalid: it has rejected the result.
+    """
+    effect = ledger.tasks.effect(key)
+    if effect is None or effect.intent is None or not effect.intent.sink.startswith(SINK_PREFIX):
+        return False
+    task = effect.intent.task
+    error = note_on(ledger, task, Note.DOUBTED, key) if is_open(effect) else None
+    if error and (text := str(unpack_value(error))).startswith(NOT_TAKEN):
+        raise PayloadInvalid(f"effect {key!r} is still in doubt, since {text}")
+    is_taken = note_on(ledger, task, Note.DOUBTED, round_of(key, effect)) is not None
+    return is_confirmed(effect) and not is_taken and ledger.task(task).done is None
