@@ -84,12 +84,17 @@ class PlainRun:
         for key in self.program.turn_keys:
             self.run_turn(key)
         for task, hook in self.evidence.hooks.items():
-            finish(self.handlers["hook"](self, hook_word(task, hook.word)))
+            if not self.may_be_overtaken(hook) or hook_word(task, hook.word) in self.happened:
+                finish(self.handlers["hook"](self, hook_word(task, hook.word)))
         for word in self.children:
             finish(self.handlers["child"](self, word))
         for bystander in self.program.bystanders:
             if bystander.handler == "add" and bystander.key in self.evidence.results:
                 self.results[bystander.key] = (True, finish(self.handlers["add"](self, bystander.key)))
+
+    def may_be_overtaken(self, hook):
+        """Whether a fault may have ended the hook's first run, so that a retry of its task could come before it."""
+        return self.evidence.victims and any(hook.word == f"{key}:cancelled" for key in self.evidence.retries)
 
     def run_turn(self, key):
         before = copy.deepcopy((self.memory, self.conversation))
