@@ -42,13 +42,14 @@ class Debts:
     def _is_binding(self, record: Record) -> bool:
         is_repeated = f"{self._history.task}/{record.id}#0" in self._history.repeated
         is_current = record.ran > self.cleared and record.ran[0] <= self._last_epoch
-        return is_current and not (is_repeated or record.is_of_other_side)
+        return is_current and not is_repeated
 
     def slots(self) -> Iterator[tuple[Slot, bool]]:
         """Yield the slot of each recorded call, and whether it still binds the run."""
         for record in self._history.records.values():
             if record.debt and record.is_binding:
-                yield from ((slot, self._is_binding(record)) for slot in record.debt.slots)
+                is_binding = self._is_binding(record) and not record.own_inputs  # else each side has its own input
+                yield from ((slot, is_binding) for slot in record.debt.slots)
 
     def unnumbered(self) -> set[str]:
         """Return the labels of the effects without a slot, as release 0.7.0 has made them."""

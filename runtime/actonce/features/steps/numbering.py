@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Literal, NamedTuple
+from weakref import WeakKeyDictionary
 
 from actonce.features.replay import identity
 from actonce.features.replay.branches import GRACE_S, JITTER_S, SLOWDOWN_MAX, Branches, siblings_of
@@ -31,6 +32,9 @@ POLL_S = 0.02
 ORDER_CURE = f"take what varies in their input from a step, or start them in a fixed order; {ACCEPT}"
 _NAMELESS = ("task", identity.THREAD_BRANCH.digest)
 """The digests of branches that have no plain arguments."""
+
+_attempts: WeakKeyDictionary[asyncio.Task[Any], Branches] = WeakKeyDictionary()
+"""Tells the attempt of each asyncio task that has made a call. Those of a failed attempt may live on."""
 
 
 class Past(NamedTuple):
@@ -118,8 +122,10 @@ class Numbering:
         """Return the branch that runs here."""
         if self._is_main_flow():
             return Caller(MAIN, None)
-        task = current_task()
-        return Caller((identity.THREAD_BRANCH if task is None else self._branches.of_task(task)).digest, task)
+        if (task := current_task()) is None:
+            return Caller(identity.THREAD_BRANCH.digest, None)
+        _attempts[task] = self._branches
+        return Caller(self._branches.of_task(task).digest, task)
 
     def items(self) -> bytes:
         """Return the digest of the items of the handler's loops around this call."""
@@ -127,7 +133,9 @@ class Numbering:
 
     def siblings(self, caller: Caller, *, without: Iterable[object] = ()) -> set[str]:
         """Return the other branches that run the same function as this one."""
-        return {self._branches.of_task(one).digest for one in siblings_of(caller.task).difference(without)}
+        branches = self._branches
+        tasks = siblings_of(caller.task).difference(without)
+        return {branches.of_task(one).digest for one in tasks if _attempts.get(one, branches) is branches}
 
     def debt(self, run: str = "", caller: Caller | None = None) -> Debt:
         """Return the mark for the calls of the agent run whose first step has this label."""

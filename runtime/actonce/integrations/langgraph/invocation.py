@@ -190,7 +190,7 @@ class Invocation:
         run.verdicts = self._verdicts
         try:
             await Import(session, run.thread, graph._owner).perform(context)
-            await run.identify(graph._owner.label, self._input, *self._start)
+            await run.identify(graph._owner.label, self._input, (self._options["context"], configurable), *self._start)
             if self._calls is None:
                 self._calls, self._input = await open_log(context, graph, self._input, f"langgraph {run.thread.id}")
             run.calls = self._calls

@@ -163,18 +163,19 @@ class Run:
 
     # Recovery
 
-    async def identify(self, label: str, input: object, caller: Any, items: bytes) -> None:
+    async def identify(self, label: str, input: object, given: object, caller: Any, items: bytes) -> None:
         """Find the journal of a run whose `thread_id` is fresh, and refuse that of another branch's run.
 
         Args:
             label: that of its graph.
+            given: its context and its `configurable`.
             caller: the branch that starts it, and `items` those of the loops around that call.
         """
         numbering, thread, session = self.numbering, self.thread, self.session
         slots = []
         is_named = thread.id.partition("#")[0] != session.default_thread
         if numbering.is_active and is_named and thread.is_new and self._previous is None:
-            slots.append(await numbering.name_run(STEP_NAME, thread.origin, [label, items, input], thread.id, caller))
+            slots.append(await numbering.name_run(STEP_NAME, thread.origin, [label, items, input], given, caller))
             thread.is_renamed = thread.origin != slots[0].digests[0].hex()
             thread.origin = slots[0].digests[0].hex()
             self.journal.name = f"{thread.origin}.1"

@@ -1,0 +1,61 @@
+"""The adapters' numbered calls on real processes: between release 0.7.0 and the current code, and in a worker."""
+
+import os
+
+import pytest
+from tests.marks import require
+from tests.release.old_release import old_release
+from tests.release.program import CURRENT, ROOT
+from tests.release.rig import HERE, Rig
+
+pytestmark = pytest.mark.soak
+
+FRAMEWORKS = ["langgraph", "openai_agents", "pydantic_ai"]
+WAYS = [*FRAMEWORKS, "langgraph-inner"]
+
+
+@pytest.fixture
+def rig(tmp_path):
+    for module in ("langchain.agents", "agents", "pydantic_ai"):
+        require(module)
+    with Rig(fixtures=HERE / "adapters", folder=tmp_path) as rig:
+        yield rig
+
+
+def start(rig, program, stage=0):
+    path = os.pathsep.join([*program.roots.values(), str(ROOT)])
+    rig.start("a", "--new", program=program, KIT_STAGE=str(stage), PYTHONPATH=path)
+    rig.wait_for_route("/readyz")
+
+
+def paid_by(rig, task):
+    return sorted(line.split()[2] for line in rig.trace() if line.startswith(f"paid {task} "))
+
+
+def assert_paid_once(rig, task):
+    outcome = rig.outcome(task)
+    assert outcome.get("result") == "ann bob cy", outcome
+    assert paid_by(rig, task) == ["ann", "bob", "cy"]
+
+
+def test_open_turns_go_on_through_upgrades_and_a_rollback(rig):
+    old = old_release("0.7.0")
+    for stage, (program, held) in enumerate([(old, 4), (CURRENT, 8), (old, 4), (CURRENT, 0)]):
+        rig.kill()
+        start(rig, program, stage)
+        for way in WAYS if stage < 2 else ():
+            rig.submit(f"staged/{way}-{stage}", stage)
+        rig.until("the payments", lambda stage=stage, held=held: rig.trace().count(f"held at {stage}") == held)
+        for way in WAYS if stage >= 2 else ():
+            assert_paid_once(rig, f"staged/{way}-{stage - 2}")
+    assert "left it out" not in (rig.folder / "a.log").read_text()
+
+
+def test_a_worker_process_matches_calls_by_their_input(rig):
+    start(rig, CURRENT)
+    for way in WAYS:
+        assert_paid_once(rig, rig.submit(f"reordered/{way}", False)["task"])
+    for framework in FRAMEWORKS:
+        task = rig.submit(f"reordered/{framework}-varying", True)["task"]
+        assert "ctx.may_differ" in str(rig.outcome(task))
+        assert paid_by(rig, task) == ["ann", "bob"]
