@@ -238,6 +238,33 @@ def test_a_node_that_gives_a_tool_call_a_new_id_stops(bank, policy):
     assert bank.paid == ["ann"]
 
 
+@pytest.mark.parametrize("policy", [None, RETRY], ids=["task", "policy"])
+def test_a_tool_call_that_was_refused_may_get_a_new_id(bank, policy):
+    @tool(description="Pay.")
+    @effect(refusals=ConnectionError)
+    async def pay() -> None:
+        bank.fail_once()
+        bank.paid.append("ann")
+
+    async def node(_):
+        await ToolNode([pay]).ainvoke([AIMessage("", tool_calls=[{"id": uuid4().hex, "name": "pay", "args": {}}])])
+
+    result_of(in_node(node, retry_policy=policy))
+    assert bank.paid == ["ann"]
+
+
+def test_a_uuid_that_alone_tells_two_runs_apart_is_taken_for_a_fresh_id(bank):
+    """The guess is wrong here: the second customer gets the run of the first."""
+    pending = [str(uuid4()), str(uuid4())]
+
+    async def work(_):
+        await in_node(bank.pay)("the customer", {"configurable": {"thread_id": pending.pop()}})
+        bank.fail_once()
+
+    result_of(work)
+    assert (pending, bank.paid) == ([], ["the customer"])
+
+
 def test_a_fresh_thread_is_resumed_under_its_latest_id(bank):
     async def mail(receipt):
         return [receipt, await bank.pay("bob")]

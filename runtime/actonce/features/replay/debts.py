@@ -26,21 +26,27 @@ MISSING_RUN = (
 
 
 class Debts:
-    """Those of one run. It owes nothing for the records after `last_epoch`."""
+    """Those of one run. It owes nothing for the records after `last_epoch`, or for the `refused` effects' keys."""
 
-    def __init__(self, history: History, matcher: Matcher, *, last_epoch: float) -> None:
+    def __init__(self, history: History, matcher: Matcher, *, last_epoch: float, refused: set[str]) -> None:
         self._history = history
         self._matcher = matcher
         self._last_epoch = last_epoch
         self.cleared = max(history.accepted, history.rewound, history.restarted)
         """When an operator or the policy last let the task depart from its records."""
-        self._acted = {one: one.debt for one in history.records.values() if one.debt and one.has_acted}
+        begun = (one for one in history.records.values() if one.has_acted)
+        self._acted = {
+            one: one.debt for one in begun if one.debt and history.current_key(self._key(one)) not in refused
+        }
         self._of_steps: dict[str, Debt] = {}
         self.skipped: set[str] = set()
         """The finished nodes, calls and runs that an adapter does not run again."""
 
+    def _key(self, effect: Record) -> str:
+        return f"{self._history.task}/{effect.id}#0"
+
     def _is_binding(self, record: Record) -> bool:
-        is_repeated = f"{self._history.task}/{record.id}#0" in self._history.repeated
+        is_repeated = self._key(record) in self._history.repeated
         is_current = record.ran > self.cleared and record.ran[0] <= self._last_epoch
         return is_current and not is_repeated
 
@@ -49,7 +55,8 @@ class Debts:
         for record in self._history.records.values():
             if record.debt and record.is_binding:
                 is_binding = self._is_binding(record) and not record.own_inputs  # else each side has its own input
-                yield from ((slot, is_binding) for slot in record.debt.slots)
+                is_refused = record.has_acted and record not in self._acted  # then its tool calls may start anew
+                yield from ((slot, is_binding) for slot in record.debt.slots[: 1 if is_refused else None])
 
     def unnumbered(self) -> set[str]:
         """Return the labels of the effects without a slot, as release 0.7.0 has made them."""

@@ -74,6 +74,7 @@ class Debt(NamedTuple):
     within: tuple[str, ...] = ()
     """The work around it that the adapter skips once it has finished."""
     slots: tuple[Slot, ...] = ()
+    """Its own, and for an effect then those of the tool calls around it."""
     siblings: tuple[str, ...] = ()
     """The branches that ran the same function as `starter`. They are not stored."""
 

@@ -224,6 +224,7 @@ class Claim:
         """Empty its slot, so that no later call takes that number. Returns the empty slot."""
         empty = self.numbering.slots[self.place][self.slot.number] = self.slot._replace(digests=())
         self.closeness = EQUAL
+        self.is_decided = False
         return empty
 
     def start_anew(self) -> None:

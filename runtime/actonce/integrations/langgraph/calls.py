@@ -229,14 +229,18 @@ class NodeCall:
         run, options = self._run, self.config["configurable"]
         around = (*options.get(GRAPHS, ()), *tasks_in(options["checkpoint_ns"])[1:])
         record = functools.partial(Call, thread=run.thread.id, checkpoint=self._checkpoints[""], result=None)
-        run.acted.update(around)
+        counted = (*around, *enclosing_calls())
+        run.acted.update(counted)
         run.running.add(self.key)
         try:
             yield
         except BaseException as error:
             if isinstance(error, Exception):
                 self._claim.within.failed.append(self._claim)
-                run.acted.subtract(() if isinstance(error, EffectFailed) else around)
+                run.acted.subtract(() if isinstance(error, EffectFailed) else counted)
+                for call in _enclosing_calls.get():
+                    if call.first_action is not None and call.first_action.is_new and not run.acted[call.key]:
+                        call.first_action.give_up()
             if self.key not in run.thread.calls:  # so that a later run takes this number by order
                 run.add(record(key=self.key), until=(SEALED,))
             raise

@@ -116,7 +116,7 @@ class Run:
         self.running: set[str] = set()
         """The subgraphs, tasks and effects that are under way."""
         self.acted = Counter[str]()
-        """How many effects each subgraph or task has begun that were not refused."""
+        """How many effects each subgraph, task or call has begun that were not refused."""
         self.modes = modes
         self.options = options
         self.verdicts: Verdicts = {}
