@@ -300,9 +300,20 @@ def test_a_loop_over_ids_never_gives_one_the_thread_of_another(bank):
         assert_stopped(bot.submit("work"), "would start over")
 
 
-def test_parallel_runs_that_swap_one_thread_stop(bank):
+def test_parallel_runs_take_one_thread_in_their_recorded_order(bank):
+    assert result_of(lambda _: bank.serve_all(in_node(bank.pay)), "after effect pay#2") == RECEIPTS
+    assert bank.paid == PEOPLE
+
+
+def test_parallel_runs_stop_if_a_lock_gives_them_one_thread_in_another_order(bank):
     async def work(_):
-        return await bank.serve_all(in_node(bank.pay))
+        lock = asyncio.Lock()
+
+        async def serve(person):
+            async with lock:
+                return await in_node(bank.pay)(person)
+
+        return await bank.serve_all(serve)
 
     with running(work) as bot:
         bot.crash(at="after effect pay#2")

@@ -28,7 +28,7 @@ from actonce.integrations.langgraph.noted_calls import OwnToolNodes, open_log
 from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
-from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
+from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts, await_thread
 from actonce.integrations.langgraph.session import current_session, require_context
 from actonce.integrations.langgraph.streams import EventTap, check_log_stream, event_handler
 from actonce.integrations.langgraph.text_stream import Said, TextStream
@@ -177,6 +177,8 @@ class Invocation:
         session = current_session()
         configurable = self._config["configurable"]
         builder = getattr(graph, "builder", None)
+        if context._numbering.past.slots:
+            await await_thread(context._numbering, session, configurable["thread_id"], self._start[0])
         run = self._run = Run(
             context=context,
             session=session,

@@ -48,7 +48,9 @@ it from streams."""
 ANSWER_DELAY_S = 0.01
 """How long a model's answer waits for the end of its node, to share a step with the node's writes."""
 END_POLL_S = 0.05
+THREAD_WAIT_S = 60.0
 
+_THREAD_CURE = "start them in a fixed order, or in a conversation give each a thread_id"
 _RENAMED = "renamed"
 """The kind of note that holds the fresh id which an attempt has given the run's thread."""
 
@@ -69,6 +71,25 @@ def graphs_in(checkpoints: dict[str, str]) -> dict[str, str]:
     """The graphs in a node's `checkpoint_map`. A `@task` adds its caller there, with the checkpoint of their graph."""
     owners = {checkpoints[namespace]: namespace for namespace in sorted(checkpoints, key=len, reverse=True)}
     return {namespace: checkpoint for checkpoint, namespace in owners.items()}
+
+
+def _place(journal: str, name: str) -> str:
+    return digest(journal.encode(), name.encode())[:8].hex()
+
+
+async def await_thread(numbering: Any, session: Session, thread_id: str, caller: Any) -> None:
+    """Let the branches of a rerun take one thread in their recorded order."""
+    origin = session.thread(thread_id).origin
+    ends_s = numbering.now() + THREAD_WAIT_S
+    has_waited = False
+    while numbering.now() < ends_s:
+        slot = numbering.slots[_place(f"{origin}.{session.runs[thread_id] + 1}", "")].get(1)
+        is_of_sibling = slot is not None and slot.branch in numbering.siblings(caller) - {caller.branch}
+        is_busy = has_waited and thread_id in session.journals and not session.journals[thread_id].is_ended
+        if not (is_of_sibling or is_busy):
+            return
+        has_waited = True
+        await numbering.pause(END_POLL_S)
 
 
 class Run:
@@ -184,7 +205,7 @@ class Run:
             options = {"caller": caller, "kind": "work", "within": numbering.handler}
             slots.append(await numbering.claim("run", self.place(""), digests, **options).wait())
             if slots[-1].number > 1:
-                numbering.stop(f"parallel runs take the thread {thread.id!r} in another order: give each a thread_id")
+                numbering.stop(f"parallel runs take the thread {thread.id!r} in another order: {_THREAD_CURE}")
         self.journal.debt = numbering.debt()._replace(slots=tuple(slots)) if slots else None
         self.debt = numbering.debt(self.context._label_of(Step(STEP_NAME, key=f"{self.journal.name}.0")), caller)
 
@@ -215,7 +236,7 @@ class Run:
 
     def place(self, name: str) -> str:
         """Return the task-wide name for a place at which this run numbers calls."""
-        return digest(self.journal.name.encode(), name.encode())[:8].hex()
+        return _place(self.journal.name, name)
 
     def skip(self, work: Iterable[str]) -> None:
         """Account for the effects inside this finished work."""
