@@ -36,7 +36,7 @@ from actonce.features.steps.api import awaited, inside
 from actonce.features.steps.blocks import unpack_trace
 from actonce.features.steps.diagnostics import Began, Observation
 from actonce.features.steps.entropy import UUID, Random
-from actonce.features.steps.functions import differing, may_be_skipped, run_from_thread
+from actonce.features.steps.functions import differing, may_be_skipped, naming_work, run_from_thread
 from actonce.features.steps.inputs import capture
 from actonce.features.steps.numbering import Numbering
 from actonce.features.steps.options import Step, check_step_name, keyed_name
@@ -289,6 +289,10 @@ class Context:
         )
         first: Numbering = vars(self).setdefault("_numbering", made)  # several threads may get here at once
         return first
+
+    def _naming_work(self, name_work: Callable[[], tuple[str, ...]]) -> AbstractContextManager[None]:
+        """Record the work around each action of this block, so that a key which changes in a rerun is named."""
+        return naming_work(name_work)
 
     def _skip_work(self, work: list[str]) -> None:
         """Account for the actions inside these nodes, calls or runs, which an adapter does not run again."""

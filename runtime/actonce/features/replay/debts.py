@@ -66,7 +66,7 @@ class Debts:
     def has_unmarked_graph_effect(self) -> bool:
         """Return whether an earlier release has made an effect in a graph, of which it is not known in which run."""
         effects = (self._history.records[label] for label in self.unnumbered())
-        return any(one.is_skippable and one.debt is None and self._is_binding(one) for one in effects)
+        return any(one.is_skippable and not (one.debt and one.debt.run) and self._is_binding(one) for one in effects)
 
     def debt_of(self, operation: Operation) -> Debt | None:
         """Return the mark of an operation that begins. Inside a tool, that of the tool's step counts."""

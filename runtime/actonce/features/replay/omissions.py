@@ -37,6 +37,8 @@ def omissions(history: History, matcher: Matcher, scope: str, skipped: set[str])
 def _is_accounted_for(record: Record, matcher: Matcher, skipped: set[str]) -> bool:
     """Whether a framework resumes behind the record, or it is a heartbeat's round for which a replay has no time."""
     if record.debt is not None and record.debt.within:
+        if not record.debt.slots and call_of(record) not in matcher.new_actions:
+            return True  # it has its own key, and its node may have finished under another id
         return not skipped.isdisjoint((record.debt.run, *record.debt.within))
     is_heartbeat = matcher.is_spare(record) and (record.follows_pause or matcher.has_used_input_of(record))
     return record.is_skippable or (is_heartbeat and record.debt is None)

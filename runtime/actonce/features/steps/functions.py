@@ -23,6 +23,9 @@ inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
 skippable: ContextVar[str] = ContextVar("actonce_skippable", default="")
 """Names the code that runs here if a rerun of the handler may skip it; else ""."""
 
+work_around: ContextVar[Callable[[], tuple[str, ...]]] = ContextVar("actonce_work_around", default=tuple)
+"""Returns `Debt.within` for an action that the program makes here under its own key."""
+
 may_differ: ContextVar[bool] = ContextVar("actonce_may_differ", default=False)
 """A rerun may give the actions that are made here other input."""
 
@@ -84,6 +87,16 @@ def may_be_skipped(what: str) -> Iterator[None]:
         yield
     finally:
         skippable.reset(token)
+
+
+@contextmanager
+def naming_work(name_work: Callable[[], tuple[str, ...]]) -> Iterator[None]:
+    """Set `work_around` for a block."""
+    token = work_around.set(name_work)
+    try:
+        yield
+    finally:
+        work_around.reset(token)
 
 
 @contextmanager

@@ -22,6 +22,7 @@ from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.approving import Questions
 from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
+from actonce.integrations.langgraph.calls import enclosing_work
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.node_effects import perform_effect
 from actonce.integrations.langgraph.noted_calls import OwnToolNodes, open_log
@@ -300,8 +301,12 @@ class Invocation:
     @contextmanager
     def _advancing(self) -> Iterator[None]:
         """The block in which LangGraph runs. It must not span a `yield`, or the reader's code would be inside it."""
-        with self._run.advancing(), performing(perform_effect):
+        with self._run.advancing(), performing(perform_effect), self._run.context._naming_work(self._work_here):
             yield
+
+    def _work_here(self) -> tuple[str, ...]:
+        work = enclosing_work() if self._run.numbering.is_active else ()
+        return (self._run.debt.run, *work) if work else ()
 
     async def _next_chunk(self, chunks: AsyncIterator[Any]) -> Any:
         """The next chunk, or `_DONE`. Where the run stops, it first waits for the effects that its nodes have left."""
