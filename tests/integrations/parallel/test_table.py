@@ -4,6 +4,15 @@ import pytest
 from tests.integrations.parallel.services import LATE, judge
 from tests.integrations.parallel.table import Row, list_rows, try_faults, try_model_errors, try_row
 
+MAY_STOP = {
+    # Nothing tells two runs with equal prompts and fresh thread ids apart.
+    Row("langgraph", "equal_runs"): "would start over and act again",
+    # Both runs share one thread, so their order matters.
+    Row("langgraph", "without_threads"): "in another order",
+    # A new action waits for a recorded run, which waits for the semaphore. Release 0.7.0 stops too.
+    Row("openai_agents", "semaphore_after_lookups", is_steady=True): "comes before 'agent run'",
+}
+
 
 def not_right(outcomes):
     assert outcomes
@@ -12,8 +21,12 @@ def not_right(outcomes):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("row", list(list_rows()), ids=str)
-def test_every_trial_of_a_row_is_right(row):
-    assert not_right(try_row(row)) == {}
+def test_every_trial_is_right_or_stops_for_a_known_reason(row):
+    others = not_right(try_row(row))
+    assert "no fault" not in others
+    for trial, (verdict, evidence) in others.items():
+        is_known = row in MAY_STOP and MAY_STOP[row] in evidence
+        assert (verdict, is_known) == ("stopped", True), f"{trial}: {evidence}"
 
 
 @pytest.mark.slow
@@ -24,7 +37,7 @@ def test_every_trial_of_a_row_is_right(row):
         Row("pydantic_ai", "timeout"),
         Row("langgraph", "tool_node"),
         Row("langgraph", "retry"),
-        Row("langgraph", "without_threads"),
+        Row("langgraph", "subgraphs"),
     ],
     ids=str,
 )
@@ -46,6 +59,11 @@ def test_no_model_error_repeats_a_refund(row):
 )
 def test_a_rerun_between_two_refunds_makes_only_the_second(row):
     assert not_right(try_faults(row, only="rerun before effect refund#2")) == {}
+
+
+@pytest.mark.slow
+def test_a_run_with_a_fresh_thread_id_resumes_after_a_cut():
+    assert not_right(try_faults(Row("langgraph", "timeout"), only="cut after effect refund")) == {}
 
 
 @pytest.mark.parametrize(
