@@ -84,7 +84,7 @@ class PlainRun:
         for key in self.program.turn_keys:
             self.run_turn(key)
         for task, hook in self.evidence.hooks.items():
-            if not self.may_be_overtaken(hook) or hook_word(task, hook.word) in self.happened:
+            if not self.may_be_overtaken(hook) or self.choose((True, False)):
                 finish(self.handlers["hook"](self, hook_word(task, hook.word)))
         for word in self.children:
             finish(self.handlers["child"](self, word))

@@ -159,12 +159,13 @@ async def _final_effects(
 ) -> EffectList | None:
     """Wait for the actions of a hook's task, and record their outcomes. None if a retry came before those."""
     endings = services.endings
+    was_retried: bool = await services.ask(lambda reply: reply(endings.is_retried(task, steps.run.task)))
     has_waited = await _wait_for_actions(services, steps, task)
     in_doubt = [key for key, _, is_in_doubt, _, _ in listed.rows if is_in_doubt]
 
     def read() -> EffectList | None:
         if endings.is_retried(task, steps.run.task):
-            return None if has_waited or endings.has_unrefused(in_doubt) else listed
+            return None if (has_waited and not was_retried) or endings.has_unrefused(in_doubt) else listed
         return EffectList(*endings.effects_of(task))
 
     final: EffectList | None = await services.ask(lambda reply: reply(read()))
