@@ -16,6 +16,7 @@ from tests.simulation.search.evidence import Action, Answer
 from tests.simulation.search.plans import Kind, Place
 
 from actonce import Effect, SinkRefused, SinkUnknown
+from actonce.core.hooks import HandlerRestarts
 
 CALL_S = 0.02
 SLOW_S = 0.15
@@ -186,7 +187,7 @@ class Services:
 
     def report_failure(self, world, request, error):
         """Note an error that a handler has caught. What a dead or cut-off replica believes does not count."""
-        if world.dead:
+        if world.dead or isinstance(error, HandlerRestarts):  # nothing that such a run does counts
             return
         self.mesh.note(f"{world.name} is told that {request} failed: {error!r}")
         if request in self.accepted and world.name not in self.faults.minority:

@@ -82,8 +82,6 @@ class Thread:
         """The values of the state that earlier turns left."""
         self.origin = digest(self._name.encode(), history.head).hex()
         """Identifies the thread as this task found it."""
-        self.is_renamed = False
-        """An earlier attempt has begun it under another id, from which it has its `origin`."""
         self._reindex()
 
     def read_past(self) -> None:
