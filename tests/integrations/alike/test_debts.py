@@ -2,6 +2,8 @@
 
 import asyncio
 from contextlib import nullcontext
+from functools import partial
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -110,7 +112,7 @@ def test_a_finished_run_is_reported_only_if_it_is_left_out(bank, framework, is_l
     assert caplog.text.count("left it out") == is_left_out
 
 
-def test_a_parallel_run_with_a_fresh_id_is_resumed(bank):
+def test_a_parallel_run_with_a_fresh_id_does_not_start_over(bank):
     loop = require("tests.integrations.parallel.with_pydantic_ai")
     services = require("tests.integrations.parallel.services").services
     services.reset(failing_call=2)
@@ -119,7 +121,35 @@ def test_a_parallel_run_with_a_fresh_id_is_resumed(bank):
     async def work(_):
         return (await asyncio.create_task(clerk.run("ann", deps={"request": str(uuid4())}))).output
 
-    assert [result_of(work)] == services.receipts
+    with running(work) as bot:
+        assert_stopped(bot.submit("work"), "ctx.uuid")
+    assert services.receipts == ["ann-0"]
+
+
+def test_runs_of_the_main_flow_that_change_places_stop(bank):
+    async def work(_):
+        for person in ["bob", "ann"] if bank.paid else ["ann", "bob"]:
+            await assistant(pydantic_ai, partial(bank.pay, person))(person)
+            bank.fail_once()
+
+    with running(work) as bot:
+        assert_stopped(bot.submit("work"), "fixed order")
+    assert bank.paid == ["ann"]
+
+
+def test_a_run_may_pass_a_nameless_branch_that_waits_for_its_semaphore(bank):
+    async def work(_):
+        places = asyncio.Semaphore(1)
+
+        async def serve(job):
+            await bank.look_up(job.person)
+            async with places:
+                return await assistant(pydantic_ai, partial(bank.pay, job.person))(job.person)
+
+        return await asyncio.gather(*(serve(SimpleNamespace(person=person)) for person in PEOPLE))
+
+    assert result_of(work, "after effect pay") == RECEIPTS
+    assert sorted(bank.paid) == PEOPLE
 
 
 def varying_run(bank):

@@ -17,7 +17,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, RetryPolicy, interrupt
 
-from actonce import TaskFailed
+from actonce import TaskFailed, current_context
 from actonce.features.replay.records import Record
 from actonce.features.steps.numbering import Claim
 from actonce.integrations.langgraph import durable, effect
@@ -253,35 +253,89 @@ def test_a_tool_call_that_was_refused_may_get_a_new_id(bank, policy):
     assert bank.paid == ["ann"]
 
 
-def test_a_uuid_that_alone_tells_two_runs_apart_is_taken_for_a_fresh_id(bank):
-    """The guess is wrong here: the second customer gets the run of the first."""
-    pending = [str(uuid4()), str(uuid4())]
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_a_fresh_thread_never_starts_over_after_it_has_acted(bank, is_recorded):
+    serve = calling(durable(chain(bank.pay, stumbling(bank))))
 
     async def work(_):
-        await in_node(bank.pay)("the customer", {"configurable": {"thread_id": pending.pop()}})
-        bank.fail_once()
+        thread = await current_context().uuid() if is_recorded else uuid4()
+        return await serve("ann", {"configurable": {"thread_id": str(thread)}})
 
-    result_of(work)
-    assert (pending, bank.paid) == ([], ["the customer"])
+    with running(work) as bot:
+        turn = bot.submit("work")
+        if is_recorded:
+            assert turn.result() == "paid ann"
+        else:
+            assert_stopped(turn, "ctx.uuid")
+    assert bank.paid == ["ann"]
 
 
-def test_a_fresh_thread_is_resumed_under_its_latest_id(bank):
-    async def mail(receipt):
-        return [receipt, await bank.pay("bob")]
+@each_way
+def test_equal_calls_between_interrupts_keep_their_order(bank, way):
+    @effect
+    async def draw(_):
+        return bank.other_word()
 
-    graph = durable(chain(bank.pay, stumbling(bank), mail))
+    async def node(_):
+        return [(await way(draw)("a ticket"), interrupt(person))[0] for person in PEOPLE]
 
-    async def turn(known):
-        config = {"configurable": {"thread_id": known or str(uuid4())}}
-        if not known:
-            await graph.ainvoke({"value": "ann"}, config)
-        return config["configurable"]["thread_id"], (await graph.aget_state(config)).values["value"]
+    graph = durable(chain(node))
+
+    async def turn(is_answer):
+        return (await graph.ainvoke(Command(resume=True) if is_answer else {"value": 0}))["value"]
 
     with running(turn) as bot:
-        bot.crash(at="after effect pay#2")
-        thread, receipts = bot.submit("work", "").result()
-        assert receipts == bot.submit("work", thread).result()[1] == RECEIPTS[:2]
-    assert bank.paid == PEOPLE[:2]
+        results = [bot.submit("work", number).result() for number in range(4)]
+    assert results[-1] == ["word0", "word1", "word2"]
+
+
+def test_a_fallback_does_not_resume_the_sub_agent_that_has_failed(bank):
+    async def node(value):
+        try:
+            return await calling(chain(lambda _: bank.pay("ann"), stumbling(bank)))(value)
+        except ConnectionError:
+            return await calling(chain(lambda _: bank.pay("bob")))(value)
+
+    assert result_of(in_node(node)) == "paid bob"
+
+
+@pytest.mark.parametrize("way", ["task", "subgraph"])
+def test_a_retry_policy_gives_nobody_the_work_of_another(bank, way):
+    async def node(_):
+        for person in PEOPLE[len(bank.paid) :]:
+            await WAYS[way](bank.pay)(person)
+            bank.fail_once()
+
+    with running(in_node(node, retry_policy=RETRY)) as bot:
+        assert_stopped(bot.submit("work"), "an earlier node")
+
+
+def test_a_retry_policy_does_not_wait_for_a_stream_that_was_left(bank):
+    streams = []
+
+    async def node(_):
+        streams.append(chain(asyncio.sleep).astream({"value": 0}))
+        await anext(streams[-1])
+        bank.fail_once()
+        for stream in streams:
+            await stream.aclose()
+        return current_context().attempt
+
+    assert result_of(in_node(node, retry_policy=RETRY)) == 1
+
+
+def test_a_default_agent_may_go_on_with_other_threads_in_an_operators_retry(bank):
+    agent = new_agent("shop", **OLDER_MODES)
+
+    @agent.task("work", conversation=lambda _: "desk", retries=0)
+    async def work(ctx, _):
+        for person in PEOPLE[len(bank.paid) :]:
+            await in_node(bank.pay)(person, {"configurable": {"thread_id": person}})
+            bank.fail_once()
+
+    with Harness(agent) as bot:
+        bot.submit("work").retry()
+    assert bank.paid == PEOPLE
 
 
 def test_a_loop_over_ids_never_gives_one_the_thread_of_another(bank):

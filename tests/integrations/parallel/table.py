@@ -52,6 +52,11 @@ ALSO_STEADY = {
     "retry_of_tools",
     "tool_node",
 }
+# The programs whose runs are known only by what varies in a fresh row. Such a run stops once it has acted.
+KNOWN_BY_INPUT = {
+    "pydantic_ai": {*SHARED, "handoff"} - {"expired_timeout", "parallel_tools", "gathering_tool", "sub_agents"},
+    "langgraph": {*SHARED, "handoff", "retry", "retry_of_tools", "tool_node"},
+}
 PLANS = ({"faults": ["fail", "rerun"], "sample": 14}, {"faults": ["crash", "cut", "offline"], "sample": 5})
 
 
@@ -73,7 +78,8 @@ def list_rows():
     for loop, own in OWN.items():
         for program in SHARED | own:
             yield Row(loop, program)
-            if program in ALSO_STEADY and loop != "loop":
+            is_cured = program in KNOWN_BY_INPUT.get(loop, ()) and program != "equal_runs"
+            if is_cured or (program in ALSO_STEADY and loop != "loop"):
                 yield Row(loop, program, is_steady=True)
 
 

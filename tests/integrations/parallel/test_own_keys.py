@@ -27,7 +27,7 @@ def left_out(loop, trial, text="ann"):
         return await clerk(text)
 
     def scenario(bot):
-        services.reset()
+        services.reset(is_steady=True)
         bot.submit("work", conversation="desk").result()
 
     return explore(agent, scenario, only=trial, timeout=300).left_out.get(trial, [])

@@ -2,11 +2,11 @@
 
 import pytest
 from tests.integrations.parallel.services import LATE, judge
-from tests.integrations.parallel.table import Row, list_rows, try_faults, try_model_errors, try_row
+from tests.integrations.parallel.table import KNOWN_BY_INPUT, Row, list_rows, try_faults, try_model_errors, try_row
 
 MAY_STOP = {
-    # Nothing tells two runs with equal prompts and fresh thread ids apart.
-    Row("langgraph", "equal_runs"): "would start over and act again",
+    # Nothing tells a fresh id from that of another customer. Release 0.7.0 refunds twice in each of these.
+    **{Row(loop, program): "would start over" for loop, programs in KNOWN_BY_INPUT.items() for program in programs},
     # Both runs share one thread, so their order matters.
     Row("langgraph", "without_threads"): "in another order",
     # A new action waits for a recorded run, which waits for the semaphore. Release 0.7.0 stops too.
@@ -33,10 +33,10 @@ def test_every_trial_is_right_or_stops_for_a_known_reason(row):
 @pytest.mark.parametrize(
     "row",
     [
-        Row("pydantic_ai", "gather_after_lookups"),
-        Row("pydantic_ai", "timeout"),
-        Row("langgraph", "tool_node"),
-        Row("langgraph", "retry"),
+        Row("pydantic_ai", "gather_after_lookups", is_steady=True),
+        Row("pydantic_ai", "timeout", is_steady=True),
+        Row("langgraph", "tool_node", is_steady=True),
+        Row("langgraph", "retry", is_steady=True),
         Row("langgraph", "subgraphs"),
     ],
     ids=str,
@@ -51,8 +51,8 @@ def test_no_model_error_repeats_a_refund(row):
     [
         Row("loop", "gathering_tool"),
         Row("openai_agents", "sub_agents"),
-        Row("pydantic_ai", "gather"),
-        Row("langgraph", "gather"),
+        Row("pydantic_ai", "gather", is_steady=True),
+        Row("langgraph", "gather", is_steady=True),
         Row("langgraph", "tasks"),
     ],
     ids=str,
@@ -62,8 +62,9 @@ def test_a_rerun_between_two_refunds_makes_only_the_second(row):
 
 
 @pytest.mark.slow
-def test_a_run_with_a_fresh_thread_id_resumes_after_a_cut():
-    assert not_right(try_faults(Row("langgraph", "timeout"), only="cut after effect refund")) == {}
+def test_a_run_with_a_fresh_thread_id_stops_after_a_cut():
+    (outcome,) = try_faults(Row("langgraph", "timeout"), only="cut after effect refund").values()
+    assert outcome.verdict == "stopped"
 
 
 @pytest.mark.parametrize(

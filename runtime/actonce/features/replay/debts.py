@@ -20,7 +20,8 @@ OWED_WAIT_S = 60.0
 """How long an action waits for an earlier one. A branch may ask a model again before it comes to its own."""
 MISSING_RUN = (
     "an agent has made {!r} in an earlier run, and would start over and act again. If its thread has gone on since, "
-    "drop the task. Otherwise take what varies in its prompt, deps or thread_id from a step, ctx.now or ctx.uuid; "
+    "drop the task. Otherwise take what varies in its prompt, deps or thread_id from a step, ctx.now or ctx.uuid, "
+    "and let steps decide which runs start and in which order; "
     "`actonce dead retry --accept-differences` lets it act again"
 )
 
@@ -74,6 +75,13 @@ class Debts:
         if debt is not None:
             self._of_steps[operation.id] = debt
         return debt
+
+    def repeats_arguments(self, action: Operation) -> bool:
+        """Return whether an earlier effect may have had the arguments of this one."""
+        if action.debt is None or not action.debt.slots:
+            return True
+        arguments = action.debt.slots[0].digests[1:]
+        return any(debt.slots and debt.slots[0].digests[1:] == arguments for debt in self._acted.values())
 
     def replaced_by(self, action: Operation, run: str) -> Iterator[tuple[Record, Debt]]:
         """Yield the actions of the missing agent runs, if the run of this new action could be one that starts over."""

@@ -70,7 +70,7 @@ class Debt(NamedTuple):
     run: str = ""
     """The label of the first step of its agent run, if a rerun could give that run another name."""
     starter: str = MAIN
-    """The branch that has started that run."""
+    """The branch that has started that run. In the older modes, the digest of its thread."""
     within: tuple[str, ...] = ()
     """The work around it that the adapter skips once it has finished."""
     slots: tuple[Slot, ...] = ()

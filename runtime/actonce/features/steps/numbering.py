@@ -29,7 +29,10 @@ from actonce.model.agent import TaskSpec
 EQUAL, SIMILAR, BY_ORDER = range(3)
 """How close two calls are: the first position at which their digests agree."""
 POLL_S = 0.02
+UNSEEN_WAIT_S = 1.0
+"""How long a call waits for a branch of which there is no sign. The program may have a timeout around it."""
 ORDER_CURE = f"take what varies in their input from a step, or start them in a fixed order; {ACCEPT}"
+_MAIN_RUNS = "runs"
 _NAMELESS = ("task", identity.THREAD_BRANCH.digest)
 """The digests of branches that have no plain arguments."""
 
@@ -64,7 +67,9 @@ class Try:
     waiting: list[Claim] = field(default_factory=list)
     first_wait_s: float = math.inf
     released: dict[tuple[str, bytes], Slot] = field(default_factory=dict)
-    """By place and digest, the failed work that an equal call resumes."""
+    """By place and digest, the failed work that a framework's retry of that call resumes."""
+    branches: dict[Caller, str] = field(default_factory=dict)
+    """The branch of each caller's first slot. Its own digest may change, as that of a node does with its config."""
     failed: list[Claim] = field(default_factory=list)
     """The effects that have raised, and that the next try of a tool makes anew."""
 
@@ -93,7 +98,6 @@ class Numbering:
     ) -> None:
         self.past = past
         self.is_active = spec.is_exact and spec.pauses
-        self._source = spec.source
         self._is_main_flow = is_main_flow
         self.now = now
         self.pause = pause
@@ -102,6 +106,7 @@ class Numbering:
         self.slots: dict[str, dict[int, Slot]] = defaultdict(dict)
         self.excused = {slot for slot, is_binding in past.slots if not is_binding}
         self._branches = Branches(is_rerun=False, now_s=0)
+        self._ordered: dict[int, Slot] = {}
         self.handler = Try(now(), None)
         for slot, _ in past.slots:
             self.slots[slot.place][slot.number] = slot
@@ -127,15 +132,11 @@ class Numbering:
         _attempts[task] = self._branches
         return Caller(self._branches.of_task(task).digest, task)
 
-    def items(self) -> bytes:
-        """Return the digest of the items of the handler's loops around this call."""
-        return identity.of_items(self._source.calling_statement()[1])
-
-    def siblings(self, caller: Caller, *, without: Iterable[object] = ()) -> set[str]:
+    def siblings(self, caller: Caller, *, without: Iterable[object] = ()) -> list[str]:
         """Return the other branches that run the same function as this one."""
         branches = self._branches
         tasks = siblings_of(caller.task).difference(without)
-        return {branches.of_task(one).digest for one in tasks if _attempts.get(one, branches) is branches}
+        return [branches.of_task(one).digest for one in tasks if _attempts.get(one, branches) is branches]
 
     def debt(self, run: str = "", caller: Caller | None = None) -> Debt:
         """Return the mark for the calls of the agent run whose first step has this label."""
@@ -148,12 +149,19 @@ class Numbering:
         caller = options.pop("caller", None) or self.caller()
         return Claim(self, what, place, digests, caller, self.now(), may_differ.get(), **options)
 
-    async def name_run(
-        self, place: str, name: str, prompt: object, rest: object, caller: Caller, kind: str = "run"
-    ) -> Slot:
-        """Return the slot of an agent run. Its first digest is the hexadecimal name under which the run goes on."""
-        digests = (bytes.fromhex(name), identity.of_input(prompt, rest)[1], b"")
-        return await self.claim("agent run", place, digests, caller=caller, kind=kind, within=self.handler).wait()
+    async def name_run(self, place: str, name: str, input: object) -> Slot:
+        """Return the slot of a run in a tool. Its first digest is the hexadecimal name under which the run goes on."""
+        digests = (bytes.fromhex(name), identity.of_input(input)[1], b"")
+        return await self.claim("agent run", place, digests, kind="work", within=self.handler).wait()
+
+    def ordered(self, number: int, input: object) -> Debt:
+        """Return the mark of an agent run that is matched by order. Stops if another run was given its records."""
+        slot = self._ordered[number] = Slot(_MAIN_RUNS, number, (identity.of_value(input),), MAIN, 0)
+        recorded = self.slots[_MAIN_RUNS]
+        for its in recorded.values() if recorded.get(number) != slot else ():
+            if its.digests == slot.digests and self._ordered.get(its.number, its) != its and its not in self.excused:
+                self.stop(f"another agent run was taken for one that comes only now: {ORDER_CURE}")
+        return Debt(slots=(slot,))
 
     def claim_effect(self, name: str, function: Callable[..., Any], given: object, place: str, **options: Any) -> Claim:
         """As `claim`. Only its arguments must be equal, but its closure and their attributes tell equal calls apart."""
@@ -173,12 +181,13 @@ class Claim:
     caller: Caller
     came_s: float
     may_differ: bool
-    kind: Literal["effect", "work", "run"]
-    """A new effect waits for all slots. Work falls back to the order. An agent run takes only a clear match."""
+    kind: Literal["effect", "work"]
+    """A new effect waits for all slots. Work falls back to the order."""
     within: Try
     is_unnumbered: Callable[[int], bool] = lambda number: False
     """Whether a call without a slot has this number. It is matched by order."""
     cure: str = INPUT_CURE
+    is_retry: bool = False
     closeness: int = EQUAL
     is_decided: bool = False
     is_new: bool = False
@@ -204,8 +213,6 @@ class Claim:
             siblings = self._siblings() if free else set()
             for slot in fitting:
                 if slot.branch not in siblings:
-                    if not self._is_clear(slot, fitting):
-                        break
                     return self._is_due(slot) and self._take(slot)
                 if self._compare(slot) == SIMILAR and self._has_time(GRACE_S):  # workers may have swapped their items
                     return False
@@ -215,7 +222,7 @@ class Claim:
     def take_equal(self) -> bool:
         """Take the slot of an equal call. Returns whether there is one."""
         with self.numbering.lock:
-            if released := self.within.released.pop((self.place, self.digests[EQUAL]), None):
+            if self.is_retry and (released := self.within.released.pop((self.place, self.digests[EQUAL]), None)):
                 return self._take(released)
             equal = [slot for slot in self._free() if slot.digests[EQUAL] == self.digests[EQUAL]]
             return bool(equal) and self._take(min(equal, key=self._rank))
@@ -232,6 +239,15 @@ class Claim:
         with self.numbering.lock:
             self._take(self._new_slot())
 
+    def is_certain(self) -> bool:
+        """Return whether its input or, among several branches, its own branch has chosen its slot."""
+        branches = {slot.branch for slot in self.numbering.slots[self.place].values()}
+        return self.closeness == EQUAL or (self.slot.branch == self.caller.branch and len(branches) > 1)
+
+    @property
+    def _branch(self) -> str:
+        return self.within.branches.get(self.caller, self.caller.branch)
+
     def _free(self) -> list[Slot]:
         slots = self.numbering.slots[self.place]
         return [slots[number] for number in slots.keys() - self.within.taken[self.place] if slots[number].digests]
@@ -242,25 +258,19 @@ class Claim:
 
     def _fits(self, slot: Slot) -> bool:
         is_exempt = self.may_differ or slot in self.numbering.excused
-        takes_order = self.kind == "work" or (self.kind == "effect" and is_exempt)
+        takes_order = self.kind == "work" or is_exempt
         return self._compare(slot) <= (BY_ORDER if takes_order else SIMILAR)
 
     def _rank(self, slot: Slot) -> tuple[int, bool, int]:
-        return self._compare(slot), slot.branch != self.caller.branch, slot.number
+        return self._compare(slot), slot.branch != self._branch, slot.number
 
     def _has_branch_of(self, slot: Slot) -> bool:
-        return slot.branch == self.caller.branch and slot.branch not in _NAMELESS
+        return slot.branch == self._branch and slot.branch not in _NAMELESS
 
     def _siblings(self) -> set[str]:
         """Return the branches of its try that may still come for their slots."""
         absent = [*(self.within.outsiders or ()), *(one.caller.task for one in self.within.waiting)]
-        return self.numbering.siblings(self.caller, without=absent) - {self.caller.branch}
-
-    def _is_clear(self, slot: Slot, fitting: list[Slot]) -> bool:
-        if self.kind != "run" or self._has_branch_of(slot):
-            return True
-        rivals = {*self.within.waiting, *(one for one in self.within.taken[self.place].values() if one.is_new)} - {self}
-        return len(fitting) == 1 and all(one._compare(slot) != SIMILAR for one in rivals)
+        return set(self.numbering.siblings(self.caller, without=absent)) - {self.caller.branch}
 
     def _is_due(self, slot: Slot) -> bool:
         """Return whether no call with a better claim to this slot can be expected."""
@@ -273,7 +283,8 @@ class Claim:
             return True
         now_s = self.numbering.now()
         self.within.first_wait_s = min(self.within.first_wait_s, now_s)
-        allowed_s = min(GRACE_S, JITTER_S + SLOWDOWN_MAX * slot.delay_ms / 1000)
+        has_twin = slot.branch in self.numbering.siblings(self.caller, without=self.within.outsiders or ())
+        allowed_s = min(GRACE_S if has_twin else UNSEEN_WAIT_S, JITTER_S + SLOWDOWN_MAX * slot.delay_ms / 1000)
         return now_s >= self.within.first_wait_s + allowed_s or not self._has_time(GRACE_S)
 
     def _has_time(self, limit_s: float) -> bool:
@@ -299,22 +310,22 @@ class Claim:
     def _check_not_mistaken(self, closeness: int) -> None:
         """Stop if another call has taken a slot that is closer to this one than any which is left."""
         for other in self.within.taken[self.place].values():
-            if other.closeness != EQUAL and other.slot not in self.numbering.excused:
-                mine = self._compare(other.slot)
-                is_as_close = self.kind == "run" and mine == other.closeness and not other._has_branch_of(other.slot)
-                if mine < closeness and (mine < other.closeness or is_as_close):
-                    self.numbering.stop(f"another {self.what} was taken for one that comes only now: {ORDER_CURE}")
+            is_guessed = other.closeness != EQUAL and other.slot not in self.numbering.excused
+            if is_guessed and self._compare(other.slot) < min(closeness, other.closeness):
+                self.numbering.stop(f"another {self.what} was taken for one that comes only now: {ORDER_CURE}")
 
     def _new_slot(self) -> Slot:
         slots = self.numbering.slots[self.place]
         number = next(number for number in count(1) if number not in slots)
         delay_ms = int((self.came_s - self.within.started_s) * 1000)
-        return Slot(self.place, number, self.digests, self.caller.branch, delay_ms)
+        return Slot(self.place, number, self.digests, self._branch, delay_ms)
 
     def _take(self, slot: Slot) -> bool:
         self.closeness = self._compare(slot)
         self._check_not_mistaken(self.closeness)
         self.is_decided = True
+        if self.caller.task is not None:
+            self.within.branches.setdefault(self.caller, slot.branch)
         self.is_new = slot.number not in self.numbering.slots[self.place]
         self.slot = self.numbering.slots[self.place][slot.number] = slot
         self.within.taken[self.place][slot.number] = self

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, closing, contextmanager
 from typing import Any
 
 from langgraph.errors import GraphBubbleUp
@@ -31,6 +31,12 @@ from actonce.integrations.langgraph.run import Run, current_run
 from actonce.integrations.langgraph.values import digest
 
 RESUMING = "__pregel_resuming"
+RETRY_TAG = "retry:attempt:"
+"""Begins the tag by which `with_retry` marks each further try."""
+OTHER_INPUT = (
+    "the retry of a node gives other input to a {} that has made an effect, so it is not clear whether that is the "
+    "same call: take what varies from an earlier node"
+)
 
 
 @functools.cache
@@ -55,10 +61,13 @@ class _Work:
         self._owner = ascii([name, enclosing_calls()[-1:]]).encode()
         self._input = input
         place = run.place(self._place)
-        self._claim = run.numbering.claim(what, place, self._digests(), kind="work", within=try_of(run, config))
+        self._is_in_tool = bool(enclosing_calls())
+        is_retry = any(tag.startswith(RETRY_TAG) for tag in getattr(config.get("callbacks"), "tags", ()))
+        options = {"kind": "work", "within": try_of(run, config), "is_retry": is_retry}
+        self._claim = run.numbering.claim(what, place, self._digests(), **options)
 
     def _digests(self) -> tuple[bytes, ...]:
-        return tuple(digest(self._owner, one)[:8] for one in (*self.run.numbering.digests_of((), self._input), b""))
+        return tuple(digest(self._owner, one)[:8] for one in (*self.run.numbering.digests_of(self._input), b""))
 
     @property
     def _key(self) -> str:
@@ -71,6 +80,8 @@ class _Work:
         while (earlier := run.inner_work.get(self._key)) is not None:
             await run.await_end(earlier)
             if run.has_acted(earlier):
+                if not (self._is_in_tool or self._claim.is_certain()):
+                    run.numbering.stop(OTHER_INPUT.format(self._claim.what))
                 break
             if run.numbering.slots[self._claim.place][self._claim.slot.number].digests:
                 self._record(self._claim.give_up())
@@ -131,6 +142,13 @@ class _Work:
         finally:
             run.running.discard(key)
 
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """The block in which its stream waits for a reader, who may never come back."""
+        self.run.running.discard(self._key)
+        yield
+        self.run.running.add(self._key)
+
 
 def _work(config: Any, what: str, name: object, input: object) -> _Work | None:
     run = current_run()
@@ -150,15 +168,18 @@ def _numbering_graph(stream: Callable[..., Any], numbered: Callable[..., Any]) -
 
 
 def _stream(work: _Work, begin: Callable[[Any], Any], config: Any) -> Iterator[Any]:
-    with work.as_graph(config, work.number_blocking()) as own:
-        yield from begin(own)
+    with work.as_graph(config, work.number_blocking()) as own, closing(begin(own)) as chunks:
+        for chunk in chunks:
+            with work.suspended():
+                yield chunk
 
 
 async def _astream(work: _Work, begin: Callable[[Any], Any], config: Any) -> AsyncIterator[Any]:
     with work.as_graph(config, await work.run.on_loop(work.number)) as own:
         async with aclosing(begin(own)) as chunks:
             async for chunk in chunks:
-                yield chunk
+                with work.suspended():
+                    yield chunk
 
 
 def _task(caller: Any, call: Any) -> _Work | None:

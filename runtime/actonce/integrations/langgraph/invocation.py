@@ -98,8 +98,7 @@ class Invocation:
         self._outer_config = var_child_runnable_config.get() or {}
         self._event_handler = event_handler(self._config) or event_handler(self._outer_config)
         self._events: EventTap | None = None
-        numbering = require_context()._numbering
-        self._start = numbering.caller(), numbering.items() if self._is_explicit else b""
+        self._caller = require_context()._numbering.caller()
         self._run: Run
 
     def stream(self) -> Generator[Any, None, None]:
@@ -179,7 +178,7 @@ class Invocation:
         configurable = self._config["configurable"]
         builder = getattr(graph, "builder", None)
         if context._numbering.past.slots:
-            await await_thread(context._numbering, session, configurable["thread_id"], self._start[0])
+            await await_thread(context._numbering, session, configurable["thread_id"], self._caller)
         run = self._run = Run(
             context=context,
             session=session,
@@ -193,7 +192,7 @@ class Invocation:
         run.verdicts = self._verdicts
         try:
             await Import(session, run.thread, graph._owner).perform(context)
-            await run.identify(graph._owner.label, self._input, (self._options["context"], configurable), *self._start)
+            await run.identify(self._input, self._caller)
             if self._calls is None:
                 self._calls, self._input = await open_log(context, graph, self._input, f"langgraph {run.thread.id}")
             run.calls = self._calls

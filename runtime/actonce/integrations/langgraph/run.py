@@ -7,11 +7,9 @@ import contextvars
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import Any, TypeVar
 
 import anyio.to_thread
-import msgspec
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from actonce import ConfigError, Context, GateClosed, Step
@@ -51,9 +49,6 @@ END_POLL_S = 0.05
 THREAD_WAIT_S = 60.0
 
 _THREAD_CURE = "start them in a fixed order, or in a conversation give each a thread_id"
-_RENAMED = "renamed"
-"""The kind of note that holds the fresh id which an attempt has given the run's thread."""
-
 _current: contextvars.ContextVar[Run | None] = contextvars.ContextVar("actonce_langgraph_run", default=None)
 
 
@@ -84,7 +79,7 @@ async def await_thread(numbering: Any, session: Session, thread_id: str, caller:
     has_waited = False
     while numbering.now() < ends_s:
         slot = numbering.slots[_place(f"{origin}.{session.runs[thread_id] + 1}", "")].get(1)
-        is_of_sibling = slot is not None and slot.branch in numbering.siblings(caller) - {caller.branch}
+        is_of_sibling = slot is not None and slot.branch in set(numbering.siblings(caller)) - {caller.branch}
         is_busy = has_waited and thread_id in session.journals and not session.journals[thread_id].is_ended
         if not (is_of_sibling or is_busy):
             return
@@ -184,48 +179,27 @@ class Run:
 
     # Recovery
 
-    async def identify(self, label: str, input: object, given: object, caller: Any, items: bytes) -> None:
-        """Find the journal of a run whose `thread_id` is fresh, and refuse that of another branch's run.
-
-        Args:
-            label: that of its graph.
-            given: its context and its `configurable`.
-            caller: the branch that starts it, and `items` those of the loops around that call.
-        """
-        numbering, thread, session = self.numbering, self.thread, self.session
+    async def identify(self, input: object, caller: Any) -> None:
+        """Make the mark of its effects, and refuse the journal of another branch's run."""
+        numbering, thread = self.numbering, self.thread
         slots = []
-        is_named = thread.id.partition("#")[0] != session.default_thread
-        if numbering.is_active and is_named and thread.is_new and self._previous is None:
-            slots.append(await numbering.name_run(STEP_NAME, thread.origin, [label, items, input], given, caller))
-            thread.is_renamed = thread.origin != slots[0].digests[0].hex()
-            thread.origin = slots[0].digests[0].hex()
-            self.journal.name = f"{thread.origin}.1"
         if numbering.is_active and caller.task is not None:
-            digests = (*numbering.digests_of((), input), b"")
+            digests = (*numbering.digests_of(input), b"")
             options = {"caller": caller, "kind": "work", "within": numbering.handler}
             slots.append(await numbering.claim("run", self.place(""), digests, **options).wait())
             if slots[-1].number > 1:
                 numbering.stop(f"parallel runs take the thread {thread.id!r} in another order: {_THREAD_CURE}")
         self.journal.debt = numbering.debt()._replace(slots=tuple(slots)) if slots else None
         self.debt = numbering.debt(self.context._label_of(Step(STEP_NAME, key=f"{self.journal.name}.0")), caller)
+        if not numbering.is_active:
+            self.debt = self.debt._replace(starter=digest(thread.id.encode(errors="replace"))[:8].hex())
 
     async def read(self) -> list[Record]:
         """The records of earlier attempts, for `recover`. The previous run's end is written first."""
         if self._previous is not None:
             self._previous.seal()
             await self._previous.flush(self.context)
-        records = await self.journal.read(self.context)
-        return self._with_own_thread(records) if self.thread.is_renamed else records
-
-    def _with_own_thread(self, records: list[Record]) -> list[Record]:
-        """Give the records of earlier attempts the id that this attempt has for their thread."""
-        notes = (one for one in records if isinstance(one, Note) and one.kind == _RENAMED)
-        names = [self.session.values.load(one.value, self.serde) for one in notes]
-        names += [one.thread for one in records if isinstance(one, ThreadRecord)][:1]
-        if not self.journal.is_ended:
-            self.notes.add(_RENAMED, self.thread.id)
-        rename = partial(msgspec.structs.replace, thread=self.thread.id)
-        return [rename(one) if isinstance(one, ThreadRecord) and one.thread in names else one for one in records]
+        return await self.journal.read(self.context)
 
     def restore_slots(self) -> None:
         """Bind the numbers in its thread, also those of an earlier turn that an interrupt has ended."""

@@ -209,7 +209,7 @@ async def _name_run(context: Context, attempt: _Attempt, request: _Request) -> s
     if numbering.is_active and (outer := current_scope()) is not None:  # the step may be that of another tool call
         names = (slot.digests[0].hex() for slot, _ in numbering.past.slots)
         own = proposed.partition("-")[0] if name in names else name
-        slot = await numbering.name_run(outer.keys.key, own, agent.name, request.input, numbering.caller(), "work")
+        slot = await numbering.name_run(outer.keys.key, own, [agent.name, request.input])
         name, debt = slot.digests[0].hex(), numbering.debt()._replace(slots=(slot,))
     return await attempt.twins.name(context, name=f"p{name}", traits=traits, debt=debt)
 

@@ -48,8 +48,8 @@ class Attempt:
         self._run_keys: dict[str, str] = {}
         self._streamed_keys: dict[str, str] = {}
         self._twins = Twins()
-        self._starts: dict[str, tuple[Any, bytes]] = {}
-        """By run id, the branch that has started a parallel run, and the items of its loops."""
+        self._starts: dict[str, Any] = {}
+        """By run id, the branch that has started a parallel run."""
         self._debts: dict[str, Any] = {}
 
     def next_number(self, *what: str) -> int:
@@ -65,7 +65,7 @@ class Attempt:
         else:
             self._run_keys.pop(run_id, None)
             if numbering.is_active:
-                self._starts[run_id] = numbering.caller(), numbering.items()
+                self._starts[run_id] = numbering.caller()
             if is_streamed:
                 self._streamed_keys[run_id] = f"s{self.next_number('streamed run')}"
 
@@ -89,6 +89,9 @@ class Attempt:
         run_id = str(run.run_id)
         if run_id not in self._run_keys:
             self._run_keys[run_id] = await on_handler_loop(lambda ctx: self._find_key(ctx, run))
+        elif self._debts.get(run_id) is not None and self._run_keys[run_id].isdigit() and run.prompt is not None:
+            given = [getattr(run.agent, "name", None), run.prompt]
+            self._debts[run_id] = running_context()._numbering.ordered(int(self._run_keys[run_id]), given)
 
     async def _find_key(self, context: Context, run: RunContext[Any]) -> str:
         name = _known_by(run)
@@ -99,15 +102,10 @@ class Attempt:
             if not await self._twins.has_record(context, name) or await context.has_step(marker):
                 await context.step(marker, _nothing)
                 return key
-        if str(run.run_id) not in self._starts:
-            return await self._twins.name(context, name=name, traits=traits)
-        numbering = context._numbering
-        caller, items = self._starts.pop(str(run.run_id))
-        prompt = [outer_call(run), items, getattr(run.agent, "name", None), run.prompt, _contents_of(run)]
-        slot = await numbering.name_run("pydantic_ai", name, prompt, run.deps, caller)
-        debt = numbering.debt()._replace(slots=(slot,))
-        key = await self._twins.name(context, name=slot.digests[0].hex(), traits=traits, debt=debt)
-        self._debts[str(run.run_id)] = numbering.debt(context._label_of(Step("parallel run", key=key)), caller)
+        key = await self._twins.name(context, name=name, traits=traits)
+        if (caller := self._starts.pop(str(run.run_id), None)) is not None:
+            first_step = context._label_of(Step("parallel run", key=key))
+            self._debts[str(run.run_id)] = context._numbering.debt(first_step, caller)
         return key
 
     def debt_of(self, run: RunContext[Any]) -> Any:
@@ -194,12 +192,9 @@ def _known_by(run: RunContext[Any]) -> str:
 
 def _input_of(run: RunContext[Any]) -> object:
     """The agent, the prompt, the dependencies and the content of the history, whose times differ in a replay."""
-    given = [tuple(one) if isinstance(one, list) else one for one in (run.prompt, run.deps, *_contents_of(run))]
+    contents = [getattr(part, "content", None) for message in run.messages for part in message.parts]
+    given = [tuple(one) if isinstance(one, list) else one for one in (run.prompt, run.deps, *contents)]
     return [getattr(run.agent, "name", None), [_plain(one, depth=0) for one in given]]
-
-
-def _contents_of(run: RunContext[Any]) -> list[Any]:
-    return [getattr(part, "content", None) for message in run.messages for part in message.parts]
 
 
 def _plain(value: Any, depth: int) -> object:
