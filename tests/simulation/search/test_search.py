@@ -91,3 +91,17 @@ def test_a_missing_rule_is_caught(name, rule, bug_patch):
     seed, is_wanted = HUNTS[name]
     subject = Subject.draw(seed)
     assert any(new_among(subject.findings(trial)) for trial in subject.trials_where(is_wanted, TRIALS_MAX))
+
+
+@pytest.mark.slow
+def test_a_late_receipt_does_not_reorder_parallel_branches():
+    subject = Subject.draw(24122)
+    assert subject.findings(subject.trial(subject.plans(4)[4])) == []
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(raises=Found, reason="a failed run reads a counter anew, although a step with a key has handled it")
+def test_a_retry_subtracts_only_what_it_has_handled():
+    subject = Subject.draw(24120)
+    if findings := subject.findings(subject.without_faults):
+        raise Found(findings)

@@ -500,9 +500,9 @@ def used_settlement(ledger: Ledger, effect: EffectState) -> Settlement | None:
     ending = note_fields(Note.SETTLED, f" {intent.key}", "")[0]
     notes = [step for step in ledger.state.steps_of(intent.task) if step.name.endswith(ending)]
     for note in sorted(notes, key=lambda step: (step.base_epoch, step.stamp, step.author), reverse=True):
-        how, count, key = read_note(note)[1].split(" ", 2)
+        how, when, key = read_note(note)[1].split(" ", 2)
         is_retried = not note.result and reopen is not None and note.base_epoch <= reopen.epoch
-        if key == intent.key and (how == RECEIPT or (int(count) == current_round(effect) and not is_retried)):
+        if key == intent.key and (how == RECEIPT or (int(when) == current_round(effect) and not is_retried)):
             return Settlement(how, note.result or None)
     return None
 

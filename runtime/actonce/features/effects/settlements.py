@@ -37,7 +37,8 @@ class Settlements:
         if effect is None or effect.intent is None or effect.intent.task != run.task or used_settlement(ledger, effect):
             return
         if effect.receipt is not None:
-            self._write(run, key, 0, Settlement(RECEIPT, receipt or effect.receipt.receipt))
+            moment = f"{effect.receipt.epoch}.{effect.receipt.stamp}"
+            self._write(run, key, moment, Settlement(RECEIPT, receipt or effect.receipt.receipt))
         elif effect.doubt is not None and effect.doubt.settled in ("posted", "skipped"):
             supplied = note_on(ledger, run.task, Note.SUPPLIED, round_of(key, effect))
             count = fenced_round(effect, ledger.task(run.task), run.epoch)
@@ -46,12 +47,13 @@ class Settlements:
                 if supplied is not None:
                     self.steps.write_note(run, Note.SUPPLIED, f"{count} {key}", supplied)
             how = "dismissed" if is_dismissed(effect) else effect.doubt.settled
-            self._write(run, key, count, Settlement(how, supplied if how == "posted" else None))
+            self._write(run, key, str(count), Settlement(how, supplied if how == "posted" else None))
 
     def _may_write(self, run: Run) -> bool:
         """False for a dry run too."""
         is_wanted = (run.spec.pauses or run.spec.guard == "majority") and self.ledger.mesh_version >= HISTORY_VERSION
         return is_wanted and not run.revoked and self.executor.running.get(run.task) is run
 
-    def _write(self, run: Run, key: str, count: int, settlement: Settlement) -> None:
-        self.steps.write_note(run, Note.SETTLED, f"{settlement.how} {count} {key}", settlement.value or b"")
+    def _write(self, run: Run, key: str, when: str, settlement: Settlement) -> None:
+        """`when` is the round of an answer, or the moment of a receipt, which orders it among parallel outcomes."""
+        self.steps.write_note(run, Note.SETTLED, f"{settlement.how} {when} {key}", settlement.value or b"")
