@@ -26,7 +26,10 @@ services = Services()
 
 async def latency(person):
     """Take the person's time, in reverse order in each rerun. `explore` would reverse an `asyncio.sleep` back."""
-    delay_s = LATENCIES_S[person] if services.handler_runs % 2 else 0.35 - LATENCIES_S[person]
+    await _pause(LATENCIES_S[person] if services.handler_runs % 2 else 0.35 - LATENCIES_S[person])
+
+
+async def _pause(delay_s):
     passed = asyncio.Event()
     asyncio.get_running_loop().call_later(delay_s, passed.set)
     await passed.wait()
@@ -53,7 +56,7 @@ async def refund(person: str) -> str:
 async def think(text, results):
     """Return a tool's arguments for each person in the prompt, by a fresh call id; or the results as the answer.
 
-    After the tools, a prompt with "stumble" makes one call fail, and one with "hang" gets no answer.
+    After the tools, a prompt with "stumble" makes one call fail, and one with "hang" gets a late answer.
     """
     people = re.findall("|".join(LATENCIES_S), text)
     await latency(people[0])
@@ -66,7 +69,7 @@ async def think(text, results):
         services.has_stumbled = True
         raise ConnectionError("the model has stumbled")
     if "hang" in text:
-        await asyncio.Event().wait()
+        await _pause(10)
     return ",".join(results)
 
 
