@@ -7,8 +7,6 @@ from tests.integrations.parallel.table import KNOWN_BY_INPUT, Row, list_rows, tr
 MAY_STOP = {
     # Nothing tells a fresh id from that of another customer. Release 0.7.0 refunds twice in each of these.
     **{Row(loop, program): "would start over" for loop, programs in KNOWN_BY_INPUT.items() for program in programs},
-    # Both runs share one thread, so their order matters.
-    Row("langgraph", "without_threads"): "in another order",
     # A new action waits for a recorded run, which waits for the semaphore. Release 0.7.0 stops too.
     Row("openai_agents", "semaphore_after_lookups", is_steady=True): "comes before 'agent run'",
 }
