@@ -37,7 +37,7 @@ def hooks_are_interrupted(patch):
 
 
 def children_stay(patch):
-    patch.setattr(cancellations, "_attached_to", lambda state: "")
+    patch.setattr(cancellations, "attached_to", lambda state: "")
 
 
 def each_outcome_has_its_own_hook(patch):
