@@ -13,6 +13,9 @@ from typing import Any
 from actonce.features.detector.places import Place, places_from
 from actonce.features.detector.uses import Use, blamed, write_of
 
+_METERING = "actonce.integrations.metering"
+"""It wraps `send` of httpx for the whole process, so it also stands between the app and its own requests."""
+
 
 class Writes:
     """Calls `on_second` with the app's lines of the first two writes."""
@@ -37,7 +40,8 @@ class Writes:
     def _count(self, write: object, frame: FrameType) -> None:
         if write is None or write is self._counted or len(self._lines) == 2:
             return
-        lines = blamed(Use.NETWORK, places_from(frame, until=self._roots, last=None), None)
+        stack = places_from(frame, until=self._roots, last=None)
+        lines = blamed(Use.NETWORK, [one for one in stack if not one.is_in(_METERING)], None)
         if lines and not any(map(Place.is_allowed, lines)):
             self._counted = write
             self._lines.append(lines[0])
