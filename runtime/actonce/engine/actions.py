@@ -143,7 +143,8 @@ class Actions:
         if not self._pauses(sink):
             return perform()
         current_key = self._replay.history.current_key
-        return guard_action(self._services.for_effects, self._run, lambda: current_key(operation.id), perform)
+        services = self._services.for_effects
+        return guard_action(services, self._run, operation, lambda: current_key(operation.id), perform)
 
     def _pauses(self, sink: str) -> bool:
         spec = self._run.spec

@@ -65,6 +65,12 @@ RETRIES_IN_A_STEP = {
     "an effect times out": (f"insist({CALLING}, 'hi', 0.03)", (REFUSED, LOST)),
 }
 """An action fails, and its repeat pauses. The step's replay must not send the first one after all."""
+RETRIES_IN_A_HANDLER = {
+    "post": "insist(lambda request: ctx.post('bank', request), 'hi', 0.03)",
+    "post with a key": "insist(lambda request: ctx.post('bank', request, key='k'), 'hi', 0.03)",
+    "effect with a key": "insist(lambda request: ctx.effect(declared('bank', 'bank', 'k'), bank, request), 'hi', 0.03)",
+}
+"""An action is cancelled unsent, and its repeat has the same key."""
 
 
 def verdict_of(story, modes):
@@ -84,9 +90,10 @@ def verdict_of(story, modes):
     return subject.chore_verdict(trial)
 
 
-def kinds_of(call, script, **modes):
+def kinds_of(call, script, numbers_attempts=True, **modes):
     """Run a turn that makes one call, and return the kinds of its findings."""
-    program = Program((f"async def turn0(ctx):\n    return await {call}\n",), numbers_attempts=True, gives_up=True)
+    source = f"async def turn0(ctx):\n    return await {call}\n"
+    program = Program((source,), numbers_attempts=numbers_attempts, gives_up=True)
     subject = Subject(program, Setup("a", SERVICES, script=script, **modes))
     return {finding.kind for finding in subject.findings(subject.without_faults)}
 
@@ -111,6 +118,11 @@ def test_a_step_that_retries_an_action_acts_once(name):
 def test_a_step_that_forgets_a_failed_action_is_caught(name, bug_patch):
     bug_patch.setattr(Pauses, "recorded_failure", lambda *_: None)
     assert kinds_in_a_step(*RETRIES_IN_A_STEP[name]) & {"posts", "effects"}
+
+
+@pytest.mark.parametrize("name", RETRIES_IN_A_HANDLER)
+def test_a_replayed_cancellation_leads_to_the_repeat_that_settles_its_doubt(name):
+    assert kinds_of(RETRIES_IN_A_HANDLER[name], (REFUSED, LOST), numbers_attempts=False) == set()
 
 
 def test_a_task_ends_although_a_deduplicating_service_loses_its_refusal():

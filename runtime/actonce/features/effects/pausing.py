@@ -32,6 +32,7 @@ from actonce.features.effects.pauses import Ending
 from actonce.features.effects.restores import Restore
 from actonce.features.effects.timeouts import OUTLASTS_S
 from actonce.features.replay.branches import GRACE_S
+from actonce.features.replay.operations import Operation
 from actonce.features.steps.functions import inside
 from actonce.model.run import Run
 from actonce.tasks.executor import ERROR_CHARS_MAX
@@ -43,9 +44,15 @@ _Result = TypeVar("_Result")
 
 
 async def guard_action(
-    services: EffectServices, run: Run, key: Callable[[], str], perform: Callable[[], Awaitable[_Result]]
+    services: EffectServices,
+    run: Run,
+    operation: Operation,
+    key: Callable[[], str],
+    perform: Callable[[], Awaitable[_Result]],
 ) -> _Result:
     """Perform a whole call of `ctx.post` or `ctx.effect`, and keep its cancellation from passing for a failure.
+
+    A replayed cancellation stands. If the action has left since, a later call has sent it, and must settle it.
 
     Args:
         key: returns the action's key, or "" while it has none.
@@ -58,7 +65,7 @@ async def guard_action(
     try:
         return await perform()
     except (Exception, asyncio.CancelledError) as error:
-        if isinstance(error, asyncio.CancelledError):
+        if isinstance(error, asyncio.CancelledError) and not operation.is_cancelled_again:
             await _on_engine(services, partial(services.pauses.cancelled, run, key()))
         if inside.get() and key() and isinstance(error, EffectFailed | asyncio.CancelledError):
             text = storable(str(error))[:ERROR_CHARS_MAX] if isinstance(error, EffectFailed) else ""

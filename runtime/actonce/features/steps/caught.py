@@ -96,6 +96,7 @@ class CaughtErrors:
                 left_s = await self._timers.expire(label, operation.task, lasted_s, history.end_of(label))
                 await asyncio.sleep(max(run_s, left_s if left_s < math.inf else 0.0) + GRACE_S)
         except asyncio.CancelledError as error:
+            operation.is_cancelled_again = True
             replay.delivered(operation)
             self.release_if_uncaught(error, label)
             raise
