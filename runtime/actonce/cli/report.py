@@ -29,7 +29,8 @@ def report(at: str, secret_file: Path | None, as_json: bool) -> None:
     the archived tasks with more than one claim, it examines the newest 5,000.
 
     It also lists the posts, effects and children that an earlier run made and a successful retry left out, such as a
-    refund. For those it examines the newest 20,000 successful tasks.
+    refund, and each item or number that a retry took from memory although another task had taken it. For those it
+    examines the newest 20,000 successful tasks.
     """
     client = Client(at, secret_file)
     found = client.report()
@@ -47,8 +48,7 @@ def _is_resend_with_one_receipt(row: dict[str, Any]) -> bool:
 
 def _lines(found: dict[str, Any]) -> Iterator[str]:
     number = counts(found)
-    if "left_out" in found:
-        number["left_out"] = len(found["left_out"])
+    number |= {section: len(found[section]) for section in ("left_out", "reused") if section in found}
     yield ", ".join(f"{name.replace('_', ' ')} {count}" for name, count in number.items())
     if found["not_looked_at"]:
         yield f"{found['not_looked_at']} older disputes are left out"
@@ -71,6 +71,8 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         yield f"doubt      {row['effect']} at {row['sink']}: {'; '.join(evidence)}"
     for row in found.get("left_out", ()):
         yield f"left out   {row['task']}: {row['text']}"
+    for row in found.get("reused", ()):
+        yield f"reused     {row['task']}: {row['text']}"
     for row in found["memory"]:
         values = "; ".join(f"{one['by']} {one['at']} {cell(one['value'])}".lstrip() for one in row["values"])
         yield f"memory     {row['shape']} {row['name']} {row['member']}: {values}"

@@ -239,6 +239,8 @@ class Actions:
         replay = self._replay
         reserve(self._run, self._run.footprint.used)
         operation.describe_body(packed)
+        if replay.reads.is_active and not replay.history.is_empty:
+            operation.call = packed
         operation.id = "" if key is None else self._child_id(kind, f"{key}")
         with replay.order.busy():
             is_known = await self._find_earlier_children(operation)

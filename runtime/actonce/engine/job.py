@@ -249,9 +249,9 @@ async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) ->
             services.tell(partial(services.steps.restart, run))
         elif divergence.voids is not None:
             services.tell(partial(services.for_waits.waits.void_answer, run, divergence.voids))
-        elif divergence.pin is not None:
-            record, pin = divergence.pin
-            services.tell(partial(services.steps.write_note, run, Note.PINNED, record, pack_value(int(pin))))
+        for subject, pin in divergence.pins.items():
+            services.tell(partial(services.steps.write_note, run, Note.PINNED, subject, pack_value(int(pin))))
+        run.memory_trial = divergence.trial
         return READ_AGAIN
     services.tell(partial(services.steps.diverged, run))
     if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
@@ -287,6 +287,7 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
         value = await _call_declared(services, run, calls, packed)
         if run.sent_actions:
             await calls.steps.deliver_cancellations()
+        calls.steps.replay.settle_reads()
     except BaseException as error:
         if run.sent_actions and isinstance(error, Exception):
             await calls.steps.deliver_cancellations()

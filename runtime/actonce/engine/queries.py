@@ -37,8 +37,8 @@ from actonce.engine.status import (
     versions,
 )
 from actonce.engine.status.chats import ChatTurn, current_turn, find_reminder, find_turn, has_answered, list_turns
-from actonce.engine.status.omissions import read_omissions
 from actonce.engine.status.paging import Page
+from actonce.engine.status.rerun_findings import read_findings
 from actonce.engine.status.results import (
     ArchiveStatus,
     ControlResult,
@@ -401,10 +401,9 @@ class Queries:
         return define(self._engine.agent, self._engine.settings, given, read_conversation(conversation))
 
     def report(self, *, limit: int | None = None) -> Steps[dict[str, Any]]:
-        """The partition report, with the section `left_out` if successful runs have left out any actions."""
+        """The partition report, with the sections `left_out` and `reused` if they have any rows."""
         found = yield from self.disputes(limit=limit)
-        left_out = yield from read_omissions(self._engine.ledger)
-        return {**found, "left_out": left_out} if left_out else found
+        return {**found, **(yield from read_findings(self._engine.ledger))}
 
     def disputes(self, *, limit: int | None = None) -> Steps[dict[str, Any]]:
         """The partition report: see `actonce.engine.status.partition_report`."""

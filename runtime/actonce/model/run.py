@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from actonce.core.cells import slot_of, slot_of_id
 from actonce.core.errors import GateClosed, NonRetryable
@@ -142,6 +143,8 @@ class Run:
     """Its handler must stop until those have ended. Written by any of its threads."""
     missing_blob: BlobRef | None = None
     """A blob that a memory read did not find. The attempt must then start again. Written by the reading thread."""
+    memory_trial: Any = field(default=None, kw_only=True)
+    """The `MemoryTrial` that the previous run has left. The handler loop takes it, and may leave one for the next."""
     trace: TraceContext | None = None
     """The context of its submitter, and once the handler loop has begun a span for the attempt, that of the span."""
     tracer: Tracer | None = None

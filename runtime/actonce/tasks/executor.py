@@ -228,24 +228,25 @@ class Executor:
         """Whether the task runs here, or waits here for its next attempt."""
         return task in self.running or task in self.committing or task in self._retries or task in self._due
 
-    def start(self, task: str, epoch: int, fence: int) -> None:
+    def start(self, task: str, epoch: int, fence: int, *, memory_trial: object = None) -> None:
         """Begin the attempt that the claim of this epoch is for."""
         self._retries.pop(task, None)
         self._due.pop(task, None)
         if self._ledger.tasks.resident[task].grants and self._sealing.is_due(task, epoch):
-            run = self._hold(task, epoch, fence)
+            run = self._hold(task, epoch, fence, memory_trial)
             self._sealing.seal(run, partial(self._inherit, run))
         elif task in self._ledger.state.unpublished:
-            self._inherit(self._hold(task, epoch, fence))
+            self._inherit(self._hold(task, epoch, fence, memory_trial))
         else:
-            self._attempt(task, epoch, fence)
+            self._attempt(task, epoch, fence, memory_trial=memory_trial)
 
-    def _hold(self, task: str, epoch: int, fence: int) -> Run:
+    def _hold(self, task: str, epoch: int, fence: int, memory_trial: object = None) -> Run:
         """Keep a claim and a worker slot until `_let_go`. The next task in that slot then reads what was published."""
         state = self._ledger.tasks.resident[task]
         assert state.task is not None
         spec = self._agent.tasks[state.task.kind]
         run = self.committing[task] = Run(task, spec, b"", epoch, state.attempt + 1, self._world.now(), fence)
+        run.memory_trial = memory_trial
         run.until = self._guards.of(spec.kind).until(run)
         self.slots.pool_of(spec.kind).runs.add(run)
         return run
@@ -275,9 +276,13 @@ class Executor:
         elif self._ledger.slots.stops(state) or not may_start:
             (self._left if self.leaving else self._due)[run.task] = run
         else:
-            self._attempt(run.task, run.epoch, run.fence, is_history_shared=run.is_history_shared)
+            self._attempt(
+                run.task, run.epoch, run.fence, is_history_shared=run.is_history_shared, memory_trial=run.memory_trial
+            )
 
-    def _attempt(self, task: str, epoch: int, fence: int, *, is_history_shared: bool = False) -> None:
+    def _attempt(
+        self, task: str, epoch: int, fence: int, *, is_history_shared: bool = False, memory_trial: object = None
+    ) -> None:
         state = self._ledger.tasks.resident[task]
         assert state.task is not None
         spec = self._agent.tasks[state.task.kind]
@@ -294,6 +299,7 @@ class Executor:
             run.outage = outage_of(state, self._ledger.state.steps_of(task))
         run.reopened_epoch = retried_epoch(state, self._ledger.state) if state.reopen else -1
         run.is_history_shared = is_history_shared
+        run.memory_trial = memory_trial
         run.turn = state.turn
         run.policy = state.policy
         run.until = self._guards.of(spec.kind).until(run)
@@ -646,7 +652,7 @@ class Executor:
         self._retries.pop(run.task, None)
         self._due.pop(run.task, None)
         if holds and self.may_begin(run.spec.kind):
-            self.start(run.task, run.epoch, run.fence)
+            self.start(run.task, run.epoch, run.fence, memory_trial=run.memory_trial)
         elif holds:
             self._due[run.task] = run
 

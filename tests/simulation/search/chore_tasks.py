@@ -1,6 +1,7 @@
 """Runs a chore, with the tasks that write to its names meanwhile."""
 
 import asyncio
+import itertools
 from functools import partial
 
 from tests.simulation.search.items import BASE, as_items
@@ -58,6 +59,7 @@ class ChoreTasks:
         self.passed = set()
         self.writing = []
         self.failing_calls = 0
+        self.requests = itertools.count()
 
     def names(self, world):
         """Return the globals that a chore's source needs."""
@@ -71,7 +73,10 @@ class ChoreTasks:
                 return f"{value.upper()}.{wording}"
             return [f"{str(item).upper()}.{wording}" for item in value]
 
-        given = (as_items, as_lines, as_number, asyncio, call, model, Step)
+        def noise():
+            return f"request {next(self.requests)}"
+
+        given = (as_items, as_lines, as_number, asyncio, call, model, noise, Step)
         return {"point": partial(self.point, world)} | {value.__name__: value for value in given}
 
     def declare(self, agent, world, handler):

@@ -100,8 +100,6 @@ def test_a_late_receipt_does_not_reorder_parallel_branches():
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(raises=Found, reason="a failed run reads a counter anew, although a step with a key has handled it")
 def test_a_retry_subtracts_only_what_it_has_handled():
     subject = Subject.draw(24120)
-    if findings := subject.findings(subject.without_faults):
-        raise Found(findings)
+    assert subject.findings(subject.without_faults) == []

@@ -114,11 +114,13 @@ class DryRuns:
         loop = asyncio.get_running_loop()
         polls = iter(range(math.ceil(self._limit_s / POLL_S)))
         pins: dict[str, Pin] = {}
+        trial = None
         while True:
             begun: tuple[Run, TaskState] | None = await self._services.ask(partial(self._begin, task, spec))
             if begun is None:
                 return None
             run, state = begun
+            run.memory_trial = trial
             progress = self._progress[run] = _Progress(run, loop.create_future(), pins)
             call = loop.create_task(self._call(progress))
             self._calls.add(call)
@@ -126,8 +128,9 @@ class DryRuns:
             try:
                 is_in_time = await self._watch(progress, call, polls)
                 divergence = progress.calls and progress.calls.steps.replay.divergence
-                if divergence and divergence.is_accepted and divergence.pin and divergence.pin not in pins.items():
-                    pins.update([divergence.pin])
+                trial = divergence.trial if divergence else None
+                if divergence and divergence.is_accepted and (trial or divergence.pins.items() - pins.items()):
+                    pins.update(divergence.pins)
                 elif not (is_in_time and (run.missing_blob or isinstance(progress.error, ReplayAttempt))):
                     return self._judge(progress, state, is_in_time=is_in_time)
             finally:
@@ -181,6 +184,7 @@ class DryRuns:
             except Exception:
                 if calls.steps.replay.divergence is None:
                     with calls.steps.replay.checking():  # a replica would try current memory next
+                        calls.steps.replay.settle_reads()
                         calls.steps.replay.reads.release()
                 raise
             check_reads(run)

@@ -17,6 +17,7 @@ from actonce_crdt import Step, read_note
 from actonce_crdt.step import READS
 
 TEXT = "t"
+TOTAL = "total"
 TAKEN = "taken"
 """The items that the handler has popped, and the single values that it has deleted."""
 

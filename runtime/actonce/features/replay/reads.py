@@ -3,8 +3,8 @@
 **Invariant: a recorded result stays with the memory that it was made from.** A rerun reads current memory. It starts
 again with what an earlier run has read, which is then *pinned*, in two cases:
 
-- A name has changed, and a finished operation may have been given it. That name keeps its recorded *versions*, so the
-  task removes and rewrites only what that operation has handled.
+- Names have changed, and that changes what a finished operation is given (`memory_trials.py`). They keep their recorded
+  *versions*, so the task removes and rewrites only what that operation has handled.
 - The run still leaves its path before a wait. It then gets the *values* that were read, which it may not overwrite.
 """
 
@@ -12,16 +12,20 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
 from itertools import count, takewhile
 from typing import Any
 
 import msgpack
 
+from actonce.features.replay.draws import Draws
 from actonce.features.replay.history import History
+from actonce.features.replay.identity import WholeInput, of_whole_call
+from actonce.features.replay.memory_trials import MemoryTrial
 from actonce.features.replay.operations import Divergence, Operation
-from actonce.features.replay.read_notes import TAKEN, Key, Noted, Place, ReadNotes, tag
+from actonce.features.replay.read_notes import TAKEN, TOTAL, Key, Noted, Place, ReadNotes, tag
 from actonce.features.replay.recorded import BEGINNING, MEMORY, SIGNALS, is_approval
-from actonce.features.replay.records import EFFECT, MAIN, POST, STEP, WAIT, Pin, Record
+from actonce.features.replay.records import EFFECT, MAIN, POST, STEP, WAIT, Record
 from actonce_crdt import parse_ref
 
 BYTES_MAX = 64 * 1024
@@ -30,6 +34,8 @@ READ_BYTES = 32
 VERSIONS_MAX = 64
 """For one name between two operations. Further reads count as reads of the last version."""
 NAMES_PER_PIN = 12
+RESTARTS_MAX = 3
+"""After so many runs in a row have each found more names to pin, the next one keeps all that have changed."""
 
 SKIPPABLE = "\0"
 """In place of a step's label, for code that a framework skips once it has recorded its next step."""
@@ -44,7 +50,14 @@ class Reads:
     """The reads of one run. Any thread."""
 
     def __init__(
-        self, history: History, *, reopened_epoch: int, attempt: int, has_versions: bool, load: Callable[[bytes], bytes]
+        self,
+        history: History,
+        *,
+        reopened_epoch: int,
+        attempt: int,
+        has_versions: bool,
+        load: Callable[[bytes], bytes],
+        trial: MemoryTrial | None,
     ) -> None:
         """`has_versions`: the mesh version allows their notes. `load` reads a note that is a blob."""
         self.has_versions = has_versions
@@ -56,7 +69,9 @@ class Reads:
         """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
         self.has_replayed_step = False
         """Since the last wait."""
+        self.draws = Draws(is_reopened=reopened_epoch >= 0)
         self._pins = history.pins
+        self._trial = trial or MemoryTrial()
         self._notes = ReadNotes(history.reads, load)
         self._switch_pin = f"{_SWITCHED} {attempt}"
 
@@ -84,9 +99,18 @@ class Reads:
         """Of those, the names of which it has only read single values."""
         self._outdated: set[str] = set()
         """Of those, the names that a finished operation may have been given."""
+        self._suspects: set[str] = set()
+        """Of those, the names that `settle` has yet to judge."""
+        self._inputs: dict[str, WholeInput] = {}
+        self._is_testable = True
+        """The inputs are visible, and a pin brings back all that has changed."""
+        self._found: set[tuple[Key, Any]] = set()
+        """The current versions at the reads that an earlier run has made too."""
         self._served: set[str] = set()
         """The names for which it has been given older versions."""
         self._replaced: set[str] = set()
+        self._reduced: set[str] = set()
+        """The replaced names, and the counters that it has lowered."""
         self._taken: dict[str, dict[str, tuple[Any, ...]]] = {}
         if history.reads:
             self._inherit(history, reopened_epoch)
@@ -116,6 +140,8 @@ class Reads:
         numbers[key] += 1
         recorded = next((noted[key] for noted in self._notes_ahead() if key in noted), ())
         earlier = next((version for first, version in reversed(recorded) if first <= number), None)
+        if earlier is not None:
+            self._found.add((key, current))
         if is_blind and name in self._changed:
             earlier = None
         used = earlier if earlier is not None and (is_blind or self.is_kept(name)) else current
@@ -133,6 +159,7 @@ class Reads:
         """
         if self.is_kept(name):
             self._served.add(name)
+            self._is_testable &= not (is_harmless and name in self._trial.names)
             return True
         if not is_harmless:
             self._harmless.discard(name)
@@ -144,11 +171,15 @@ class Reads:
     def choose(self, name: str, what: str, current: Any) -> Any:
         """Return what the handler gets of a counter or a text, which is its own version."""
         earlier = self.version(name, what, current)
+        if earlier is not None and what == TOTAL:
+            self.draws.counter_moved(name, current[0] - earlier[0])
         return earlier if earlier is not None and earlier != current and self.differs(name) else current
 
     def is_kept(self, name: str) -> bool:
         """Whether the run gets the recorded versions of this name."""
-        return bool(self._pins) and self._has_pin(_KEPT, name) and not self.is_released(name)
+        trial = self._trial
+        is_tried = trial.restarts >= RESTARTS_MAX or (trial.second is None and name in trial.names)
+        return is_tried or (bool(self._pins) and self._has_pin(name) and not self.is_released(name))
 
     def is_released(self, name: str) -> bool:
         """Whether this attempt has failed with the recorded versions of the name, and so reads it anew."""
@@ -158,8 +189,9 @@ class Reads:
         """How often this attempt has switched between the recorded and the current version: at most three times."""
         return sum(pin.startswith(f"{self._switch_pin} ") and tag(name) in pin for pin in self._pins)
 
-    def _has_pin(self, kind: str, name: str) -> bool:
-        return any(pin.startswith(f"{kind} ") and tag(name) in pin for pin in self._pins)
+    def _has_pin(self, name: str) -> bool:
+        its_tag = tag(name)
+        return any(pin.startswith(f"{_KEPT} ") and its_tag in pin for pin in self._pins)
 
     def took(self, name: str, item: tuple[Any, ...]) -> None:
         """Note a popped item, which another task may remove before a rerun."""
@@ -198,9 +230,15 @@ class Reads:
     # Operations
 
     def matched(self, operation: Operation, record: Record) -> None:
-        """The run has come to a recorded operation. Raises `Divergence` if it has come with other memory."""
-        if self._changed and self._may_be_outdated(operation, record):
-            self.outdate(is_asked=_is_asked(record))
+        """The run has come to a recorded operation. If its input may differ, `settle` finds out why."""
+        if (self._changed or self._trial.names) and self._may_be_outdated(operation, record):
+            self._outdated |= self._changed
+            # An approval decides on what it shows, unless the handler changes that name.
+            self._suspects |= self._changed & self._replaced if _is_asked(record) else self._changed - self._harmless
+            self._is_testable &= not _has_hidden_input(operation)
+            given = operation.call or operation.body
+            is_compared = given and (self._is_testable or self.draws.numbers())
+            self._inputs[record.id] = of_whole_call(given if is_compared else operation.input.hex())
         if record.group.scope or not (record.is_binding or self._ahead):
             return
         self.has_replayed_step |= record.has_outcome and record.group.type == STEP and not operation.is_built_in
@@ -257,48 +295,99 @@ class Reads:
 
     # Restarts
 
-    def outdate(self, *, is_asked: bool = False) -> None:
-        """A finished operation may rest on what has changed. Raises `Divergence` if that could lose anything.
+    def settle(self) -> list[str]:
+        """Decide on the changed names before the run does anything new, or ends. Returns the pins to write.
 
-        Args:
-            is_asked: it shows what is to be approved. Unless the handler changes the name, the approval decides.
+        Where a trial could prove nothing, all names are pinned except the counters from which the run draws a number.
+
+        Raises:
+            Divergence: the handler must start again, as the next run of a trial or with pinned names.
         """
+        trial = self._trial
+        tried = self._tried()
+        if is_unproven := not self._is_testable or trial.has_new_objects(self._inputs):
+            self._pin((self._suspects | tried) - self.draws.numbers())
+        if trial.second is not None:
+            if trial.is_old_memory_needed(self._inputs, self._versions_of(trial.names)):
+                self._pin(trial.names)
+            self.draws.unproven.update(trial.names if is_unproven else ())
+            self._outdated.difference_update(trial.names)
+            self._suspects.difference_update(trial.names)
+        elif trial.first is not None and self._inputs:
+            raise _try(replace(trial, second=dict(self._inputs)))
+        if self._first_to_pin(tried) != tried:
+            self._pin(tried)
+        if suspects := {name for name in self._suspects if not self._has_pin(name)}:
+            raise _try(MemoryTrial(names=suspects, first=dict(self._inputs), versions=self._versions_of(suspects)))
+        self._trial = MemoryTrial()
+        self._suspects = set()
+        return _subjects(_KEPT, tried)
+
+    def _versions_of(self, names: Collection[str]) -> set[object]:
+        return {(key, version) for key, version in self._found.copy() if key[0] in names}
+
+    def _tried(self) -> set[str]:
+        """Return the names that this run has kept without a pin."""
+        return {name for name in self._served if not self._has_pin(name)}
+
+    def _first_to_pin(self, names: set[str]) -> set[str]:
+        """Names are pinned together, so that a list and its total agree. But the task may do with a new draw."""
+        return names - self.draws.contested() or names
+
+    def outdate(self) -> None:
+        """The run has left out a finished operation. Raises `Divergence` if changed memory may be the cause."""
         self._outdated |= self._changed
-        names = self._changed & self._replaced if is_asked else self._changed - self._harmless
-        if (restart := self._keep(names)) is not None:
-            raise restart
+        self._pin(self._changed - self._harmless)
 
     def replaces(self, name: str) -> None:
-        """The run replaces or removes a part of this name. Raises `Divergence` as `outdate` does."""
+        """The run replaces or removes a part of this name. Raises `Divergence` if that could lose anything."""
         self._harmless.discard(name)
         self._replaced.add(name)
         read_in_steps = (key[0] for step, _ in self._skipped for key in self._notes.versions[Place.INSIDE, step])
-        is_outdated = name in self._outdated or (name in self._changed and name in read_in_steps)
-        if is_outdated and (restart := self._keep([name])) is not None:
-            raise restart
+        if name in self._outdated - self._suspects or (name in self._changed and name in read_in_steps):
+            self._pin([name])
+        self.reduces(name)
+
+    def reduces(self, name: str) -> None:
+        """The run takes something out of this name. Raises `Divergence` if it has read it anew only for an error."""
+        self._reduced.add(name)
         if self._switches(name) == 1:
             raise self._switch("its error may not have come from the memory that it had read", [name])
 
     def release(self) -> None:
         """The handler has failed, and may be waiting for what was hidden from it. Raises `Divergence` to show that."""
-        if names := self._served - self._replaced:
+        if names := self._served - self._reduced:
             raise self._switch("it has failed with the memory that it had read", names)
 
     def _switch(self, why: str, names: Collection[str]) -> Divergence:
         first = min(map(self._switches, names))
-        return _restart(why, f"{self._switch_pin} {first}", [name for name in names if self._switches(name) == first])
+        due = [name for name in names if self._switches(name) == first]
+        return Divergence(why, memory_pins=_subjects(f"{self._switch_pin} {first}", due), is_accepted=True)
 
     def cure(self, cause: Divergence | None = None) -> Divergence | None:
         """Return how the run starts again with recorded reads, if it has had others, which may explain `cause`."""
-        if cause is not None and cause.pin is not None and cause.pin[0].startswith(MEMORY):
+        if cause is not None and (cause.memory_pins or cause.trial is not None):
             return cause
+        if (restart := self._keep(self._suspects | self._tried())) is not None:
+            return restart
         if self._has_other_values and MEMORY not in self._pins:
-            return Divergence("memory has changed since it was read", pin=(MEMORY, Pin.INPUT), is_accepted=True)
+            return Divergence("memory has changed since it was read", memory_pins=[MEMORY], is_accepted=True)
         return None if cause is None or cause.is_accepted else self._keep(self._changed - self._harmless)
 
+    def _pin(self, names: Collection[str]) -> None:
+        if (restart := self._keep(names)) is not None:
+            raise restart
+
     def _keep(self, names: Collection[str]) -> Divergence | None:
-        new = [name for name in names if not self._has_pin(_KEPT, name)]
-        return _restart("memory has changed since its steps ran", _KEPT, new) if new else None
+        if not (new := {name for name in names if not self._has_pin(name)}):
+            return None
+        pins = _subjects(_KEPT, self._first_to_pin(new))
+        trial = MemoryTrial(restarts=(self._trial.restarts + 1) % (RESTARTS_MAX + 1))
+        return Divergence("memory has changed since its steps ran", memory_pins=pins, trial=trial, is_accepted=True)
+
+    def reuses(self) -> list[tuple[str, str]]:
+        """Return each name from which the run has drawn what another task has drawn too, with a line for the log."""
+        return self.draws.describe(self._served)
 
     # Values
 
@@ -357,6 +446,17 @@ def _is_asked(record: Record) -> bool:
     return wait is not None and bool(wait.event or is_approval(wait.group.target.removeprefix(SIGNALS)))
 
 
-def _restart(why: str, kind: str, names: Collection[str]) -> Divergence:
-    subject = " ".join([kind, *map(tag, sorted(names)[:NAMES_PER_PIN])])
-    return Divergence(why, pin=(subject, Pin.INPUT), is_accepted=True)
+def _has_hidden_input(operation: Operation) -> bool:
+    """Whether a trial may miss a part of its input, as in a framework's step or in a worker process."""
+    if operation.group.type == STEP and operation.has_key and operation.keyed_input is None:
+        return True
+    return not (operation.call or operation.body)
+
+
+def _try(trial: MemoryTrial) -> Divergence:
+    return Divergence("memory has changed since its steps ran", trial=trial, is_accepted=True)
+
+
+def _subjects(kind: str, names: Collection[str]) -> list[str]:
+    tags = [tag(name) for name in sorted(names)]
+    return [" ".join([kind, *tags[first : first + NAMES_PER_PIN]]) for first in range(0, len(tags), NAMES_PER_PIN)]

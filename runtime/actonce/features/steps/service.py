@@ -336,9 +336,17 @@ class Steps:
     def report_omission(self, run: Run, key: str, text: str, *, is_child: bool) -> None:
         """Log an action that the run has left out, and keep it for `actonce report`, unless it has not happened."""
         if not run.revoked and (is_child or _may_have_happened(self._ledger.state.effects.get(key))):
-            log.warning("task %s: %s", run.task, text)
-            self.write_note(run, Note.DIFFERENCE, text, pack_value(key))
-            self._tell_operator(f"task {run.task}: {text}")
+            self._report_finding(run, text, pack_value(key))
+
+    def report_reuse(self, run: Run, name: str, text: str) -> None:
+        """Log that the run has drawn from this name what another task has, and keep that for `actonce report`."""
+        if not run.revoked:
+            self._report_finding(run, text, pack_value({"name": name}))
+
+    def _report_finding(self, run: Run, text: str, about: bytes) -> None:
+        log.warning("task %s: %s", run.task, text)
+        self.write_note(run, Note.DIFFERENCE, text, about)
+        self._tell_operator(f"task {run.task}: {text}")
 
     def warn(self, run: Run, text: str, *, stops: bool) -> None:
         """Log what a rerun cannot repeat, and keep it for `status`. Once, since each task of the kind comes to it."""

@@ -46,6 +46,11 @@ const SECTIONS = [
     "Actions that a successful run left out",
     [TASK, { title: "Action", class: "fill", cell: (row) => row.text }],
   ],
+  [
+    "reused",
+    "Items and numbers that two tasks took from memory",
+    [TASK, { title: "Finding", class: "fill", cell: (row) => row.text }],
+  ],
 ];
 
 function evidence(row) {

@@ -1,4 +1,4 @@
-"""The section `left_out` of the report: the actions that successful runs have left out. Read-only.
+"""The sections `left_out` and `reused` of the report: what successful reruns have left out or drawn again. Read-only.
 
 The archive has no index of them, because every release must derive the same flags from a row. So the newest successful
 and the newest disputed rows are searched for the name of the note, and only those that hold it are decoded.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import heapq
 from itertools import chain, islice
 from operator import attrgetter
+from typing import NamedTuple
 
 from actonce.core.archive import RowFlag
 from actonce.engine.status.steps import Steps, slices
@@ -17,24 +18,39 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import Note, Record, Step, note_fields, read_note, unpack_value
 
 ROWS_MAX = 20_000
+LEFT_OUT = "left_out"
+REUSED = "reused"
 
+_SUBJECTS = {LEFT_OUT: "action", REUSED: "name"}
 _SUFFIX, _ = note_fields(Note.DIFFERENCE, "", "")
 
 
-def omission_in(entry: Record) -> tuple[str, str, str] | None:
-    """Return the task, the action and the text, if the entry notes an action that was left out."""
-    if isinstance(entry, Step) and entry.name.endswith(_SUFFIX) and entry.result:
-        return entry.task, unpack_value(entry.result), read_note(entry)[1]
-    return None
+class Finding(NamedTuple):
+    """One row of a section."""
+
+    section: str
+    task: str
+    subject: str
+    """An action's key, or a name in memory."""
+    text: str
 
 
-def read_omissions(ledger: Ledger) -> Steps[list[dict[str, str]]]:
-    """Return the rows of the section."""
-    found: set[tuple[str, str, str]] = set()
+def finding_in(entry: Record) -> Finding | None:
+    """Return what the entry notes for the report, if anything."""
+    if not (isinstance(entry, Step) and entry.name.endswith(_SUFFIX) and entry.result):
+        return None
+    about = unpack_value(entry.result)
+    section, subject = (LEFT_OUT, about) if isinstance(about, str) else (REUSED, about["name"])
+    return Finding(section, entry.task, subject, read_note(entry)[1])
+
+
+def read_findings(ledger: Ledger) -> Steps[dict[str, list[dict[str, str]]]]:
+    """Return the sections that have any rows."""
+    found: set[Finding] = set()
 
     def examine(entry: Record) -> None:
-        if omission := omission_in(entry):
-            found.add(omission)
+        if finding := finding_in(entry):
+            found.add(finding)
 
     for steps in slices(list(ledger.state.steps.values())):
         for step in steps:
@@ -49,4 +65,7 @@ def read_omissions(ledger: Ledger) -> Steps[list[dict[str, str]]]:
             for record in read_contents(row.data).records:
                 examine(record)
         yield
-    return [{"task": task, "action": action, "text": text} for task, action, text in sorted(found)]
+    sections: dict[str, list[dict[str, str]]] = {}
+    for section, task, subject, text in sorted(found):
+        sections.setdefault(section, []).append({"task": task, _SUBJECTS[section]: subject, "text": text})
+    return sections
