@@ -1,7 +1,7 @@
 """Generates chores: handlers that read shared memory, give it to a model, and then remove or replace what they read.
 
-A chore runs beside a program's turns, on names of its own. Other tasks write to them between its statements. Half of the
-chores also give their model `noise()`, which differs in each run, as the time in a prompt does.
+A chore runs beside a program's turns, on names of its own. Other tasks write to them between its statements. Half of
+the chores also give their model `noise()`, which differs in each run, as the time in a prompt does.
 """
 
 import random

@@ -128,6 +128,7 @@ class DryRuns:
             try:
                 is_in_time = await self._watch(progress, call, polls)
                 divergence = progress.calls and progress.calls.steps.replay.divergence
+                pins.update(progress.calls.steps.replay.history.pins if progress.calls else {})
                 trial = divergence.trial if divergence else None
                 if divergence and divergence.is_accepted and (trial or divergence.pins.items() - pins.items()):
                     pins.update(divergence.pins)
