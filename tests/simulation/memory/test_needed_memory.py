@@ -201,6 +201,40 @@ def test_a_retried_invoice_gets_a_new_number(desk, step, caplog):
     assert ("a finished step may show the old one" in caplog.text) == (step in HIDING_STEPS)
 
 
+def test_an_invoice_gets_a_new_number_although_a_branch_is_behind(desk):
+    async def late_branch(ctx):
+        await asyncio.sleep(0.1)
+        await STEPS["time"](ctx, "late")
+
+    async def slow_service(ctx, who):
+        async def call():
+            await asyncio.sleep(1)
+            if who == "ann" and desk.is_down:
+                raise LookupError(who)
+
+        await ctx.step("slow service", call)
+
+    async def job(ctx, who):
+        ctx.memory.counter("invoices").add(1)
+        number = ctx.memory.counter("invoices").value
+        await asyncio.gather(slow_service(ctx, who), late_branch(ctx))
+        return number
+
+    assert desk.retried(job) == 2
+
+
+def test_a_rerun_keeps_what_a_slower_branch_was_given(desk):
+    async def late_branch(ctx, notes):
+        await asyncio.sleep(0.1)
+        await ctx.step("digest", echo, notes)
+
+    async def both(ctx, notes):
+        await STEPS["time"](ctx, "greeting")
+        await asyncio.gather(ctx.step("other", asyncio.sleep, 1), late_branch(ctx, notes))
+
+    assert clears_what_it_has_handled(desk, both, "a", "b")
+
+
 @pytest.mark.slow
 def test_an_invoice_gets_a_new_number_beside_a_framework(desk):
     require("pydantic_ai")

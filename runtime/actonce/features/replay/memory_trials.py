@@ -44,9 +44,9 @@ class MemoryTrial:
         assert self.first is not None
         assert self.second is not None
         control = self.first if versions == self.versions else third
-        if not control.keys() == self.second.keys() == third.keys():
+        if not control.keys() <= self.second.keys() & third.keys():  # the handler takes another path
             return True
-        return not all(_is_alike(control[key].data, self.second[key].data, third[key].data) for key in third)
+        return not all(_is_alike(control[key].data, self.second[key].data, third[key].data) for key in control)
 
 
 def _is_alike(first: bytes, second: bytes, third: bytes) -> bool:

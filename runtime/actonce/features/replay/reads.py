@@ -102,6 +102,9 @@ class Reads:
         self._suspects: set[str] = set()
         """Of those, the names that `settle` has yet to judge."""
         self._inputs: dict[str, WholeInput] = {}
+        self._fits = True
+        """No finished operation may have had other input."""
+        self._has_settled = False
         self._is_testable = True
         """The inputs are visible, and a pin brings back all that has changed."""
         self._found: set[tuple[Key, Any]] = set()
@@ -231,14 +234,17 @@ class Reads:
 
     def matched(self, operation: Operation, record: Record) -> None:
         """The run has come to a recorded operation. If its input may differ, `settle` finds out why."""
-        if (self._changed or self._trial.names) and self._may_be_outdated(operation, record):
+        may_differ = bool(self._changed or self._trial.names) and self._may_be_outdated(operation, record)
+        if may_differ:
+            self._fits = False
             self._outdated |= self._changed
             # An approval decides on what it shows, unless the handler changes that name.
             self._suspects |= self._changed & self._replaced if _is_asked(record) else self._changed - self._harmless
             self._is_testable &= not _has_hidden_input(operation)
+        if not self._has_settled and (may_differ or record.id in (self._trial.first or ())):
             given = operation.call or operation.body
-            is_compared = given and (self._is_testable or self.draws.numbers())
-            self._inputs[record.id] = of_whole_call(given if is_compared else operation.input.hex())
+            is_needed = given and (self._is_testable or self.draws.numbers())
+            self._inputs[record.id] = of_whole_call(given if is_needed else operation.input.hex())
         if record.group.scope or not (record.is_binding or self._ahead):
             return
         self.has_replayed_step |= record.has_outcome and record.group.type == STEP and not operation.is_built_in
@@ -299,29 +305,38 @@ class Reads:
         """Decide on the changed names before the run does anything new, or ends. Returns the pins to write.
 
         Where a trial could prove nothing, all names are pinned except the counters from which the run draws a number.
+        That includes what turns up after the run's first new operation, which no trial would reach.
 
         Raises:
             Divergence: the handler must start again, as the next run of a trial or with pinned names.
         """
-        trial = self._trial
         tried = self._tried()
-        if is_unproven := not self._is_testable or trial.has_new_objects(self._inputs):
+        is_unproven = self._has_settled or not self._is_testable or self._trial.has_new_objects(self._inputs)
+        if is_unproven:
             self._pin((self._suspects | tried) - self.draws.numbers())
+        if not self._has_settled:
+            self._advance_trial(tried)
+        if is_unproven:
+            self.draws.unproven |= self._suspects & self.draws.numbers()
+        self._outdated -= {name for name in self._suspects if not self._has_pin(name)}
+        self._suspects = set()
+        self._trial = MemoryTrial()
+        self._has_settled = True
+        return _subjects(_KEPT, tried)
+
+    def _advance_trial(self, tried: set[str]) -> None:
+        """Return if the run may go on with the memory that it has had. Raises `Divergence` otherwise."""
+        trial = self._trial
         if trial.second is not None:
             if trial.is_old_memory_needed(self._inputs, self._versions_of(trial.names)):
                 self._pin(trial.names)
-            self.draws.unproven.update(trial.names if is_unproven else ())
-            self._outdated.difference_update(trial.names)
-            self._suspects.difference_update(trial.names)
-        elif trial.first is not None and self._inputs:
+        elif trial.first is not None and (not self._fits or tried <= self.draws.numbers()):
             raise _try(replace(trial, second=dict(self._inputs)))
         if self._first_to_pin(tried) != tried:
             self._pin(tried)
-        if suspects := {name for name in self._suspects if not self._has_pin(name)}:
+        suspects = {name for name in self._suspects if not self._has_pin(name)}
+        if suspects.difference(trial.names):
             raise _try(MemoryTrial(names=suspects, first=dict(self._inputs), versions=self._versions_of(suspects)))
-        self._trial = MemoryTrial()
-        self._suspects = set()
-        return _subjects(_KEPT, tried)
 
     def _versions_of(self, names: Collection[str]) -> set[object]:
         return {(key, version) for key, version in self._found.copy() if key[0] in names}
@@ -335,9 +350,9 @@ class Reads:
         return names - self.draws.contested() or names
 
     def outdate(self) -> None:
-        """The run has left out a finished operation. Raises `Divergence` if changed memory may be the cause."""
+        """The run has not come to a finished operation. Raises `Divergence` if changed memory may be the cause."""
         self._outdated |= self._changed
-        self._pin(self._changed - self._harmless)
+        self._pin(self._changed - self._harmless - self.draws.numbers())  # a slower branch may yet come to it
 
     def replaces(self, name: str) -> None:
         """The run replaces or removes a part of this name. Raises `Divergence` if that could lose anything."""
@@ -368,7 +383,8 @@ class Reads:
         """Return how the run starts again with recorded reads, if it has had others, which may explain `cause`."""
         if cause is not None and (cause.memory_pins or cause.trial is not None):
             return cause
-        if (restart := self._keep(self._suspects | self._tried())) is not None:
+        spared = self.draws.numbers() if cause is None else set()
+        if (restart := self._keep((self._suspects | self._tried()) - spared)) is not None:
             return restart
         if self._has_other_values and MEMORY not in self._pins:
             return Divergence("memory has changed since it was read", memory_pins=[MEMORY], is_accepted=True)
