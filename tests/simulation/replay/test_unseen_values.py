@@ -164,6 +164,44 @@ def test_only_an_action_with_the_unseen_price_is_stopped(world, monkeypatch, bet
         assert (task.state, "charge 59500" in world.done) == (state, is_planted)
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "charged", "state"),
+    [
+        ("5 left", "4 left", 40, "done"),
+        ("5 left", "4 left", 40.0, "done"),
+        ("5 left", "4 left", "40.00 euros", "done"),
+        ("13 left", "12 left", 120, "done"),
+        ("9 views", "40 views", 4, "done"),
+        ("4.4 stars", "4.5 stars", 45, "done"),
+        ("5 euros", "4 euros", 4.0, "failed"),
+        ("5 euros", "4 euros", 400, "failed"),
+        ("5 euros", "0.0 euros", 0, "failed"),
+        ("58,50 euros", "59,50 euros", 59.5, "failed"),
+        ("$1,250.50", "$1,950.50", 195050, "failed"),
+        ("Rp 1.250.000", "Rp 1.950.000", 195_000_000, "failed"),
+        ("10%", "15%", 0.15, "failed"),
+        ("0.4 kg", "0.5 kg", 500, "failed"),
+        ("order-6", "order-7", "order-7", "failed"),
+    ],
+)
+def test_an_unseen_number_counts_as_it_is_and_in_hundredths_or_thousandths(world, old, new, charged, state):
+    async def job(ctx, payload):
+        await ctx.post("out", world["text"])
+        await ctx.post("out", "Buy the lamp?")
+        await ctx.wait_for("approval")
+        await ctx.effect("ship", world.act, "ship")
+        await ctx.sleep("1d")
+        await ctx.post("other", charged)
+
+    world.settings["text"] = old
+    with shop(job) as bot:
+        task = bot.submit("job")
+        say_yes(bot, task)
+        world.deploy(bot, text=new)
+        bot.skip("2d")
+        assert (task.state, bot.posts("other")) == (state, [charged] if state == "done" else [])
+
+
 def test_a_loop_of_approvals_charges_the_new_price_once_it_is_approved(world):
     async def job(ctx, items):
         for item in items:

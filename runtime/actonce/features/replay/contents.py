@@ -110,6 +110,21 @@ def without_scale(figure: str) -> str:
     return digits.strip("0") if digits.isdigit() else figure
 
 
+def readings_of(figure: str, shifts: Iterable[int] = (0,)) -> set[tuple[str, int]]:
+    """Return the digits of an amount, each time with a place for its decimal point, moved by each of these shifts.
+
+    "1,250" has two readings. Zero, and a figure that is no amount, have one place.
+    """
+    digits = without_scale(figure)
+    if not digits.isdigit():
+        return {(digits, 0)}
+    groups = figure.replace(",", ".").split(".")
+    length = len("".join(groups).lstrip("0"))
+    decimals = len(groups[-1]) if len(groups) > 1 else 0
+    places = {length - decimals, length} if decimals == 3 else {length - decimals}
+    return {(digits, place + shift) for place in places for shift in shifts}
+
+
 def amounts_in(values: Iterable[object]) -> list[str]:
     """Those of the `numbers_in` that have no letter."""
     return list(filter(_AMOUNT.fullmatch, words_without_times(values)))

@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from actonce.features.replay.contents import figures_in, without_scale
+from actonce.features.replay.contents import figures_in, readings_of, without_scale
 from actonce.features.replay.operations import Divergence, Operation
+
+UNIT_SHIFTS = (0, 2, -2, 3, -3)
+"""By how many places another unit moves a decimal point: euros and cents, or kilograms and grams."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,18 +51,25 @@ class Unapproved:
         """An approval has got a yes, from a person who has seen these values."""
         self._granted += [*self._not_granted, *unseen]
         self._not_granted = []
-        self._granted = [_without(one, _amounts(seen)) for one in self._granted]
+        amounts = set(map(without_scale, _numbers(seen)))
+        self._granted = [_without(one, amounts) for one in self._granted]
 
     def check(self, action: Operation) -> None:
         """Raise `Divergence` if this new action may rely on a difference. A post to the question's sink does not."""
         for one in self._granted:
             is_elsewhere = one.post is None or action.group[:2] != one.post.group[:2]
-            if is_elsewhere and (one.figures is None or not _amounts(action.values).isdisjoint(_amounts(one.figures))):
+            if is_elsewhere and (one.figures is None or _holds(action, one.figures)):
                 raise Divergence(f"the {action.group} may rely on what nobody has approved. {one.why}")
 
 
-def _amounts(values: Iterable[object]) -> set[str]:
-    return {without_scale(one) for one in figures_in(values) if any(map(str.isdigit, one))}
+def _holds(action: Operation, figures: list[str]) -> bool:
+    """Whether the action has one of these numbers, in any unit."""
+    unseen = {reading for one in _numbers(figures) for reading in readings_of(one, UNIT_SHIFTS)}
+    return any(unseen & readings_of(one) for one in _numbers(action.values))
+
+
+def _numbers(values: Iterable[object]) -> list[str]:
+    return [one for one in figures_in(values) if any(map(str.isdigit, one))]
 
 
 def _without(unseen: Unseen, seen: set[str]) -> Unseen:
