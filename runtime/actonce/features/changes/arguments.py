@@ -14,7 +14,7 @@ from operator import not_
 from types import MethodType
 from typing import Any, Protocol
 
-from actonce.features.changes import version_4
+from actonce.features.changes import buffers, version_4
 from actonce.features.changes.encoding import Unstorable
 from actonce.features.changes.marks import exact_mark_of, fits, is_made, mark_of
 from actonce.features.changes.objects import COLLECTIONS, GENERATORS, Kind, is_inert, kind_of
@@ -90,7 +90,7 @@ class Recorder:
             fn = fn.func
         owner = getattr(fn, "__self__", None)
         given = {}
-        if isinstance(fn, MethodType) or isinstance(owner, GENERATORS) or kind_of(owner) in COLLECTIONS:
+        if isinstance(fn, MethodType) or isinstance(owner, GENERATORS) or kind_of(owner) in (*COLLECTIONS, Kind.BUFFER):
             given[SELF] = owner
         elif kind_of(fn) in (Kind.OBJECT, Kind.CLIENT):  # it has `__call__`
             given[SELF] = fn
@@ -143,13 +143,29 @@ class Arguments:
             return b""
         for generator in self._generators:
             self._recorder.generators.setdefault(generator, False)
-        note = self._dump(changes)
+        note = self._dump(list(map(self._without_long_buffer, changes)))
         is_mixed = self._recorder.mesh_version() < CHANGES_VERSION
         if (is_mixed or not self._is_step) and len(pack_value(note)) > BYTES_MAX:
             note = self._lost(changes, f"its changes to its arguments take over {BYTES_MAX >> 10} KiB")
         certain = list(filterfalse(self.before.is_registered, changes)) if is_mixed else []
         rows = version_4.rows(self.before, certain, BYTES_MAX - len(pack_value(note)))
         return pack_value([*rows, version_4.hidden(note)])
+
+    def _without_long_buffer(self, change: Change) -> Change:
+        """Put a closed buffer in place of a long one, so that a lenient rerun fails only if it uses that buffer."""
+        is_written = change.action == "buffer" and not isinstance(change.value, int)
+        value = change.target if is_written else change.value
+        if self._recorder.is_exact or not buffers.is_long(value) or not self._is_needed(change):
+            return change
+        if not is_written and self.before.can_store(value):  # a rerun has the same buffer
+            return change
+        reason = f"a {type(value).__name__} of over {buffers.LENGTH_MAX >> 20} MiB comes back closed: {CURE}"
+        self._recorder.warn(cannot_repeat(self._name, reason), stops=False)
+        self.losses[cannot_repeat(self._name, reason)] = None
+        buffers.stored.discard(value)
+        closed = type(value)()
+        buffers.set_state(closed, vars(value))
+        return change._replace(value=buffers.state_of(closed) if is_written else closed)
 
     def _dump(self, changes: list[Change]) -> dict[str, Any]:
         """Release 0.5.0 does not read "optional"."""
@@ -173,11 +189,16 @@ class Arguments:
     def _note_loss(self, changes: list[Change]) -> None:
         """Add to `losses` if any of these changes cannot be stored, other than one that fills a cache."""
         try:
-            self.before.dump(list(filterfalse(self.before.fills_cache, changes)))
+            self.before.dump(list(filterfalse(self.before.fills_cache, changes)), is_needed=self._is_needed)
         except Unstorable as error:
             self.losses[cannot_repeat(self._name, f"{self._with_parameter(str(error))}: {CURE}")] = None
 
+    def _is_needed(self, change: Change) -> bool:
+        return not (self._is_optional(change) or self._may_lose(change))
+
     def _is_optional(self, change: Change) -> bool:
+        if change.action == "buffer":
+            return False
         if self._recorder.is_exact:
             return self.before.is_registered(change)
         root = self.before.layers.node(change.target).way()[0]
@@ -186,13 +207,13 @@ class Arguments:
 
     def _may_lose(self, change: Change) -> bool:
         """Without a generator, later steps would begin its items again."""
-        is_needed = self._recorder.is_exact or isinstance(change.value, GENERATORS)
+        is_needed = self._recorder.is_exact or isinstance(change.value, GENERATORS) or change.action == "buffer"
         return not is_needed and version_4.ignored(self.before, change)
 
     def _lost(self, changes: list[Change], why: str) -> dict[str, Any]:
         """The note that stops a rerun, unless the program may do without all these changes."""
         reason = f"{self._with_parameter(why)}: {CURE}"
-        needed = [one for one in changes if not (self._is_optional(one) or self._may_lose(one))]
+        needed = list(filter(self._is_needed, changes))
         self._recorder.warn(cannot_repeat(self._name, reason), stops=bool(needed))
         if not needed and not all(map(self.before.fills_cache, changes)):
             self.losses[cannot_repeat(self._name, reason)] = None

@@ -23,7 +23,7 @@ from actonce.core.errors import storable
 from actonce.core.values.annotations import is_model, is_named_tuple
 from actonce.core.values.exact.classes import model_class
 from actonce.core.values.plain_values import is_numpy_scalar
-from actonce.features.changes import tables
+from actonce.features.changes import buffers, tables
 from actonce.features.changes.objects import (
     OBJECTS,
     Kind,
@@ -89,6 +89,8 @@ class Encoder:
         self._refer = refer
         self._trusts_names = trusts_names
         self._seen: dict[int, tuple[int, object]] = {}
+        self.stores_buffer: Callable[[], bool] = lambda: False
+        """Asked when the value that is being encoded holds a buffer."""
 
     def encode(self, value: Any) -> Any:
         """Raises `Unstorable`."""
@@ -137,6 +139,9 @@ class Encoder:
             if tables.size_of(value) > BYTES_MAX:
                 raise Unstorable(f"a {cls.__name__} of over {BYTES_MAX >> 20} MiB")
             return ["table", package_of(cls), self.encode(tables.split(value))]
+        if kind is Kind.BUFFER and self.stores_buffer():
+            buffers.stored.add(value)
+            return ["buffer", cls.__name__, self.encode(buffers.state_of(value))]
         if is_named_tuple(cls):
             return ["row", _name_of(cls), [self.encode(one) for one in value]]
         if cls not in _COLLECTIONS.values():
@@ -217,6 +222,11 @@ class Decoder:
             case ["table", "numpy" | "pandas" as package, parts]:
                 importlib.import_module(package)  # the skipped tool may have been the one to import it
                 return tables.join(self.decode(parts))
+            case ["buffer", name, state]:
+                made = keep(buffers.CLASSES[name]())
+                buffers.set_state(made, self.decode(state))
+                buffers.stored.add(made)
+                return made
             case ["row", name, items] if is_named_tuple(self._class(name)):
                 return self._class(name)._make(map(self.decode, items))
             case ["pairs", name, factory, pairs]:

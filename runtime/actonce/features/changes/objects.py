@@ -23,7 +23,7 @@ from typing import Any
 from actonce.core.app import library_of
 from actonce.core.values.annotations import is_model, is_pydantic_model
 from actonce.core.values.exact.classes import model_class
-from actonce.features.changes import tables
+from actonce.features.changes import buffers, tables
 
 ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
 ABSENT: Any = object()
@@ -73,6 +73,7 @@ class Kind(Enum):
     FOREIGN = auto()
     """An instance of any other class of a library. It is looked into if it holds only data."""
     TABLE = auto()
+    BUFFER = auto()
     CLIENT = auto()
     """A connection, pool or lock. Its inside is no state of the run, and may hold credentials."""
     SECRET = auto()
@@ -102,6 +103,8 @@ def kind_of_class(cls: type) -> Kind:
         return Kind.SET
     if tables.is_table(cls):
         return Kind.TABLE
+    if cls in buffers.CLASSES.values():
+        return Kind.BUFFER
     if _defines(cls, "get_secret_value") or cls.__name__ == "Secret":
         return Kind.SECRET
     if _is_client(cls):
@@ -199,6 +202,8 @@ def contents_of(objects: Sequence[Any], kind: Kind) -> Iterable[Any]:
             return map(dict, objects)
         case Kind.TABLE:
             return ({tables.digest(one): None} for one in objects)
+        case Kind.BUFFER:
+            return map(buffers.content_of, objects)
     return map(getattr, objects, repeat("__dict__"), repeat({}))
 
 

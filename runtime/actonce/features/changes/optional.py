@@ -22,14 +22,15 @@ def dump_most(
     Raises:
         Unstorable: one is not stored, and may not be lost.
     """
+    dump = partial(before.dump, mark=mark, is_needed=lambda change: not may_lose(change))
     try:
-        return before.dump(changes, mark), ""
+        return dump(changes), ""
     except Unstorable as error:
         reason = str(error)
     with suppress(Unstorable):
         kept = [one for one in changes if not may_lose(one) or before.can_store(one.value)]
-        return before.dump(kept, mark), reason
-    return before.dump([one for one in changes if not may_lose(one)], mark), reason
+        return dump(kept), reason
+    return dump([one for one in changes if not may_lose(one)]), reason
 
 
 def load_fitting(before: Snapshot, text: str) -> list[Change]:

@@ -8,10 +8,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from operator import eq, is_
 from typing import Any, NamedTuple
 
-from actonce.features.changes import tables
+from actonce.features.changes import buffers, tables
 from actonce.features.changes.encoding import BYTES_MAX, Decoder, Encoder, Unstorable
 from actonce.features.changes.layers import Layer, Layers, holding_only_data
 from actonce.features.changes.objects import (
@@ -48,7 +49,7 @@ class Change(NamedTuple):
 
     target: Any
     action: str
-    """One of "set" and "delete" for a key, "append" and "replace" from an index on, and "table"."""
+    """One of "set" and "delete" for a key, "append" and "replace" from an index on, "table" and "buffer"."""
     key: Any = None
     value: Any = None
     old: Any = ABSENT
@@ -64,6 +65,8 @@ class Change(NamedTuple):
         target, action, key, value, _ = self
         if action == "table":
             tables.overwrite(target, value)
+        elif action == "buffer":
+            buffers.set_state(target, value)
         elif action in ("append", "replace"):
             self._write_tail()
         elif isinstance(target, set):
@@ -105,6 +108,8 @@ class Snapshot:
     def _admit(self, objects: list[Any], kind: Kind, depth: int) -> list[Any]:
         if kind in (Kind.OPAQUE, Kind.SECRET):
             return []
+        if kind is Kind.BUFFER:
+            return [one for one in objects if one in buffers.stored]
         if self._is_client(objects[0]) and (depth or not is_state_with_clients(type(objects[0]))):
             return []
         is_collection = kind in COLLECTIONS
@@ -142,7 +147,7 @@ class Snapshot:
         """Whether release 0.5.0 lost it without a stop, so that programs may not need it."""
         classes = [type(node.value) for node in self.layers.node(change.target).way()]
         is_in_client = not self._is_state and any(map(is_client_by_name, (*classes, type(change.value))))
-        return is_in_client or any(map(is_mail, classes)) or self.is_registered(change)
+        return change.action != "buffer" and (is_in_client or any(map(is_mail, classes)) or self.is_registered(change))
 
     def note_write(self, change: Change, is_made: Callable[[], bool]) -> None:
         """Note how to undo a loaded change, in case its object turns out to be shared."""
@@ -198,15 +203,24 @@ class Snapshot:
         held = attributes_of(value).values() if kind_of(value) in OBJECTS else ()
         return any(map(self.holds, (value, *held)))
 
-    def dump(self, changes: list[Change], mark: Callable[[Any], Any] | None = None) -> str:
+    def dump(
+        self,
+        changes: list[Change],
+        mark: Callable[[Any], Any] | None = None,
+        is_needed: Callable[[Change], bool] = lambda change: False,
+    ) -> str:
         """The text for `load`. Raises `Unstorable`.
 
         Args:
             mark: gives the JSON data that is stored in place of `Change.old`.
+            is_needed: whether a rerun would stop without a change. Only such a change stores new buffers, since
+                release 0.7.0 cannot read a text that holds one.
         """
         encoder = Encoder(self._refer, trusts_names=self._is_state)
         encoded = []
-        for target, action, key, value, old in changes:
+        for change in changes:
+            target, action, key, value, old = change
+            encoder.stores_buffer = partial(is_needed, change)
             node = self.layers.node(target)
             try:
                 marks = [] if mark is None else [mark(self._as_it_was(old))]
@@ -276,6 +290,11 @@ def _is_internal(holder: Node, key: Any) -> bool:
 def _compare(value: Any, kind: Kind, old: Any, new: Any) -> Iterator[Change]:
     if kind is Kind.TABLE:
         yield Change(value, "table", value=value.copy())
+    elif kind is Kind.BUFFER:
+        if old | {"position": new["position"]} != new:
+            yield Change(value, "buffer", value=buffers.state_of(value))
+        elif old != new:
+            yield Change(value, "buffer", value=new["position"])
     elif kind is Kind.SEQUENCE:
         start = [*map(is_, old, new), False].index(False)
         yield Change(value, "append" if start == len(old) else "replace", start, new[start:], old)

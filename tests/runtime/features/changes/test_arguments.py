@@ -206,13 +206,13 @@ def test_a_row_is_left_alone():
 @pytest.mark.parametrize(
     ("old", "make", "says"),
     [
-        (None, io.BytesIO, "value.other holds a BytesIO"),
+        (None, lambda: io.BytesIO(b"x" * 9_000_000), "over 8 MiB"),
         (SecretStr("old"), lambda: SecretStr("new"), "value.other holds a SecretStr"),
         (None, lambda: Plain(_sa_instance_state=None), "value.other holds a Plain"),
         (None, lambda: OSError(Plain(headers="hush")), "value.other holds a OSError"),
         (None, lambda: "x" * 9_000_000, "over 8 MiB"),
     ],
-    ids=["buffer", "another secret", "row", "error with an object", "large"],
+    ids=["large buffer", "another secret", "row", "error with an object", "large"],
 )
 def test_any_other_change_stops_an_exact_rerun_and_a_strict_first_run(old, make, says):
     parts = (lambda: Order(other=old), lambda order: setattr(order, "other", make()), type)
@@ -236,10 +236,10 @@ def test_a_lenient_rerun_goes_on_without_a_change_that_release_4_ignored(name, m
 
 
 def test_a_lenient_rerun_stops_for_a_lost_change_that_stopped_release_4():
-    parts = (dict, lambda report: report.update(pdf=io.BytesIO()), len)
-    with pytest.raises(TaskFailed, match="holds a BytesIO"):
+    parts = (dict, lambda report: report.update(pdf=iter([])), len)
+    with pytest.raises(TaskFailed, match="holds a list_iterator"):
         after_a_wait(*parts)
-    with pytest.raises(AssertionError, match=r"would fail after a long wait.*holds a BytesIO"):
+    with pytest.raises(AssertionError, match=r"would fail after a long wait.*holds a list_iterator"):
         after_a_wait(*parts, strict=True)
 
 
@@ -264,9 +264,9 @@ def kept_by_its_function(make_function, make_value, replay):
 )
 def test_a_change_to_a_list_or_a_callable_object_by_its_own_method_is_made_again(make_function):
     assert [kept_by_its_function(make_function, int, replay) for replay in ("lenient", "exact")] == [[0], [0]]
-    assert kept_by_its_function(make_function, io.BytesIO, "lenient") == []
-    with pytest.raises(TaskFailed, match="holds a BytesIO"):
-        kept_by_its_function(make_function, io.BytesIO, "exact")
+    assert kept_by_its_function(make_function, object, "lenient") == []
+    with pytest.raises(TaskFailed, match="holds a object"):
+        kept_by_its_function(make_function, object, "exact")
 
 
 def test_a_generator_in_a_callable_object_fails_no_lenient_strict_test():
@@ -349,7 +349,7 @@ def test_an_object_in_a_global_dict_never_stops_a_rerun():
 
 def test_the_first_run_warns_once_for_each_place_and_status_shows_it(caplog):
     async def attach(files):
-        files.append(io.BytesIO())
+        files.append(iter([]))
 
     async def job(ctx, payload):
         for name in ("draft", "draft", "sign"):
@@ -359,7 +359,7 @@ def test_the_first_run_warns_once_for_each_place_and_status_shows_it(caplog):
         assert [bot.submit("job").state for _ in range(3)] == ["done"] * 3
         shown = str(reporting.status(bot._replica.engine))
     for text in (caplog.text, shown):
-        assert (text.count("files holds a BytesIO"), text.count("return the value from the step")) == (2, 2)
+        assert (text.count("files holds a list_iterator"), text.count("return the value from the step")) == (2, 2)
 
 
 def test_an_object_that_other_tasks_use_too_is_left_alone():

@@ -33,7 +33,7 @@ def visit(visits):
     visits["count"] += 1
 """
 SHOP = """
-import io, logging, threading
+import logging, threading
 from actonce import Agent
 from actonce.testing import Harness
 import models
@@ -55,7 +55,7 @@ async def order(ctx, has_file):
     await ctx.step("open", till.open)
     await ctx.step("visit", models.visit, models.VISITS)
     if has_file:
-        await ctx.step("attach", lambda quote: setattr(quote, "file", io.BytesIO()), quote)
+        await ctx.step("attach", lambda quote: setattr(quote, "file", iter([])), quote)
     await ctx.sleep("1h")
     return [[line.cents for line in quote.lines], till.opened, models.VISITS["count"]]
 

@@ -56,6 +56,17 @@ def test_what_the_old_release_stored_is_restored(tmp_path):
     ]
 
 
+def test_a_buffer_is_restored_in_the_replica_and_in_a_worker(tmp_path):
+    assert taken_over(tmp_path, ["change/buffer", "isolated/buffer"], first=CURRENT, second=CURRENT) == ["pdf", "pdf"]
+
+
+@pytest.mark.parametrize("order", ["upgrade", "rollback"])
+def test_a_task_with_a_buffer_stops_if_release_7_runs_a_part_of_it(tmp_path, order):
+    first, second = (old_release("0.7.0"), CURRENT) if order == "upgrade" else (CURRENT, old_release("0.7.0"))
+    plain, buffer = taken_over(tmp_path, ["change/plain", "change/buffer"], first=first, second=second)
+    assert (plain, "a rerun cannot repeat" in buffer) == (PLAIN, True)
+
+
 @pytest.mark.soak
 def test_the_old_release_restores_what_it_can_and_stops_for_the_rest(tmp_path):
     tasks = ["change/plain", "isolated/plain", "catch/1", "change/typed", "change/slots"]

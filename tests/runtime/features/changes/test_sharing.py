@@ -100,6 +100,30 @@ def test_a_task_hands_on_the_order_that_it_has_put_into_a_global_dict(restarts):
     assert billed == [75]
 
 
+def test_an_unrelated_task_is_warned_that_a_replayed_order_has_lost_its_changes(caplog):
+    """A known limit: in a new process, the order cannot be told from a cache that is made on first use."""
+    agent = new_agent("shop")
+
+    @agent.task("order")
+    async def order(ctx, payload):
+        ORDERS["ada"] = Order()
+        await ctx.step("coupon", setattr, ORDERS["ada"], "euros", 75)
+        await ctx.sleep("2h")
+
+    @agent.task("bill")
+    async def bill(ctx, payload):
+        return await ctx.step("bill", getattr, ORDERS["ada"], "euros")
+
+    with Harness(agent) as bot:
+        ada = bot.submit("order")
+        bot.skip("1h")
+        ORDERS.clear()
+        bot.crash()
+        ada.result(within="3h")
+        assert bot.submit("bill").result() == 100
+    assert "no longer has the old values" in caplog.text
+
+
 def mailing(render, act, old=None):
     async def job(ctx, payload):
         order = Order(attachment=old)
@@ -114,9 +138,14 @@ def post(ctx, order):
     return ctx.post("out", bool(order.attachment or order._parts))
 
 
-@pytest.mark.parametrize(("old", "make"), [(None, io.BytesIO), (SecretStr("old"), lambda: SecretStr("new"))])
-def test_no_mail_leaves_without_its_buffer_or_with_an_old_secret(old, make):
-    with Harness(mailing(lambda order: setattr(order, "attachment", make()), post, old)) as bot:
+def test_a_mail_leaves_with_its_buffer():
+    with Harness(mailing(lambda order: setattr(order, "attachment", io.BytesIO()), post), strict=True) as bot:
+        bot.submit("job").result(within="2h")
+        assert bot.posts() == [True]
+
+
+def test_no_mail_leaves_with_an_old_secret():
+    with Harness(mailing(lambda order: setattr(order, "attachment", SecretStr("new")), post, SecretStr("old"))) as bot:
         with pytest.raises(TaskFailed, match=r"order\.attachment holds a"):
             bot.submit("job").result(within="2h")
         assert bot.posts() == []
