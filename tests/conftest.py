@@ -5,6 +5,7 @@
 - `-m sample` selects a part of the quick tests: see `sample.py`.
 - `--seeds` selects the seeded tests of every tier, and no others: see `seeds.py`.
 - `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `planting.py`.
+- A `Harness` starts at a fixed time: see `harness_start.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -20,7 +21,19 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import app_digest, click_help, costs, forks, modes, planting, sample, seeds, thinning, time_budget
+from tests import (
+    app_digest,
+    click_help,
+    costs,
+    forks,
+    harness_start,
+    modes,
+    planting,
+    sample,
+    seeds,
+    thinning,
+    time_budget,
+)
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -41,6 +54,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(click_help)
     pluginmanager.register(costs)
     pluginmanager.register(forks)
+    pluginmanager.register(harness_start)
     pluginmanager.register(modes)
     pluginmanager.register(planting)
     pluginmanager.register(sample)

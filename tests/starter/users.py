@@ -1,8 +1,11 @@
 """Several users of a project's bot, on a real replica."""
 
 import asyncio
+import time
+from unittest.mock import patch
 
 import httpx
+from tests.harness_start import START
 
 from actonce import Replica
 
@@ -22,4 +25,7 @@ def say_as_users(agent, *users):
             await replica.settled()
             return [await say(replica, user, f"chat-{number}") for number, user in enumerate(users)]
 
-    return asyncio.run(serve())
+    real_time = time.time
+    shift_s = START.timestamp() - real_time()
+    with patch.object(time, "time", lambda: real_time() + shift_s):  # at midnight, the daily limits would begin anew
+        return asyncio.run(serve())

@@ -31,12 +31,13 @@ def assemble(release, folder):
         shutil.copytree(ROOT / root / package, folder / root / package)
     shutil.copy(HERE / "plugin.py", folder / "old_tests_plugin.py")
     shutil.copy(ROOT / "tests" / "app_digest.py", folder)
+    shutil.copy(ROOT / "tests" / "harness_start.py", folder)
     shutil.copy(HERE / "differences.toml", folder)
 
 
 def run(folder, tests):
     command = [sys.executable, "-m", "pytest", "-p", "old_tests_plugin", "-p", "no:randomly", "-n0", "-q", "-rN"]
-    command += ["-p", "app_digest", "-p", "no:langsmith_plugin"]
+    command += ["-p", "app_digest", "-p", "harness_start", "-p", "no:langsmith_plugin"]
     command += ["--tb=short", "--show-capture=no", "--continue-on-collection-errors", *tests]
     report = folder / "outcomes.json"
     status = subprocess.run(command, cwd=folder, env=Program(source=folder).environment(), check=False).returncode

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -14,6 +15,7 @@ from unittest import mock
 import anyio
 import httpx
 import pytest
+from tests import harness_start
 from tests.agents import OLDER_MODES, new_agent
 
 from actonce import (
@@ -31,7 +33,7 @@ from actonce import (
 )
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.engine.engine import Engine
-from actonce.testing import Harness
+from actonce.testing import Harness, harness
 
 START = datetime(2030, 1, 7, 8, tzinfo=UTC)
 
@@ -431,3 +433,11 @@ def test_a_closed_harness_keeps_its_posts_and_runs_nothing(refunds):
     assert bot.posts() == ["Refund 2?"]
     with pytest.raises(ReplicaFailed, match="closed"):
         bot.submit("refund", 1)
+
+
+def test_the_clock_starts_at_the_real_time_except_in_this_suite(agent, monkeypatch):
+    with Harness(agent) as bot:
+        assert timedelta(0) <= bot.now - harness_start.START < timedelta(minutes=1)
+    monkeypatch.setattr(harness, "time", time)
+    with Harness(agent) as bot:
+        assert abs(bot.now.timestamp() - time.time()) < 60
