@@ -12,6 +12,7 @@ __all__ = [
     "ABOUT_BYTES_MAX",
     "ACCEPTED_MAX",
     "CONNECTIONS_MAX",
+    "FILE_BYTES_MAX",
     "FRAME_BYTES_MAX",
     "HANDSHAKE_BYTES_MAX",
     "HEAD_BYTES_MAX",
@@ -45,6 +46,9 @@ HOLDS_MAX: Final = 64
 
 SECRETS_MAX: Final = 4
 """The most secrets that a replica holds at one time, while the secret is rotated."""
+
+FILE_BYTES_MAX: Final = 64 << 20
+"""The largest file that is read whole, such as a secret or a certificate (64 MiB). Any file can serve as a secret."""
 
 HANDSHAKE_BYTES_MAX: Final = 64 << 10
 """The most that a connection may send before it is a link (64 KiB): an unknown peer cannot fill our memory."""

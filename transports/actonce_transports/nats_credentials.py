@@ -1,10 +1,11 @@
 """Credentials files of NATS: a `.creds` file with a user's JWT and NKey seed, or a seed alone."""
 
 import re
-from pathlib import Path
 from typing import Any
 
 from nats.aio.client import RawCredentials
+
+from .files import read_file
 
 __all__ = ["read_credentials"]
 
@@ -20,7 +21,7 @@ def read_credentials(file: str) -> dict[str, Any]:
             the content may have been given in place of the name.
     """
     try:
-        text = Path(file).read_text(encoding="ascii", errors="replace")
+        text = read_file(file).decode("ascii", "replace")
     except OSError as error:
         raise OSError(f"the credentials file cannot be read: {error.strerror}") from None
     seed = USER_SEED.search(text)

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from .address import Address
 from .errors import TlsInvalid
+from .files import read_file
 
 __all__ = ["ClientContexts", "ServerIdentity", "Tls", "certificate_refusal", "fingerprint", "server_identity"]
 
@@ -151,7 +152,7 @@ def _load(context: ssl.SSLContext, tls: Tls) -> None:
 
     for file in tls.files:
         try:
-            file.open("rb").close()
+            read_file(file)  # OpenSSL would never return from an endless file
         except OSError as error:
             raise TlsInvalid(f"the TLS file {file} cannot be read: {error.strerror}") from None
     try:

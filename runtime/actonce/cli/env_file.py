@@ -16,6 +16,7 @@ from dotenv.parser import Binding, parse_stream
 from actonce.cli.environment import EnvironmentCommand, tidy_environment
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.text_files import NotText, decode_file, detect_encoding, strip_padding
+from actonce_transports.files import read_file
 
 HELP = "File with lines of NAME=VALUE, such as API keys and ACTONCE_* options. Variables that are already set win."
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
@@ -67,7 +68,7 @@ def read_env_file(file: Path, environment: Mapping[str, str]) -> dict[str, str]:
 
 def _read_text(file: Path) -> str:
     try:
-        data = file.read_bytes()
+        data = read_file(file)
         text = decode_file(data)
     except OSError as error:
         raise ConfigError(f"the env file {file} cannot be read: {error.strerror}") from None

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stdout
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any, BinaryIO
 
 import click
 
@@ -17,6 +19,7 @@ from actonce.cli.options import json_option
 from actonce.cli.show import print_json, print_lines
 from actonce.model.loading import load_agent
 from actonce.storage.sqlite import maintenance
+from actonce.storage.sqlite.export_file import ExportReader
 from actonce.storage.sqlite.maintenance import Facts
 
 FILE = click.Path(path_type=Path)
@@ -204,6 +207,25 @@ def _temporary_file(stream: str) -> Iterator[Path]:
         raise Failure(f"the backup cannot pass through {stream}: {error.strerror}") from None
 
 
+class _CopiedStdin(io.RawIOBase):
+    """Reads standard input, and writes all that it reads to a file."""
+
+    def __init__(self, copy: BinaryIO) -> None:
+        self._copy = copy
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = sys.stdin.buffer.read(len(buffer))
+        try:
+            self._copy.write(data)
+        except OSError as error:
+            raise Failure(f"the backup cannot pass through stdin: {error.strerror}") from None
+        buffer[: len(data)] = data
+        return len(data)
+
+
 def _summary(facts: Facts, place: Path) -> list[str]:
     lines = [f"{facts['entries']} entries of agent {facts['agent']} are in {place}, digest {facts['digest']}"]
     if facts["archived"] or facts["blobs"]:
@@ -262,8 +284,8 @@ def import_(
         source = file
         if file == PIPE:
             source = stack.enter_context(_temporary_file("stdin"))
-            with source.open("wb") as copy:
-                shutil.copyfileobj(sys.stdin.buffer, copy)
+            with source.open("wb") as copy:  # verified as it arrives, so that other input cannot fill the disk
+                ExportReader(Path("stdin"), io.BufferedReader(_CopiedStdin(copy))).finish()
         if hold_back is not None:
             from actonce.cli.hold_back import import_held_back  # the other commands need no engine
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -14,7 +15,9 @@ from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_rows
 from actonce.cli.terminal import print_document
 from actonce.core.errors import ConfigError
+from actonce.core.settings import REQUEST_BYTES_MAX
 from actonce.core.times import moment
+from actonce_transports.files import read_stream
 
 
 @click.group(epilog="Example: actonce memory ls; actonce memory get mood; actonce memory history mood")
@@ -64,9 +67,11 @@ def _read_pages(client: Client, name: str) -> dict[str, Any]:
 
 @memory.command(epilog="Example: actonce memory get mood")
 @click.argument("name")
-@click.option("--file", type=click.Path(dir_okay=False, path_type=Path), help="Write a text to this file, exactly.")
+@click.option(
+    "--file", type=click.Path(dir_okay=False, allow_dash=True), help="Write a text to this file, exactly. - is stdout."
+)
 @client_options
-def get(name: str, file: Path | None, at: str, secret_file: Path | None, as_json: bool) -> None:
+def get(name: str, file: str | None, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Print the value under NAME.
 
     Values are printed as JSON, and texts as they are. --json adds who wrote the value, when, and any conflicts.
@@ -90,18 +95,25 @@ def get(name: str, file: Path | None, at: str, secret_file: Path | None, as_json
             click.echo(f"  {text} by {value['replica']}, {value['task'] or 'a person'}", err=True)
 
 
-def _write_file(file: Path, found: dict[str, Any]) -> None:
+def _write_file(file: str, found: dict[str, Any]) -> None:
     if found["shape"] != "text":
         raise ConfigError(f"{found['name']!r} is a {found['shape']}, and --file is for a text: redirect the output")
+    text: str = found["value"]
+    if file == "-":
+        click.echo(text if sys.stdout.isatty() else text.encode(), nl=False)  # a terminal gets it escaped
+        return
     try:
-        file.write_bytes(found["value"].encode())
+        Path(file).write_bytes(text.encode())
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from None
 
 
 def _read_file(file: BinaryIO) -> str:
     """Keep line ends and a byte order mark, so that an export has the same bytes."""
-    data = file.read()
+    try:
+        data = read_stream(file, REQUEST_BYTES_MAX)  # only the replica knows how large this text may be
+    except OSError as error:
+        raise ConfigError(f"the file cannot be read: {error.strerror}") from None
     if b"\0" not in data:  # UTF-16 may pass for UTF-8
         with suppress(UnicodeDecodeError):
             return data.decode()
@@ -119,7 +131,9 @@ def _read_file(file: BinaryIO) -> str:
 @click.option("--field", default="", help="Set this field of the map NAME.")
 @click.option("--ttl", default=None, help="Expire the value after this long: 90s, 1h, 7d.")
 @click.option("--text", is_flag=True, help="NAME is a shared text, and VALUE is its new content.")
-@click.option("--file", type=click.File("rb"), help="NAME is a shared text, and this UTF-8 file is its new content.")
+@click.option(
+    "--file", type=click.File("rb"), help="NAME is a shared text, and this UTF-8 file is its new content. - is stdin."
+)
 @client_options
 def set_(
     name: str,

@@ -17,6 +17,7 @@ from actonce.core.auth.secret_list import is_secret_list, parse_secrets
 from actonce.core.errors import ConfigError
 from actonce.core.naming import trim_secret
 from actonce.core.text_files import find_padding
+from actonce_transports.files import read_file
 
 DEFAULT_AT = "127.0.0.1:7420"
 _CELL = "actonce.cell"
@@ -89,7 +90,7 @@ def read_secret(file: Path | None) -> bytes | None:
     if file is None:
         return None
     try:
-        secret = trim_secret(file.read_bytes())
+        secret = trim_secret(read_file(file))
     except OSError as error:
         raise ConfigError(f"the secret file {file} cannot be read: {error.strerror}") from None
     if not secret:

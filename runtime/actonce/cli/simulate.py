@@ -23,6 +23,7 @@ from actonce.lab.sim.batch import REFUSED, Order, Summary, run_batch
 from actonce.lab.sim.checkers import MISSING, UNDONE
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.waits import STILL_WAITING
+from actonce_transports.files import read_file
 
 SHOWN_MAX = 5
 FAILED = "failed "
@@ -208,7 +209,7 @@ def parse_signal(text: str) -> tuple[str, Any]:
 
 def _read_plan(path: Path) -> str:
     try:
-        return decode_file(path.read_bytes())
+        return decode_file(read_file(path))
     except (OSError, NotText) as error:
         why = error.strerror if isinstance(error, OSError) else f"it {error}"
         raise ConfigError(f"--plan {path}: neither a plan ([...], in JSON) nor a file with one: {why}") from None

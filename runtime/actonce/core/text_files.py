@@ -7,8 +7,11 @@ Legacy encodings such as Windows-1252 cannot be told apart, so they are refused 
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Iterator
 from functools import cache
+
+from actonce_transports.files import check_size
 
 ENCODINGS = ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be", "utf-8")
 """The mark of UTF-32 begins with that of UTF-16, so it comes first."""
@@ -76,8 +79,14 @@ def _line_end(encoding: str) -> re.Pattern[bytes]:
     return re.compile(b"|".join(re.escape(end.encode(encoding)) for end in ("\n", "\r\r\n", "\r\n", "\r")))
 
 
-def read_lines(read: Callable[[int], bytes], default: str = "utf-8") -> Iterator[tuple[bytes, str]]:
-    """Yield each line of a stream, with its encoding, as soon as it has arrived. The last line needs no line end."""
+def read_lines(
+    read: Callable[[int], bytes], default: str = "utf-8", line_bytes_max: int = sys.maxsize
+) -> Iterator[tuple[bytes, str]]:
+    """Yield each line of a stream, with its encoding, as soon as it has arrived. The last line needs no line end.
+
+    Raises:
+        OSError: the stream cannot be read, or a line has not ended after `line_bytes_max`.
+    """
     data = b""
     while len(data) < SNIFF_BYTES and not data.endswith(b"\n") and (more := read(READ_BYTES)):
         data += more
@@ -97,6 +106,7 @@ def read_lines(read: Callable[[int], bytes], default: str = "utf-8") -> Iterator
             yield previous, encoding
         aligned = len(rest) - len(rest) % len(line_feed)
         begun += rest[:aligned]
+        check_size(len(begun), line_bytes_max)
         more = read(READ_BYTES)
         data = rest[aligned:] + more
         if not more:

@@ -14,9 +14,10 @@ from actonce.core.auth.secret_checks import short_secret_warning
 from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import ConfigError
 from actonce_transports import Tls, TlsInvalid, WebsocketTransport
+from actonce_transports.files import read_file
+from actonce_transports.limits import FILE_BYTES_MAX
 
 POLL_S = 0.5
-FILE_BYTES_MAX = 1 << 20
 
 log = logging.getLogger("actonce")
 
@@ -25,7 +26,7 @@ Contents = tuple[bytes | None, ...]
 
 def _read(file: Path) -> bytes:
     try:
-        return file.read_bytes()
+        return read_file(file)
     except OSError as error:
         raise ConfigError(f"the secret file {file} cannot be read: {error.strerror}") from None
 
@@ -75,7 +76,8 @@ class CredentialsWatcher:
     def _use_secrets(self, content: bytes | None, transport: WebsocketTransport) -> None:
         what = f"the secret file {self._secret_file}"
         if content is None:
-            log.warning("%s cannot be read any more. This replica keeps its secrets", what)
+            limit = f"the limit of {FILE_BYTES_MAX >> 20} MiB"
+            log.warning("%s cannot be read any more, or exceeds %s. This replica keeps its secrets", what, limit)
             return
         try:
             secrets = parse_secrets(content, what=what)
@@ -128,9 +130,6 @@ async def _watch(files: Sequence[Path], apply: Callable[[Contents], None]) -> No
 def _read_again(file: Path) -> bytes | None:
     """None unless it is a regular file that can be read."""
     try:
-        if not stat.S_ISREG(file.stat().st_mode):
-            return None
-        with file.open("rb") as opened:
-            return opened.read(FILE_BYTES_MAX)
+        return read_file(file) if stat.S_ISREG(file.stat().st_mode) else None
     except OSError:
         return None

@@ -142,6 +142,17 @@ async def test_a_file_that_would_cut_the_replica_off_changes_nothing(tmp_path, c
             assert (await http(f"http://{a.address}/status")).status_code == 200
 
 
+async def test_a_file_that_outgrows_its_limit_changes_nothing(tmp_path, caplog):
+    file = tmp_path / "secret"
+    file.write_bytes(SECRET)
+    async with replica(tmp_path, secret=None, secret_file=file) as a:
+        file.write_bytes(BOTH)
+        await sees(a, holds(2))
+        os.truncate(file, credentials.FILE_BYTES_MAX + 1)
+        await sees(a, lambda _: "exceeds the limit of 64 MiB" in caplog.text)
+        await sees(a, holds(2))
+
+
 async def test_a_pipe_is_not_read_again(tmp_path, caplog):
     os.mkfifo(tmp_path / "pipe")
     async with replica(tmp_path, secret_file=tmp_path / "pipe") as a:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import random
 from collections.abc import Callable
@@ -10,10 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
-from actonce.core.settings import INLINE_BYTES_LIMIT
+from actonce.core.settings import INLINE_BYTES_LIMIT, INPUT_BYTES_MAX
 from actonce.core.text_files import NotText, decode, read_lines
 from actonce.core.values.payloads import pack_payload
 from actonce.tasks.inbox import task_id
+from actonce_transports.files import read_file
 
 BUNDLED_COUNT = 150
 KIND = "reply"
@@ -52,8 +54,7 @@ def load(path: Path, complain: Callable[[str], None]) -> list[Message]:
         ConfigError: the file cannot be read, or holds no message.
     """
     try:
-        with path.open("rb") as file:
-            lines = list(read_lines(file.read))
+        lines = read_lines(io.BytesIO(read_file(path, INPUT_BYTES_MAX)).read)
     except OSError as error:
         raise ConfigError(f"the messages in {path} cannot be read: {error.strerror}") from None
     found: dict[str, Message] = {}

@@ -245,8 +245,15 @@ class ExportReader:
             self._totals.sum.update(self._line)
             self._totals.sum.update(b"\n")
         self._line = b""
+        left = limit  # blank lines count towards the next line, so that endless padding is refused too
         try:
-            while not self._line and (line := self._source.readline(limit)):
+            while not self._line and (line := self._source.readline(left + 1)):
+                left -= len(line)
+                if left < 0:
+                    raise ExportRefused(
+                        f"{self._file} is damaged, or was not made by `actonce journal export` or `backup`: "
+                        f"a line exceeds the limit of {limit:,} bytes"
+                    )
                 self._line = strip_padding(line).encode()
         except OSError as error:
             raise self._unreadable(error) from None
