@@ -179,6 +179,14 @@ def is_answer_lost(error: BaseException) -> bool:
         return False
 
 
+def is_unauthorized(error: BaseException) -> bool:
+    """Whether the error or a cause is a `PermissionError`, or has the status 401. Never raises."""
+    try:
+        return any(isinstance(one, PermissionError) or _http_status(one) == 401 for one in _causes(error))
+    except Exception:  # a property of a foreign error has failed
+        return False
+
+
 def is_outage(error: BaseException) -> bool:
     """Whether an error says that a service is down or busy, so that `retry_for` waits for it.
 

@@ -296,6 +296,8 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
         if isinstance(error, Exception):
             with calls.steps.replay.checking():  # whatever the handler has made of a divergence, or of a wrong result
                 calls.steps.replay.check_end(has_returned=False)
+                if run.attempt >= run.last_attempt or is_non_retryable(error):
+                    calls.steps.recorder.logins.check_failure(error)
         raise
     calls.end_stream(value)
     check_reads(run)

@@ -16,6 +16,7 @@ from typing import Any, Protocol
 
 from actonce.features.changes import buffers, version_4
 from actonce.features.changes.encoding import Unstorable
+from actonce.features.changes.logins import Logins
 from actonce.features.changes.marks import exact_mark_of, fits, is_made, mark_of
 from actonce.features.changes.objects import COLLECTIONS, GENERATORS, Kind, is_inert, kind_of
 from actonce.features.changes.optional import dump_most, load_fitting
@@ -66,6 +67,7 @@ class Recorder:
         """Those that a call has had, and whether a skipped one has."""
         self.losses: dict[str, None] = {}
         """Describes the changes that a rerun would go on without, and that a later action may need."""
+        self.logins = Logins(run)
         self._run = run
         self._shared: dict[int, Shared] = {}
         self._at_start = Shared(run, run.spec.handler).note_start() if _may_restore(run) else None
@@ -240,6 +242,8 @@ class Arguments:
         self._recorder.generators.update(dict.fromkeys(self._generators, True))
         try:
             for change, is_fitting in self._load(unpack_value(packed)):
+                if not self._recorder.logins.admits(self.before, change):
+                    continue
                 if is_fitting:
                     change.apply()
                     self.restored += [] if self._is_optional(change) else [change.target]
