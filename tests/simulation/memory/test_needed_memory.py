@@ -123,6 +123,56 @@ def test_a_rerun_reads_anew_what_no_step_was_given(desk, step):
     assert desk.reused() == []
 
 
+@pytest.mark.parametrize("step", STEPS)
+def test_what_is_read_anew_after_an_approval_stays_so(desk, step):
+    async def job(ctx, who):
+        is_free = len(ctx.memory.set("guests")) < 1
+        await STEPS[step](ctx, who)
+        await ctx.wait_for("approval")
+        await ctx.post("out", is_free)
+        await ctx.sleep("1h")
+        return is_free
+
+    bot = desk.start(job)
+    task = bot.submit("job", "ann")
+    bot.skip("1h")
+    bot.submit("do", "m.set('guests').add('bob')")
+    task.signal("approval")
+    assert (task.result(within="2h"), bot.posts()) == (False, [False])
+
+
+def test_a_rerun_keeps_the_memory_that_has_led_to_a_post(desk):
+    async def job(ctx, who):
+        is_free = len(ctx.memory.set("guests")) < 1
+        await STEPS["time"](ctx, who)
+        if is_free:
+            await ctx.post("out", "reserved")
+        await ctx.wait_for("paid")
+        return is_free
+
+    bot = desk.start(job)
+    task = bot.submit("job", "ann")
+    bot.skip("1h")
+    bot.submit("do", "m.set('guests').add('bob')")
+    task.signal("paid")
+    assert task.result() is True
+
+
+def test_a_register_that_a_step_has_had_before_a_wait_stays(desk):
+    async def job(ctx, who):
+        price, guests = ctx.memory["price"], len(ctx.memory.set("guests"))
+        await STEPS["time"](ctx, price)
+        await ctx.wait_for("approval")
+        return [price, guests]
+
+    bot = desk.start(job, "m['price'] = 40")
+    task = bot.submit("job", "ann")
+    bot.skip("1h")
+    bot.submit("do", "m['price'] = 45; m.set('guests').add('bob')")
+    task.signal("approval")
+    assert task.result() == [40, 0]
+
+
 def clears_what_it_has_handled(desk, step, first, second):
     async def job(ctx, who):
         await step(ctx, list(ctx.memory.list("notes")))

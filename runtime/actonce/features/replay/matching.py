@@ -403,9 +403,10 @@ class Matcher:
             return self._is_edited(record) and bool(record.input) and operation.has_input_of(record)
         return not self._is_ahead(record)
 
-    def has_strayed(self) -> bool:
+    def has_strayed(self, *, excuses_input: bool) -> bool:
         """Whether the run has made a call with other input, or has left one out before a wait."""
-        return bool(self.stand_ins) or any(one.is_binding and self._is_sealed(one) for one in self.unused)
+        has_other_input = bool(self.stand_ins) and not excuses_input
+        return has_other_input or any(one.is_binding and self._is_sealed(one) for one in self.unused)
 
     def _is_sealed(self, record: Record) -> bool:
         return record.sealed_by is not None and record.sealed_by not in self.unused

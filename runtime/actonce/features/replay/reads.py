@@ -69,6 +69,8 @@ class Reads:
         """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
         self.has_replayed_step = False
         """Since the last wait."""
+        self.renews_values = False
+        """`settle` has let the run go on with other values than it has read before its earlier waits."""
         self.draws = Draws(is_reopened=reopened_epoch >= 0)
         self._pins = history.pins
         self._trial = trial or MemoryTrial()
@@ -80,7 +82,8 @@ class Reads:
         self._new_values: Noted = {}
         self._room = BYTES_MAX
         self._stale: set[Key] = set()
-        self._has_other_values = False
+        self._other_values: set[str] = set()
+        """The names whose values are not as before a wait."""
 
         self._ahead: dict[Record, str] = {}
         """The operations that followed reads and led to an outcome, with their tags, until the run comes to them."""
@@ -318,11 +321,19 @@ class Reads:
             self._advance_trial(tried)
         if is_unproven:
             self.draws.unproven |= self._suspects & self.draws.numbers()
-        self._outdated -= {name for name in self._suspects if not self._has_pin(name)}
+        cleared = {name for name in self._suspects if not self._has_pin(name)}
+        self.renews_values = not cleared.isdisjoint(self._other_values)
+        self._outdated -= cleared
+        self._other_values -= cleared
         self._suspects = set()
         self._trial = MemoryTrial()
         self._has_settled = True
         return _subjects(_KEPT, tried)
+
+    def awaits_trial(self) -> bool:
+        """Whether a trial is yet to decide on all values that have changed, so that a wait need not."""
+        is_due = not self._has_settled and bool(self._suspects or self._trial.names)
+        return is_due and self._other_values <= self._suspects
 
     def _advance_trial(self, tried: set[str]) -> None:
         """Return if the run may go on with the memory that it has had. Raises `Divergence` otherwise."""
@@ -386,7 +397,7 @@ class Reads:
         spared = self.draws.numbers() if cause is None else set()
         if (restart := self._keep((self._suspects | self._tried()) - spared)) is not None:
             return restart
-        if self._has_other_values and MEMORY not in self._pins:
+        if self._other_values and MEMORY not in self._pins:
             return Divergence("memory has changed since it was read", memory_pins=[MEMORY], is_accepted=True)
         return None if cause is None or cause.is_accepted else self._keep(self._changed - self._harmless)
 
@@ -413,7 +424,7 @@ class Reads:
         recorded = next((one[key] for one in list(self._values.values()) if key in one), value)
         self._stale.discard(key)
         if recorded != value:
-            self._has_other_values = True
+            self._other_values.add(name)
             if MEMORY in self._pins:
                 self._stale.add(key)
                 self._outdated |= self._changed & {name}
