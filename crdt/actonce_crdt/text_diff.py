@@ -1,4 +1,4 @@
-"""Compares two sequences of lines or words with a bounded effort.
+"""Compares two sequences of lines or sentences with a bounded effort.
 
 Few differences are found as git finds them (Myers: "An O(ND) difference algorithm and its variations", 1986). With
 more, the sequences are first cut at the items that each has once. A part that is still too costly counts as replaced.
@@ -92,13 +92,14 @@ def counterparts(old: Sequence[str], new: Sequence[str]) -> Sequence[str]:
 
 
 def _most_similar(few: Sequence[str], many: Sequence[str]) -> Iterator[int]:
-    """Find a position in `many` for each of `few`, in order."""
+    """Find a position in `many` for each of `few`, in order. Shared letters count, so a name outweighs a number."""
     skipped = 0
     for at, item in enumerate(few):
         if at < CANDIDATES_MAX**2:
             words = set(item.split())
             choices = min(CANDIDATES_MAX, len(many) - len(few) - skipped + 1)
-            shared = [len(words.intersection(other.split())) for other in many[at + skipped : at + skipped + choices]]
+            candidates = many[at + skipped : at + skipped + choices]
+            shared = [sum(map(len, words.intersection(other.split()))) for other in candidates]
             skipped += shared.index(max(shared))
         yield at + skipped
 

@@ -17,17 +17,18 @@ from pycrdt import StickyIndex, Text
 
 from .ranges import Ranges
 from .text_diff import counterparts, middle
-from .text_merge import Splice, spliced
+from .text_merge import Splice, moved_lines, sentences, spliced, with_lf
 from .text_updates import Block, Chains, UnitId
 
 SPLICES_MAX = 512
 """More are joined with their nearest neighbours, since each costs the engine time, and the document permanent parts."""
+LINES_MAX = 2_048
+"""A line that only loses its CR needs no mark, and counts only against this limit."""
 
 _REPLACED = 251
 _DELETED = 252
 """The widths of the two kinds of mark. A tombstone's width costs nothing, and other edits hardly ever leave these."""
 _MID_LINE = re.compile(r"(?<=[ \u3002])[^\n]")
-_SENTENCE_END = re.compile(r"(?<=\n)|(?<=[^\W\d]{3}[.!?] )(?=\S)|(?<=\u3002)(?=\S)")
 
 Clash = tuple[str, ...]
 """Versions of a passage that are all in the text. "" is a deletion."""
@@ -35,20 +36,36 @@ Clash = tuple[str, ...]
 
 def by_sentences(before: str, splices: Sequence[Splice]) -> list[Splice]:
     """Narrow splices of lines to the sentences that they change, or join them if there are too many."""
-    if len(splices) > SPLICES_MAX:
+    unmarked = sum(versions == (with_lf(before[at:stop]),) for at, stop, versions in splices)
+    if len(splices) > min(SPLICES_MAX + unmarked, LINES_MAX):
         return list(_joined(before, splices))
-    narrow = []
+    moved = moved_lines(before, splices)
+    narrow: list[Splice] = []
     for splice in splices:
         at, stop, versions = splice
-        if at == stop or len(versions) > 1:
-            narrow.append(splice)
-            continue
-        old = _sentences(before[at:stop])
-        for sentence, new in zip(old, counterparts(old, _sentences(versions[0])), strict=True):
-            if sentence != new:
-                narrow.append(Splice(at, at + len(sentence), (new,)))
-            at += len(sentence)
-    return narrow if len(narrow) <= SPLICES_MAX else list(splices)
+        is_plain = at < stop and len(versions) == 1
+        narrow += _narrowed(at, before[at:stop], versions[0], has_moved=at in moved) if is_plain else [splice]
+    if len(narrow) <= SPLICES_MAX + unmarked:
+        return narrow
+    return list(_joined(before, splices) if len(splices) > SPLICES_MAX else splices)
+
+
+def _narrowed(at: int, old: str, new: str, *, has_moved: bool) -> Iterator[Splice]:
+    """Replace the changed sentences of a line. If it has moved, replace all, so that any concurrent edit clashes."""
+    parts = sentences(old)
+    size = len(new) if "\n" in old[:-1] else new.find("\n") + 1  # the lines added below are no part of this one
+    *became, last = counterparts(parts, sentences(new[:size]))
+    became.append(last + new[size:])
+    changed = sum(with_lf(part) != with_lf(other) for part, other in zip(parts, became, strict=True))
+    if changed == len(parts) or (has_moved and changed > 1):  # or an equal edit of one sentence would pass for ours
+        became = [new, *[""] * (len(parts) - 1)]
+    for part, other in zip(parts, became, strict=True):
+        end = at + len(part)
+        if has_moved or other not in (part, with_lf(part)):
+            yield Splice(at, end, (other,))
+        elif other != part:
+            yield Splice(end - 2, end - 1, ())  # only the CR goes
+        at = end
 
 
 def _joined(before: str, splices: Sequence[Splice]) -> Iterator[Splice]:
@@ -59,10 +76,6 @@ def _joined(before: str, splices: Sequence[Splice]) -> Iterator[Splice]:
     for group in (splices[first:last] for first, last in pairwise(cuts)):
         start, stop = group[0].start, group[-1].stop
         yield Splice(start, stop, (spliced(before, group, start, stop),)) if len(group) > 1 else group[0]
-
-
-def _sentences(text: str) -> list[str]:
-    return list(filter(None, _SENTENCE_END.split(text)))
 
 
 def write_splices(text: Text, before: str, splices: Sequence[Splice]) -> None:

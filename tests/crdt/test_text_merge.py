@@ -112,8 +112,65 @@ def test_a_clash_keeps_both_versions_until_somebody_edits_them(merged, base, one
         assert (text(document), document.clashes("notes")) == (one, [])
 
 
-def test_different_words_of_a_line_merge_at_a_commit():
-    assert text(on_one_replica("Ann pays 40", "Bob pays 40", "Ann pays 50")) == "Bob pays 50"
+@anywhere
+def test_different_words_of_a_sentence_clash(merged):
+    document = merged("Ann pays 40", "Bob pays 40", "Ann pays 50")
+    assert document.clashes("notes") == [("Bob pays 40\n", "Ann pays 50\n")]
+
+
+def test_a_sentence_that_is_added_to_a_line_changes_no_other_at_a_commit():
+    assert text(on_one_replica("Ann sits.\n", "Ann lies.\n", "Ann sits. Bob runs.\n")) == "Ann lies. Bob runs.\n"
+
+
+@anywhere
+@pytest.mark.parametrize(
+    ("base", "one", "other"),
+    [
+        ("Milk. Open.\nRent. Open.\n", "Rent. Open.\nMilk. Open.\n", "Milk. Paid.\nRent. Open.\n"),
+        ("1 Milk. Open.\n2 Rent. Paid.\n", "1 Rent. Paid.\n2 Milk. Open.\n", "1 Milk. Paid.\n2 Rent. Paid.\n"),
+        ("1 milk\n2 rent\n3 tax\n", "1 rent\n2 tax\n", "1 milk\n2 tax\n"),
+    ],
+    ids=["moved", "replaced by a row with the same change", "renumbered"],
+)
+def test_a_change_does_not_go_to_the_row_that_has_taken_its_place(merged, base, one, other):
+    for versions in permutations((one, other)):
+        assert merged(base, *versions).clashes("notes")
+
+
+@anywhere
+def test_the_same_new_order_of_a_numbered_list_counts_once(merged):
+    new = "1. Pay the rent. Soon.\n2. Buy milk. Soon.\n"
+    document = merged("1. Buy milk. Soon.\n2. Pay the rent. Soon.\n", new, new)
+    assert (text(document), document.clashes("notes")) == (new, [])
+
+
+@anywhere
+@pytest.mark.parametrize("count", [5, 600])
+@pytest.mark.parametrize("ending", ["\n", "\r\n"])
+def test_a_version_with_lf_merges_into_notes_with_crlf(merged, count, ending):
+    base = "".join(f"- Customer {number} pays on day {number}.\n" for number in range(count)) + "\n# End\n"
+    one = base.split("\n", 1)[1] + "- Closed in August\n"
+    for versions in permutations((one, base.replace("day 3.", "day 28.").replace("\n", ending))):
+        document = merged(base.replace("\n", "\r\n"), *versions)
+        assert text(document).splitlines() == one.replace("day 3.", "day 28.").splitlines()
+        assert document.clashes("notes") == []
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_line_endings_make_no_difference_at_a_commit(seed):
+    rng = random.Random(seed)
+    for _ in range(50):
+        versions = [version + "\n" for version in random_versions(rng)]
+        mixed = [re.sub("\n", lambda _: rng.choice(["\n", "\r\n"]), version) for version in versions]
+        assert text(on_one_replica(*mixed)).splitlines() == merge(*versions).splitlines()
+
+
+def test_a_lone_rewrite_reads_back_with_its_own_line_endings():
+    rng = random.Random(0)
+    (document,) = replicas("", 1)
+    for _ in range(500):
+        rewrite(document, wanted := "".join(rng.choices(["Ann sits. ", "é", "\r", "\n", "\r\n", "\r\n"], k=8)))
+        assert text(document) == wanted
 
 
 def test_lines_that_clash_at_a_commit_stay_whole():
