@@ -271,15 +271,22 @@ class _Trial:
 
 
 def canonical_text_update(data: bytes) -> bytes:
-    """The same update in one form: the library's own order of clients differs from process to process."""
+    """The same update in one form: the library promises no order of clients."""
     chains, removed = _read(data)
     return encode_text_update(tuple(block for blocks in chains.values() for block in blocks), removed)
 
 
-def count_parts(data: bytes) -> int:
-    """Blocks in an update, or runs of deleted units, whichever are more."""
-    chains, removed = _read(data)
-    return max(sum(map(len, chains.values())), sum(len(ranges.spans) for ranges in removed.values()))
+def iter_blocks(data: bytes) -> Iterator[Block]:
+    """Read the blocks of an update that the library has written, one at a time."""
+    cursor = Cursor(data)
+    for _ in range(cursor.varint(CLIENTS_READ_MAX)):
+        count = cursor.varint(BLOCKS_MAX)
+        client = cursor.varint(CLIENT_MAX)
+        clock = cursor.varint(CLOCK_MAX)
+        for _ in range(count):
+            block = _read_block(cursor, client, clock)
+            clock = block.end
+            yield block
 
 
 def _read(data: bytes) -> tuple[dict[int, list[Block]], dict[int, Ranges]]:

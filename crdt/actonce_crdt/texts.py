@@ -21,9 +21,10 @@ rewrite the texts into an empty one.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
+from itertools import islice
 from typing import Any, Final
 
 from pycrdt import Doc, Subscription, Text, TextEvent, TransactionEvent
@@ -38,12 +39,13 @@ from .text_updates import (
     BLOCKS_MAX,
     CLIENTS_MAX,
     ROOT_PREFIX,
+    Block,
     Chains,
     TextDelta,
     TextUpdates,
     canonical_text_update,
-    count_parts,
     encode_text_update,
+    iter_blocks,
     units,
 )
 from .updates import encode_state_vector
@@ -52,6 +54,8 @@ from .wire import CLIENT_MAX, CLOCK_MAX
 DIGEST_BYTES: Final = 16
 PARTS_MAX: Final = BLOCKS_MAX // 2
 """With so many parts a document is edited no more: what others write meanwhile must still fit into an update of all."""
+COUNT_STEP: Final = 1_000
+"""The parts that an edit counts beyond its own, while the document is being counted."""
 VERSIONS_MAX: Final = 256
 """Versions of a text that a draft may be older than the text and still be put exactly where it was meant."""
 _FLAG: Final = "\x02"
@@ -173,6 +177,10 @@ class TextDocument:
         self._updates = TextUpdates()
         self._parts = 0
         self._count_at = PARTS_MAX * 3 // 4
+        self._uncounted: Iterator[Block] | None = None
+        """The rest of the document as it was when the current count began."""
+        self._overestimate = 0
+        """The estimate of `_parts` at that time, less the parts counted since."""
         self._is_full = False
         self._roots: dict[str, _Root] = {}
         self._poison = ""
@@ -341,20 +349,35 @@ class TextDocument:
         return names
 
     def _count(self, delta: TextDelta) -> None:
-        """Exactly only now and then: the library joins what one client wrote in a row."""
+        """Estimate the parts, and count them now and then: the library joins what one client wrote in a row.
+
+        A count is spread over many edits, since it takes seconds.
+        """
         self._parts += delta.parts
-        if self._parts >= self._count_at:
-            self._parts = count_parts(self._doc.get_update())
+        if self._uncounted is None:
+            if self._parts < self._count_at:
+                return
+            self._uncounted = iter_blocks(self._doc.get_update())
+            self._overestimate = self._parts
+        step = COUNT_STEP + delta.parts
+        counted = sum(1 for _ in islice(self._uncounted, step))
+        self._overestimate -= counted
+        if counted < step:
+            self._uncounted = None
+            self._parts -= self._overestimate
             self._is_full = self._parts >= PARTS_MAX
             self._count_at = max(PARTS_MAX * 3 // 4, self._parts + PARTS_MAX // 4)
 
     def diff(self, their: Mapping[int, int]) -> bytes:
-        """An update with all that a document of this state vector lacks, and with all deletions."""
+        """Return `raw_diff` in one form. This parses every part of it, so it is too slow for an engine."""
+        return canonical_text_update(self.raw_diff(their))
+
+    def raw_diff(self, their: Mapping[int, int]) -> bytes:
+        """Return the library's update with all that a document of this state vector lacks, and with all deletions."""
         self._check_sound()
         known = self._updates.chains.known
         vector = {client: min(clock, known[client]) for client, clock in their.items() if client in known}
-        data: bytes = self._doc.get_update(encode_state_vector(vector))
-        return canonical_text_update(data)
+        return self._doc.get_update(encode_state_vector(vector))
 
     def _root(self, name: str) -> _Root:
         root = self._roots.get(name)

@@ -27,6 +27,8 @@ BUDGETS = {
     "PydanticAI with RunContext: added Python calls": 11,
     "LangGraph: added Python calls": 11,
     "OpenAI Agents: added Python calls": 11,
+    # The cost after ten times as many rewrites of a text. It must not grow.
+    "history of a text: Python calls": 1.1,
 }
 
 ADVICE = (

@@ -280,11 +280,11 @@ class Compactor:
             return True
         # Archiving shrinks the document and hardly grows the journal, so every start would replay the large one.
         shrinkage = 1 if self._pressure.needs_compaction else QUIET_SHRINKAGE  # stale rows count against the disk
-        is_stale = stored_bytes > max(QUIET_BYTES_MIN, shrinkage * ledger.document_bytes)
+        is_stale = stored_bytes > max(QUIET_BYTES_MIN, shrinkage * (ledger.document_bytes + ledger.side_bytes))
         if is_stale and self._has_passed and self._pass is None and self._is_quiet():
             return True
         has_drained = ledger.document.entry_count * SNAPSHOT_SHRINKAGE < ledger.snapshot_entries
-        return has_drained and ledger.archives and ledger.snapshot_bytes > SNAPSHOT_BYTES_MIN
+        return has_drained and ledger.archives and ledger.snapshot_bytes - ledger.side_bytes > SNAPSHOT_BYTES_MIN
 
     def _is_quiet(self) -> bool:
         return self._ledger.archives and self._world.now() - self._written_at >= QUIET_S

@@ -123,7 +123,7 @@ class TextSync:
             return
         if self.texts.document.is_empty or self._transfer.repeats(session, Edit):
             return
-        difference = self.texts.document.diff(theirs)
+        difference = self.texts.document.raw_diff(theirs)
         # It may hold edits of ours that are not on disk yet.
         self._ledger.when_durable(lambda: self._transfer.give(session, Edit(EMPTY_UPDATE, difference)))
 

@@ -13,11 +13,13 @@ closes that gap for guarded tasks.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
+from contextlib import suppress
 from hashlib import blake2b
 
 from actonce.core.journal import TEXT, Row
 from actonce.mesh.wire.messages import Edit, Push
 from actonce.model.writes import Revision
+from actonce.storage import gc_pause
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import Staged
 from actonce.storage.scopes import scope_of_name
@@ -154,7 +156,7 @@ class Texts:
 
     def rows_for_snapshot(self) -> list[Row]:
         """For a snapshot of the journal: everything as one row."""
-        return [] if self.document.is_empty else [Row(TEXT, self.document.diff({}))]
+        return [] if self.document.is_empty else [Row(TEXT, self.document.raw_diff({}))]
 
     def message(self, update: bytes) -> Push | Edit:
         """How an update of the ledger that is on disk leaves: with what changed in the texts, if anything did."""
@@ -168,10 +170,8 @@ class Texts:
             UpdateInvalid: a row is none of ours. One that builds on a lost row is left out: others have it.
         """
         for row in rows:
-            try:
+            with gc_pause.put_off(len(row)), suppress(UpdateGap):
                 self.document.take(self.document.parse(row))
-            except UpdateGap:
-                continue
         self._screen(name for name in self.document.names if self.document.read(name).text)
 
     def integrate(self, update: bytes, text: bytes) -> None:
@@ -180,7 +180,8 @@ class Texts:
         Raises:
             UpdateInvalid, UpdateGap, DocumentPoisoned: as of `Ledger.integrate`.
         """
-        delta = self.document.parse(text)
+        with gc_pause.put_off(len(text)):
+            delta = self.document.parse(text)
         self.is_integrating = True
         try:
             self._ledger.integrate(update, [Row(TEXT, delta.update)] if delta else [])

@@ -188,6 +188,8 @@ class Ledger:
         """Of the updates in the journal, since its last snapshot."""
         self.snapshot_bytes = 0
         """Of the last snapshot, with what was beside it."""
+        self.side_bytes = 0
+        """Of the texts beside the last snapshot. The next one cannot shed their history."""
         self.snapshot_entries = 0
         """Entries of the document at the last snapshot."""
         self.written_bytes = 0
@@ -565,7 +567,8 @@ class Ledger:
         side = self.side_rows.provider
         beside = side.rows_for_snapshot() if side is not None else []
         self.journal_bytes = 0
-        self.snapshot_bytes = len(whole) + sum(len(row.data) for row in beside)
+        self.side_bytes = sum(len(row.data) for row in beside)
+        self.snapshot_bytes = len(whole) + self.side_bytes
         self.snapshot_entries = self.document.entry_count
         fits = len(whole) <= self.document.limits.update_bytes_max
         if fits:
