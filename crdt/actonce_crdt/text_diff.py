@@ -6,7 +6,8 @@ more, the sequences are first cut at the items that each has once. A part that i
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from math import fsum
 from typing import NamedTuple
 
 STEPS_MAX = 4_000
@@ -80,26 +81,29 @@ def middle(old: Sequence[str], new: Sequence[str]) -> Hunk:
     return Hunk(start, len(old) - end, new[start : len(new) - end])
 
 
-def counterparts(old: Sequence[str], new: Sequence[str]) -> Sequence[str]:
-    """Say what has become of each old item: "", or the most similar new item with those that were added beside it."""
+def counterparts(old: Sequence[str], new: Sequence[str], counts: Mapping[str, int]) -> Sequence[str]:
+    """Say what has become of each old item: "", or the most similar new item with those that were added beside it.
+
+    `counts` says how often the text has each word. Long and rare words weigh most, as the name in a row should.
+    """
     if len(old) == len(new):
         return new
     if len(old) > len(new):
-        kept = dict(zip(_most_similar(new, old), new, strict=True))
+        kept = dict(zip(_most_similar(new, old, counts), new, strict=True))
         return [kept.get(at, "") for at in range(len(old))]
-    cuts = list(_most_similar(old, new))[1:]
+    cuts = list(_most_similar(old, new, counts))[1:]
     return ["".join(new[start:stop]) for start, stop in zip([0, *cuts], [*cuts, len(new)], strict=True)]
 
 
-def _most_similar(few: Sequence[str], many: Sequence[str]) -> Iterator[int]:
-    """Find a position in `many` for each of `few`, in order. Shared letters count, so a name outweighs a number."""
+def _most_similar(few: Sequence[str], many: Sequence[str], counts: Mapping[str, int]) -> Iterator[int]:
+    """Find a position in `many` for each of `few`, in order."""
     skipped = 0
     for at, item in enumerate(few):
         if at < CANDIDATES_MAX**2:
-            words = set(item.split())
+            weights = {word: len(word) / counts.get(word, 1) for word in item.split()}
             choices = min(CANDIDATES_MAX, len(many) - len(few) - skipped + 1)
             candidates = many[at + skipped : at + skipped + choices]
-            shared = [sum(map(len, words.intersection(other.split()))) for other in candidates]
+            shared = [fsum(weights.get(word, 0) for word in set(other.split())) for other in candidates]
             skipped += shared.index(max(shared))
         yield at + skipped
 

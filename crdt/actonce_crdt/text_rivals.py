@@ -54,7 +54,7 @@ def _narrowed(at: int, old: str, new: str, *, has_moved: bool) -> Iterator[Splic
     """Replace the changed sentences of a line. If it has moved, replace all, so that any concurrent edit clashes."""
     parts = sentences(old)
     size = len(new) if "\n" in old[:-1] else new.find("\n") + 1  # the lines added below are no part of this one
-    *became, last = counterparts(parts, sentences(new[:size]))
+    *became, last = counterparts(parts, sentences(new[:size]), counts={})
     became.append(last + new[size:])
     changed = sum(with_lf(part) != with_lf(other) for part, other in zip(parts, became, strict=True))
     if changed == len(parts) or (has_moved and changed > 1):  # or an equal edit of one sentence would pass for ours

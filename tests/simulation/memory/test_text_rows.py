@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 import pytest
 from tests.agents import new_agent
+from tests.runtime.engine.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
-from tests.runtime.server.test_http_api import Api
 
+from actonce.engine.queries import Queries
 from actonce_crdt import text_merge, text_rivals
 
 TEXTS = 20
@@ -128,12 +129,12 @@ def violations(seed, replicas):
             lab.put("rewrite", [case.texts[side] for case in cases], key=str(side), name=name)
         await lab.lapse(10)
         await lab.healed()
-        _, report = await Api(lab).ask("GET", "/report")
-        assert len({row["name"] for row in report["memory"]}) < TEXTS, "reporting every text is no merge"
+        report = finish(Queries(lab.engine("a")).report())["memory"]
+        assert len({row["name"] for row in report}) < TEXTS, "reporting every text is no merge"
         for number, case in enumerate(cases):
             name = f"notes-{number}"
             (text,) = {str(lab.view(replica).text(name)) for replica in replicas}
-            clashing = [one["value"] or "" for row in report["memory"] if row["name"] == name for one in row["values"]]
+            clashing = [one["value"] or "" for row in report if row["name"] == name for one in row["values"]]
             found.extend((fault, *case.texts, text) for fault in case.faults(text, clashing))
 
     run(scenario)
@@ -144,7 +145,7 @@ anywhere = pytest.mark.parametrize("replicas", ["a", "ab"], ids=["on one replica
 
 
 @anywhere
-@pytest.mark.seeds(quick=[1, 2], soak=range(3, 50))
+@pytest.mark.seeds(quick=[1, 2], slow=[1094], soak=range(3, 50))
 def test_each_fact_stays_with_its_row_or_a_clash_is_reported(seed, replicas):
     assert violations(seed, replicas) == []
 
