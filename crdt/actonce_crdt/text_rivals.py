@@ -56,9 +56,10 @@ def _narrowed(at: int, old: str, new: str, *, has_moved: bool) -> Iterator[Splic
     size = len(new) if "\n" in old[:-1] else new.find("\n") + 1  # the lines added below are no part of this one
     *became, last = counterparts(parts, sentences(new[:size]), counts={})
     became.append(last + new[size:])
-    changed = sum(with_lf(part) != with_lf(other) for part, other in zip(parts, became, strict=True))
-    if changed == len(parts) or (has_moved and changed > 1):  # or an equal edit of one sentence would pass for ours
-        became = [new, *[""] * (len(parts) - 1)]
+    changed = [index for index, part in enumerate(parts) if with_lf(part) != with_lf(became[index])]
+    if changed:  # replace them as one, or an equal edit of one sentence, meant for another row, would count as ours
+        start, stop = changed[0], changed[-1] + 1
+        became[start:stop] = ["".join(became[start:stop]), *[""] * (stop - start - 1)]
     for part, other in zip(parts, became, strict=True):
         end = at + len(part)
         if has_moved or other not in (part, with_lf(part)):

@@ -5,7 +5,6 @@ import asyncio
 import random
 import re
 from collections import Counter
-from itertools import combinations
 from typing import NamedTuple
 
 import pytest
@@ -60,10 +59,9 @@ class Case:
             return None
         return Row(*(other if one == old else one for old, one, other in facts))
 
-    def both_have_moved(self, name):
-        """Whether the row has changed places with another on each side. It may then be there twice, as in git."""
-        pairs = {pair for pair in combinations(self.base, 2) if name in pair}
-        return all(pairs - set(combinations(side, 2)) for side in self.sides)
+    def may_double(self):
+        """Whether both sides have reordered rows without numbers. One may then be there twice, as in git."""
+        return "{number}" not in self.layout and all(list(side) != list(self.base) for side in self.sides)
 
     def faults(self, text, clashing):
         """List what is wrong with the merged text, given the versions in the report."""
@@ -78,10 +76,11 @@ class Case:
             written = Counter(self.line(name, side[name]) for side in self.sides)
             merged = Counter([self.line(name, row)] if (row := self.merged(name)) else [])
             found = Counter({line: lines.pop(line) for line in written + merged if line in lines})
-            is_moved_twice = found == written and self.both_have_moved(name) and "{number}" not in self.layout
+            is_moved_twice = found == written and self.may_double()
             if not (clashing or (found and found == merged) or is_moved_twice):
                 faults.append(f"{name} is there as {list(found.elements())}")
-        return faults + [f"nobody wrote {line!r}" for line in lines]
+        pieces = "".join(self.texts[1:]) if clashing else ""  # a clash of sentences may break their line
+        return faults + [f"nobody wrote {line!r}" for line in lines if line.strip() not in pieces]
 
 
 def edited(rng, base):
