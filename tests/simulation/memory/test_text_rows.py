@@ -153,4 +153,4 @@ def test_each_fact_stays_with_its_row_or_a_clash_is_reported(seed, replicas):
 def test_taking_a_moved_row_for_an_edit_of_another_is_caught(catch, bug_patch, replicas):
     for module in (text_merge, text_rivals):
         bug_patch.setattr(module, "moved_lines", lambda *_: set())
-    catch(1, lambda seed: violations(seed, replicas))
+    catch(2, lambda seed: violations(seed, replicas))
