@@ -6,7 +6,8 @@ A finished tool call is a fact. No replay runs it again, and the next turn's mod
 from actonce import needs_extra
 
 with needs_extra("loop"):
-    from actonce.loop.tools import Tool, ToolError, approve, sent_at
+    from actonce.loop.approvals import approve
+    from actonce.loop.tools import Tool, ToolError, sent_at
     from actonce.loop.turn import run_turn
 
 __all__ = ["Tool", "ToolError", "approve", "run_turn", "sent_at"]

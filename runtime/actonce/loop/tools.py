@@ -4,7 +4,7 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -31,14 +31,13 @@ Tool = Callable[..., Awaitable[object]]
 RESULT_CHARS = 20_000
 CRASHED = "The tool has failed, and may have done a part of its work. Tell the user so, and do not call it again."
 NOT_DONE = "The action was refused by its service, or given up by our staff. Tell the user so, and do not try again."
-EXPIRED = "Nobody approved this call in time."
 NOT_SAVED = "(Its turn has ended early, so what it wrote to the agent's memory is lost. All else that it did holds.)"
 ORDINARY = (NonRetryable, QuotaError, StepTimeout, TaskFailed, WaitTimeout)  # Actonce's errors that a model may get
 
 log = logging.getLogger("actonce.handlers")
 
 _JSON: TypeAdapter[Any] = TypeAdapter(Any, config={"ser_json_bytes": "base64"})
-_running: ContextVar[str] = ContextVar("actonce_tool", default="")
+running_tool: ContextVar[str] = ContextVar("actonce_tool", default="")
 _signatures: WeakKeyDictionary[Tool, tuple[type[BaseModel], dict[str, Any]]] = WeakKeyDictionary()
 
 
@@ -46,8 +45,8 @@ class ToolError(Exception):
     """Raise this in a tool that has changed nothing. The model and the user read its text, and the model may retry."""
 
 
-class _Expired(ToolError):
-    """Nobody has answered an approval."""
+class Unanswered(ToolError):
+    """Nobody has answered a tool's question, so the model must end its turn."""
 
 
 class Result(NamedTuple):
@@ -57,21 +56,6 @@ class Result(NamedTuple):
     failed: bool = False
     is_last: bool = False
     """The model must answer next. Another try could order twice, or would ask a user who has left."""
-
-
-async def approve(ctx: Context, question: str, *, timeout: str | float | timedelta | None = "1d") -> bool:  # noqa: ASYNC109
-    """Ask the chat's user from within a tool, and return whether they have said yes. No process waits meanwhile.
-
-    Outside a chat, the signal "approval" answers it. If a deploy changes the open question, the user is asked again.
-
-    Raises:
-        ToolError: nobody has answered within the timeout. The model then ends its turn.
-    """
-    ctx.emit({"type": "approval", "name": _running.get(), "question": question})
-    try:
-        return await ctx.wait_for("approval", timeout=timeout) is True
-    except WaitTimeout:
-        raise _Expired(EXPIRED) from None
 
 
 def sent_at(ctx: Context) -> datetime:
@@ -110,18 +94,18 @@ async def call_tool(
 
 
 async def _result_of(ctx: Context, name: str, arguments: str, tools: Sequence[Tool]) -> Result:
-    token = _running.set(name)
+    token = running_tool.set(name)
     try:
         return Result(_shortened(await _run(ctx, name, arguments, tools)))
     except Exception as error:
         if _must_end_the_attempt(error):
             raise
         if isinstance(error, ToolError):
-            return Result(_shortened(str(error)), failed=True, is_last=isinstance(error, _Expired))
+            return Result(_shortened(str(error)), failed=True, is_last=isinstance(error, Unanswered))
         log.exception("the tool %s has failed", name)  # only here, since the error may quote a secret
         return Result(NOT_DONE if isinstance(error, EffectFailed) else CRASHED, failed=True, is_last=True)
     finally:
-        _running.reset(token)
+        running_tool.reset(token)
 
 
 async def _run(ctx: Context, name: str, arguments: str, tools: Sequence[Tool]) -> str:
