@@ -56,12 +56,21 @@ class Meter:
     Args:
         prompt_chars: the length of the prompt's text, for the estimate.
         max_output_tokens: the call's limit, if it has one.
+        has_fallback: another provider may answer in the first one's place, so a failure must not pause the quota.
 
     Raises:
         ConfigError: on entry, if the agent has no such quota.
     """
 
-    def __init__(self, quota: str | None, *, prompt_chars: int = 0, max_output_tokens: int | None = None) -> None:
+    def __init__(
+        self,
+        quota: str | None,
+        *,
+        prompt_chars: int = 0,
+        max_output_tokens: int | None = None,
+        has_fallback: bool = False,
+    ) -> None:
+        self._has_fallback = has_fallback
         self._quota = quota or ""
         self._is_enabled = quota is not None and current_context() is not None
         self._estimate = _by_unit(prompt_chars // CHARS_PER_TOKEN, max_output_tokens or OUTPUT_TOKENS_ESTIMATE)
@@ -128,7 +137,10 @@ class Meter:
     async def _answered(self, response: Any) -> None:
         if self._spend is None:
             return
-        self._spend.answered(response.status_code, response.headers)
+        if self._has_fallback:  # a 429 or a header would make the other provider's requests wait too
+            self._spend.answered(503 if response.status_code == 429 else response.status_code, {})
+        else:
+            self._spend.answered(response.status_code, response.headers)
         if response.is_success:
             self._is_watching = False
         else:

@@ -1,13 +1,16 @@
 """Builds what the model reads of a chat: its messages, with the tool calls that its conversation has stored."""
 
 import json
+import math
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from itertools import chain, islice, pairwise
+from hashlib import blake2b
+from itertools import pairwise
 from typing import Any
 
 from actonce import ConfigError, Context, Conversation
-from actonce.integrations.past_calls import NOT_FINISHED, CallLog
+from actonce.integrations.past_calls import NO_TEXT, NOT_FINISHED, CallLog
 from actonce.loop import notices
 from actonce.loop.stream import Message
 
@@ -21,28 +24,31 @@ TURNS = "turns"
 EXCHANGES = "exchanges"
 """The list of any other conversation."""
 EXCHANGES_MAX = 200
+NATIVE = "native"
+"""The field of a message with PydanticAI's whole response. No conversation keeps it."""
 
 
 class History:
     """The messages that lead up to a turn."""
 
-    def __init__(self, ctx: Context, message: str | Mapping[str, Any], *, model: str, chars: int) -> None:
+    def __init__(self, ctx: Context, message: str | Mapping[str, Any], *, model: str) -> None:
         payload: Mapping[str, Any] = message if isinstance(message, Mapping) else {"text": message}
         self._from_page: list[Message] = payload.get("messages") or []
         if not (self._from_page or isinstance(payload.get("text"), str)):
             raise ConfigError('run_turn takes a text, such as message.text, or a dict with "text" or "messages"')
-        from_user = (_from_user(one) for one in reversed(self._from_page) if one["role"] == "user")
-        self._new = next(from_user, {"role": "user", "content": payload.get("text")})
+        self._starts = [index for index, one in enumerate(self._from_page) if one["role"] == "user"]
+        self.new = _from_user(self._from_page[self._starts[-1]] if self._starts else {"content": payload.get("text")})
         self._unfinished: dict[str, Exchange] = {}
         """By task, the earlier turns that have called tools and then ended, until this turn stores them."""
-        self.calls = CallLog("loop", self._new["content"], is_sequential=True)
+        self.calls = CallLog("loop", self.new["content"], is_sequential=True)
         self.zone = str(payload.get("page", {}).get("body", {}).get("timeZone"))
         self._ctx = ctx
-        self._model = model
-        self._chars = chars
-        self._conversation: Conversation | None = None
+        self.model = model
+        self.capacity = math.inf if self._from_page else EXCHANGES_MAX - 1
+        """With so many earlier exchanges, the oldest are about to go."""
+        self.conversation: Conversation | None = None
         with suppress(ConfigError):
-            self._conversation = ctx.conversation
+            self.conversation = ctx.conversation
 
     async def recall_unfinished(self) -> None:
         """Read the tool calls of the turns that were stopped or have failed since the last answer."""
@@ -53,84 +59,117 @@ class History:
 
     def remember(self, turn: list[Message]) -> None:
         """Store the model's messages of this turn, after those of the unfinished turns before it."""
-        if self._conversation is not None:
-            for task, exchange in (self._unfinished | {self._ctx.task: [self._new, *turn]}).items():
-                self._store(self._conversation, task, exchange)
+        if self.conversation is not None:
+            own = [self.new, *map(without_native, turn)]
+            for task, exchange in (self._unfinished | {self._ctx.task: own}).items():
+                self._store(self.conversation, task, exchange)
 
     def _store(self, conversation: Conversation, task: str, exchange: Exchange) -> None:
         _, *turn = exchange
         if self._from_page:  # which sends the texts back, but neither tool calls nor reasoning
             if len(turn) > 1 or turn[0].keys() - {"role", "content"}:
-                conversation.map(TURNS)[task] = {"model": self._model, "messages": turn}
+                conversation.map(TURNS)[task] = {"model": self.model, "messages": turn}
         elif not _is_refusal(turn[0]):
             exchanges = conversation.list(EXCHANGES)
-            exchanges.append({"task": task, "model": self._model, "messages": exchange})
+            exchanges.append({"task": task, "model": self.model, "messages": exchange})
             exchanges.trim(EXCHANGES_MAX)
 
-    def latest_exchanges(self) -> list[Exchange]:
-        """Return the new message and as many earlier exchanges as fit, oldest first. Empty if not even that fits."""
-        kept: list[Exchange] = []
-        chars = self._chars
-        exchanges = self._sent_by_page() if self._from_page else self._stored()
+    def earlier(self) -> Iterator[tuple[str, Exchange]]:
+        """Yield the exchanges before the new message, newest first. Each has a key that later turns give it too."""
         named = {one.get("turn") for one in self._from_page}
-        unnamed = (exchange for task, exchange in reversed(self._unfinished.items()) if task not in named)
-        for exchange in chain(islice(exchanges, 1), unnamed, exchanges):
-            chars -= size(exchange)
-            if chars < 0:
-                break
-            kept.append(exchange)
-        return kept[::-1]
+        yield from ((task, exchange) for task, exchange in reversed(self._unfinished.items()) if task not in named)
+        for key, (request, *rest) in self._sent_by_page() if self._from_page else self._stored():
+            is_empty = isinstance(request["content"], str) and not request["content"].strip()  # as of a voice message
+            yield key, [{**request, "content": NO_TEXT} if is_empty else request, *rest]
 
-    def _stored(self) -> Iterator[Exchange]:
+    def _stored(self) -> Iterator[tuple[str, Exchange]]:
         """Yield the conversation's exchanges, newest first."""
-        yield [self._new]
-        seen = {self._ctx.task}  # a failed turn is stored again if an operator retries it
-        for record in () if self._conversation is None else reversed(self._conversation.list(EXCHANGES)):
+        seen = {self._ctx.task, *self._unfinished}  # a failed turn is stored again if an operator retries it
+        for record in () if self.conversation is None else reversed(self.conversation.list(EXCHANGES)):
             if record["task"] not in seen:
                 seen.add(record["task"])
-                yield self._messages_of(record)
+                yield record["task"], self._messages_of(record, record["task"])
 
-    def _sent_by_page(self) -> Iterator[Exchange]:
-        """Yield the page's exchanges, newest first. Users do not set the prompt, so only two roles pass."""
-        messages = self._from_page
-        starts = [index for index, message in enumerate(messages) if message["role"] == "user"]
-        for start, end in reversed(list(pairwise([*starts, len(messages)]))):
-            answers = [one for one in messages[start:end] if one["role"] == "assistant"]
-            if any(map(_is_refusal, answers)):
-                continue
-            exchange = [_from_user(messages[start])]
-            for answer in answers:
-                for message in self._recall(answer):
-                    _append(exchange, message)
-            yield exchange
+    def _sent_by_page(self) -> Iterator[tuple[str, Exchange]]:
+        """Yield the page's earlier exchanges, newest first."""
+        for start, end in reversed(list(pairwise(self._starts))):
+            exchange = self._from_page_between(start, end)
+            answers = (one for one in self._from_page[start:end] if one["role"] == "assistant")
+            if not any(map(_is_refusal, answers)) or any(calls_of(exchange)):
+                yield _digest(f"{start} {exchange[0]['content']}"), exchange
+
+    def opening(self) -> Exchange:
+        """Return the new message, and any answers that the page has after it."""
+        return self._from_page_between(self._starts[-1], None) if self._starts else [self.new]
+
+    def _from_page_between(self, start: int, end: int | None) -> Exchange:
+        """Return one exchange of the page. Users do not set the prompt, so only two roles pass."""
+        exchange = [_from_user(self._from_page[start])]
+        for answer in self._from_page[start:end]:
+            for message in self._recall(answer) if answer["role"] == "assistant" else ():
+                _append(exchange, message)
+        return exchange
 
     def _recall(self, answer: Message) -> list[Message]:
         """Return an answer with its tool calls. The page only names its turn, so it cannot forge a tool's result."""
         if answer.get("turn") in self._unfinished:
             return self._unfinished[answer["turn"]][1:]
         record = None
-        if self._conversation is not None and "turn" in answer:
-            record = self._conversation.map(TURNS).get(answer["turn"])
+        if self.conversation is not None and "turn" in answer:
+            record = self.conversation.map(TURNS).get(answer["turn"])
         if record is not None:
-            return self._messages_of(record)
+            return self._messages_of(record, answer["turn"])
         return [_as_shown(answer)]
 
-    def _messages_of(self, record: dict[str, Any]) -> list[Message]:
-        messages = record["messages"]
-        if record["model"] != self._model:  # a provider may refuse another's reasoning
-            return [{name: one[name] for name in one if not name.startswith("reasoning")} for one in messages]
-        return list(messages)
+    def _messages_of(self, record: dict[str, Any], task: str) -> list[Message]:
+        return list(record["messages"]) if record["model"] == self.model else portable(record["messages"], task)
+
+
+def portable(messages: list[Message], key: str) -> list[Message]:
+    """Copy messages without what another provider may refuse: reasoning, signatures, odd names, and the calls' ids.
+
+    Args:
+        key: makes the new ids unique in a request.
+    """
+    copies = [{"role": one["role"], "content": one["content"]} for one in messages]
+    for copy, message in zip(copies, messages, strict=True):
+        if calls := message.get("tool_calls"):
+            copy["tool_calls"] = [{"type": "function", "function": dict(call["function"])} for call in calls]
+    for number, (call, result) in enumerate(calls_of(copies)):
+        call["id"] = result["tool_call_id"] = _digest(f"{key} {number}")
+        call["function"]["name"] = re.sub(r"[^\w-]|^$", "_", call["function"]["name"][:64], flags=re.ASCII)
+    return copies
+
+
+def calls_of(messages: list[Message]) -> Iterator[tuple[dict[str, Any], Message]]:
+    """Pair each tool call with its result, by their order. Some servers repeat their ids."""
+    calls = (call for one in messages for call in one.get("tool_calls") or ())
+    return zip(calls, (one for one in messages if one["role"] == "tool"), strict=False)
+
+
+def with_text(message: Message, text: str) -> Message:
+    """Return the message with a further paragraph, unless that is empty."""
+    if not text:
+        return message
+    if isinstance(message["content"], str):
+        return {**message, "content": f"{message['content']}\n\n{text}"}
+    return {**message, "content": [*message["content"], {"type": "text", "text": text}]}
+
+
+def without_native(message: Message) -> Message:
+    """Return the message in the format that all releases read."""
+    return {name: value for name, value in message.items() if name != NATIVE}
 
 
 def size(messages: list[Message]) -> int:
     """Count the characters of the messages."""
-    photos = sum(_is_photo(part) for message in messages for part in _parts(message))
+    photos = sum(_is_photo(part) for message in messages for part in parts_of(message))
     return len(json.dumps([without_photos(one) for one in messages], ensure_ascii=False)) + photos * PHOTO_CHARS
 
 
 def without_photos(message: Message) -> Message:
     """Return the message as plain text."""
-    texts = [part.get("text", HIDDEN_FILE["text"]) for part in _parts(message)]
+    texts = [part.get("text", HIDDEN_FILE["text"]) for part in parts_of(message)]
     return {**message, "content": "\n".join(texts)}
 
 
@@ -140,6 +179,11 @@ def as_json_object(arguments: str) -> str:
         if isinstance(json.loads(arguments), dict):
             return arguments
     return json.dumps({"malformed": arguments})
+
+
+def _digest(text: str) -> str:
+    """Make nine letters and digits, the only form of an id that Mistral takes."""
+    return blake2b(text.encode(errors="replace")).hexdigest()[:9]
 
 
 def _as_shown(answer: Message) -> Message:
@@ -154,7 +198,7 @@ def _as_shown(answer: Message) -> Message:
 
 def _is_refusal(answer: Message) -> bool:
     """Whether the message before it would be refused again, and all later ones with it."""
-    return bool(without_photos(answer)["content"].startswith((notices.TOO_LONG, notices.REFUSED)))
+    return bool(without_photos(answer)["content"].startswith((notices.TOO_LONG, notices.REFUSED, notices.FILTERED)))
 
 
 def _append(exchange: Exchange, message: Message) -> None:
@@ -167,12 +211,13 @@ def _append(exchange: Exchange, message: Message) -> None:
 
 def _from_user(message: Message) -> Message:
     """Keep text and uploaded photos. The model's server would fetch an address, and the user may have chosen any."""
-    parts = [part if part["type"] == "text" or _is_photo(part) else HIDDEN_FILE for part in _parts(message)]
+    parts = [part if part["type"] == "text" or _is_photo(part) else HIDDEN_FILE for part in parts_of(message)]
     readable = {"role": "user", "content": parts}
     return readable if any(map(_is_photo, parts)) else without_photos(readable)
 
 
-def _parts(message: Message) -> list[Message]:
+def parts_of(message: Message) -> list[Message]:
+    """Return the message's content as a list."""
     content = message.get("content") or ""
     return [{"type": "text", "text": content}] if isinstance(content, str) else list(content)
 

@@ -1,42 +1,78 @@
 """Reads a model's stream: emits its text and reasoning as they arrive, and joins the pieces into one message."""
 
 import json
-from collections.abc import AsyncIterable
+from collections.abc import AsyncIterator
 from typing import Any
 
+from openai import APIError, AsyncStream
+
 from actonce import Context
-from actonce.loop import notices
+from actonce.integrations.metering import Meter
+from actonce.loop.endings import Incomplete, check_ending
 
 Message = dict[str, Any]
 """In the format of OpenAI's chat completions."""
 
-BROKEN = ("", "error", "abort", "insufficient_system_resource")
-CUT_SHORT = {"length": notices.CUT, "model_length": notices.CUT, "content_filter": notices.FILTERED}
+TAIL_BYTES = 32
 
 
-async def read_stream(ctx: Context, chunks: AsyncIterable[Any]) -> Message:
+async def read_stream(ctx: Context, chunks: AsyncStream[Any], meter: Meter) -> Message:
     """Return the model's message. It keeps the provider's reasoning fields, which must go back with a tool call."""
     said: Message = {"role": "assistant"}
     text = ""
     calls: list[dict[str, Any]] = []
     finish_reason = ""
-    async for chunk in chunks:
-        for choice in chunk.get("choices") or []:
-            finish_reason = choice.get("finish_reason") or finish_reason
-            delta = choice.get("delta") or {}
-            _add_reasoning(ctx, said, delta)
-            if piece := _text_of(ctx, delta.get("content")) or delta.get("refusal"):
-                ctx.emit(piece)
-                text += piece
-            for part in delta.get("tool_calls") or []:
-                _add_to_call(calls, part)
-    if finish_reason in BROKEN:  # the client raises nothing if the connection just closes
-        raise ConnectionError(f"the model's stream broke off, with the finish reason {finish_reason!r}")
-    if finish_reason in CUT_SHORT:  # its tool calls may be incomplete too
-        return {**said, "content": f"{text}\n\n{CUT_SHORT[finish_reason]}".lstrip()}
+    has_declined = False
+    tail = _keep_tail(chunks.response)
+    try:
+        async for chunk in chunks:
+            if usage := chunk.get("usage"):
+                _report(meter, usage)
+            for choice in chunk.get("choices") or []:
+                finish_reason = choice.get("finish_reason") or finish_reason
+                delta = choice.get("delta") or {}
+                _add_reasoning(ctx, said, delta)
+                if piece := _text_of(ctx, delta.get("content")) or delta.get("refusal"):
+                    ctx.emit(piece)
+                    text += piece
+                    has_declined = piece == delta.get("refusal")
+                for part in delta.get("tool_calls") or []:
+                    _add_to_call(calls, part)
+    except APIError:
+        if finish_reason != "length":  # which OpenRouter follows with an error
+            raise
+    finally:
+        await chunks.close()
+    is_done = (text or calls) and tail.rstrip().endswith((b"\ndata: [DONE]", b"\ndata:[DONE]"))
+    if not (finish_reason or is_done):  # the client raises nothing if the connection just closes
+        raise ConnectionError("the model's stream broke off, without a finish reason")
+    check_ending(str(finish_reason), text)
     if calls:
         return {**said, "content": text, "tool_calls": [await _complete(ctx, call) for call in calls]}
-    return {**said, "content": text if text.strip() else notices.EMPTY}
+    if has_declined:
+        raise Incomplete("", text, reason="it has declined")
+    return {**said, "content": text}
+
+
+def _keep_tail(response: Any) -> bytearray:
+    """Return a buffer that will hold the last bytes of the response. The client hides whether `[DONE]` has come."""
+    tail = bytearray()
+    read = response.aiter_bytes
+
+    async def read_and_keep(*arguments: Any, **options: Any) -> AsyncIterator[bytes]:
+        del response.aiter_bytes
+        async for data in read(*arguments, **options):
+            tail[:] = tail[-TAIL_BYTES:] + data[-TAIL_BYTES:]
+            yield data
+
+    response.aiter_bytes = read_and_keep
+    return tail
+
+
+def _report(meter: Meter, usage: dict[str, Any]) -> None:
+    """Charge the provider's count of tokens. Gemini and xAI count their reasoning only in the total."""
+    sent, received, total = (int(usage.get(f"{part}_tokens") or 0) for part in ("prompt", "completion", "total"))
+    meter.used(input_tokens=sent, output_tokens=max(received, total - sent))
 
 
 def _text_of(ctx: Context, content: str | list[dict[str, Any]] | None) -> str:
