@@ -10,8 +10,9 @@ from typing import Any
 
 import anyio
 
-from actonce.core.errors import PayloadInvalid, PayloadTooLarge, PollInvalid, storable, told
+from actonce.core.errors import PayloadInvalid, PayloadTooLarge, PollInvalid, SinkRefused, storable, told
 from actonce.core.hooks import hooked
+from actonce.core.outage_errors import outage_wait_s
 from actonce.core.placement import Way
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.refused_payloads import refusal_in
@@ -138,7 +139,8 @@ async def _failed(services: SourceServices, poll: Poll, error: BaseException) ->
     expected = isinstance(error, PollInvalid)
     log.warning("source %s: %s", poll.name, error if expected else storable(traceback.format_exc()))
     text = (storable(str(error)) if expected else told(error))[:ERROR_CHARS_MAX]
-    wait_s: float = await services.ask(lambda reply: reply(services.polls.failed(poll, text)))
+    asked_s = error.retry_after_s if isinstance(error, SinkRefused) else outage_wait_s(error, services.world.wall())
+    wait_s: float = await services.ask(lambda reply: reply(services.polls.failed(poll, text, asked_s or 0.0)))
     return wait_s
 
 

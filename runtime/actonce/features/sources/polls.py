@@ -192,11 +192,12 @@ class Polls:
         self._ledger.write(Cursor(poll.name, stamp, me, run.epoch, number, batch.cursor))
         reply(True)
 
-    def failed(self, poll: Poll, error: str) -> float:
-        """A call failed; returns how long to wait before the next."""
+    def failed(self, poll: Poll, error: str, asked_s: float) -> float:
+        """Count a failed call, and return how long to wait: at least the `asked_s` that its service has asked for."""
         self._failures[poll.name] += 1
-        self._errors[poll.name] = error
-        return pause_s(self._failures[poll.name], self._world.rng.random(), max(AGAIN_S_MAX, poll.period_s))
+        self._errors[poll.name] = f"{error} (the service asked for a pause of {asked_s:.0f} s)" if asked_s else error
+        backoff_s = pause_s(self._failures[poll.name], self._world.rng.random(), max(AGAIN_S_MAX, poll.period_s))
+        return max(backoff_s, asked_s)
 
     def warnings(self) -> Iterator[str]:
         """A health warning for each source whose last call failed on this replica."""
