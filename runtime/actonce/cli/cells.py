@@ -7,11 +7,11 @@ from pathlib import Path
 import anyio
 import click
 
-from actonce.cli.client import check_at
 from actonce.cli.durations import DurationRange
 from actonce.cli.options import at_option, read_secret, secret_option
 from actonce.cli.service_tls import service_tls, service_tls_options
 from actonce.cli.splitting import ProgressLines, open_split
+from actonce.cli.target import check_at
 from actonce.cli.tls_options import client_tls_options, given_tls
 from actonce.features.cells.split import DRAIN_S, PAUSE_S, TIMEOUT_S
 

@@ -11,11 +11,10 @@ from urllib.parse import parse_qs, urlsplit
 
 import click
 
-from actonce.cli.credentials import given_token, warn_at_terminal
-from actonce.cli.options import given_cell, read_secret
+from actonce.cli.options import given_cell
+from actonce.cli.target import Credentials, check_at, nobody_answers, read_credentials
 from actonce.cli.tls_options import given_tls
 from actonce.client import network
-from actonce.client.addresses import parse_addresses
 from actonce.client.blocking_operations import BlockingOperations
 from actonce.client.exchange import Answer, Request, part
 from actonce.client.http_backend import HttpBackend, await_outcome
@@ -24,39 +23,17 @@ from actonce.client.operations import Operations
 from actonce.client.router import READY, GaveUp, Problem, Router
 from actonce.client.session import Session
 from actonce.client.sync_client import SyncClientHandle
-from actonce.core.auth.secret_checks import exposed_file_warning, short_secret_warning
-from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.http_protocol import DAMAGED_HEADER, JSON, MSGPACK, ROWS_MAX, SLOT_HEADER
 from actonce_crdt.packing import pack_extended
 from actonce_transports.address import Address
 
-__all__ = ["BrokenOff", "Client", "NoAnswer", "Refused", "check_at", "one_address", "part"]
+__all__ = ["BrokenOff", "Client", "NoAnswer", "Refused", "part"]
 
 ANSWER_TIMEOUT_S = 15.0
 """Time limit of one request; longer than the replica's own `Settings.submit_timeout_s`."""
 
 _Result = TypeVar("_Result")
-
-
-def check_at(at: str, flag: str = "--at") -> list[Address]:
-    """The addresses in the value of --at.
-
-    Raises:
-        ConfigError: one is malformed.
-    """
-    try:
-        return parse_addresses(at)
-    except ConfigError as error:
-        raise ConfigError(f"{flag} {at}: {error}") from None
-
-
-def one_address(at: str, command: str) -> str:
-    """The value of --at, for a command that must not fail over."""
-    first, *others = check_at(at)
-    if others:
-        raise click.UsageError(f"{command} needs one particular replica: give one address with --at, not {at}")
-    return f"http://{first}" if first.plain_http else str(first)
 
 
 def _naming(parameter: str, value: str | None) -> dict[str, str]:
@@ -89,18 +66,18 @@ class Client(BlockingOperations[SyncClientHandle]):
     Spell a path only for what is no operation. Operations raise as `get` does, also where others would return None.
     """
 
-    def __init__(self, at: str, secret_file: Path | None, *, persistent: bool = False) -> None:
+    def __init__(
+        self, at: str, secret_file: Path | None, *, persistent: bool = False, credentials: Credentials | None = None
+    ) -> None:
         """A `persistent` client waits out a short outage of all replicas, and fails over silently.
+
+        `credentials` are those of `read_credentials`, if the command has read them already.
 
         Raises:
             ConfigError: `at` holds a malformed address, or the secret or token cannot be read.
         """
         self.addresses = check_at(at)
-        token = given_token()
-        secret = read_secret(secret_file) if token is None else None
-        if secret is not None:
-            warn_at_terminal(short_secret_warning(min(parse_secrets(secret), key=len)))
-            warn_at_terminal(exposed_file_warning(secret_file, what="secret"))
+        token, secret = credentials or read_credentials(secret_file)
         self._has_secret = secret is not None
         self.in_cell = _naming("cell", given_cell())
         self.in_slot: dict[str, str] = {}
@@ -218,8 +195,7 @@ class Client(BlockingOperations[SyncClientHandle]):
             return Refused(reason, problem.status, problem.answer, in_doubt=gave_up.in_doubt)
         faults = {one.fault for one in gave_up.problems if isinstance(one, network.NoAnswer)}
         if faults == {Fault.NOT_CONNECTED}:
-            where = ", ".join(map(str, self.addresses))
-            reason = f"nobody answers at {where}: start a replica there, or give another address with --at"
+            reason = nobody_answers(self.addresses)
             return BrokenOff(reason) if gave_up.in_doubt else NoAnswer(reason)
         if faults == {Fault.CLOSED} and len(self.addresses) == 1:
             return BrokenOff(f"{problem}: ask another replica")

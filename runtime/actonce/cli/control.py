@@ -9,11 +9,12 @@ from typing import Any
 
 import click
 
-from actonce.cli.client import Client, Refused, one_address
+from actonce.cli.client import Client, Refused
 from actonce.cli.durations import DurationRange
 from actonce.cli.failure import Failure
 from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines
+from actonce.cli.target import one_address
 from actonce.core.control_commands import Mode
 from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
 from actonce_crdt import AGENT, kind_target

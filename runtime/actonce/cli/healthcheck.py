@@ -6,9 +6,11 @@ from pathlib import Path
 
 import click
 
-from actonce.cli.client import Client, one_address
+from actonce.cli.lines import print_json, print_lines
 from actonce.cli.options import client_options
-from actonce.cli.show import print_json, print_lines
+from actonce.cli.probe import probe
+from actonce.cli.target import check_at, one_address, read_credentials
+from actonce.cli.tls_options import given_tls
 
 
 @click.command(epilog="Example: actonce healthcheck --at 127.0.0.1:7421 || echo not ready")
@@ -21,7 +23,14 @@ def healthcheck(at: str, secret_file: Path | None, as_json: bool) -> None:
     mesh has a secret, the reasons are shown only with --secret-file; otherwise "degraded" is null. It takes one
     address.
     """
-    ready, degraded = Client(one_address(at, "healthcheck"), secret_file).ready()
+    (address,) = check_at(one_address(at, "healthcheck"))
+    credentials = read_credentials(secret_file)
+    answer = probe(address, credentials, given_tls())
+    if answer is None:
+        from actonce.cli.client import Client  # its import takes most of a check's CPU time
+
+        answer = Client(at, secret_file, credentials=credentials).ready()
+    ready, degraded = answer
     if as_json:
         print_json({"ready": ready, "degraded": degraded})
     else:

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import click
 
-from actonce.cli.client import one_address
 from actonce.cli.credentials import given_token
 from actonce.cli.options import client_options, read_secret
 from actonce.cli.show import print_json, print_lines
+from actonce.cli.target import one_address
 from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.http_protocol import hook_token
 from actonce.model.webhooks import check_path

@@ -13,10 +13,11 @@ from typing import Any, BinaryIO
 
 import click
 
-from actonce.cli.client import Client, check_at
+from actonce.cli.client import Client
 from actonce.cli.failure import Failure
 from actonce.cli.options import json_option
 from actonce.cli.show import print_json, print_lines
+from actonce.cli.target import check_at
 from actonce.model.loading import load_agent
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite.export_file import ExportReader

@@ -9,9 +9,10 @@ from typing import Any
 import click
 
 from actonce.cli.all_cells import note_other_cells
-from actonce.cli.client import Client, one_address
+from actonce.cli.client import Client
 from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines, print_rows
+from actonce.cli.target import one_address
 
 COLUMNS = ("limit", "units", "per", "held", "free", "in_use", "waiting", "transfers", "holders")
 

@@ -8,10 +8,11 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from actonce.cli.client import Client, one_address
+from actonce.cli.client import Client
 from actonce.cli.confirmation import confirm
 from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines
+from actonce.cli.target import one_address
 from actonce.core.errors import RosterRefused
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 import sys
 from collections.abc import Iterable, Sequence
@@ -18,6 +17,9 @@ from actonce.cli.all_cells import all_rows
 from actonce.cli.client import Client
 from actonce.cli.console import make_console
 from actonce.cli.filters import filter_options, rows_option
+from actonce.cli.lines import cell as cell
+from actonce.cli.lines import print_json as print_json
+from actonce.cli.lines import print_lines as print_lines
 from actonce.cli.options import cell_option, client_options
 from actonce.engine.status.progress import progress_text
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, WAIT_TYPES
@@ -136,17 +138,6 @@ def on_terminal() -> bool:
     return sys.stdout.isatty()
 
 
-def print_json(value: object) -> None:
-    """One line of JSON on stdout."""
-    click.echo(json.dumps(value, ensure_ascii=False))
-
-
-def print_lines(lines: Iterable[str]) -> None:
-    """Print lines without control characters other than tabs, because errors quote untrusted text."""
-    for line in lines:
-        click.echo("\t".join(map(cell, line.split("\t"))))
-
-
 def print_rendered(page: RenderableType) -> None:
     """A page for a terminal."""
     make_console().print(page)
@@ -194,14 +185,6 @@ def table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> Table:
     for row in rows:
         made.add_row(*(Text(cell(value)) for value in row))
     return made
-
-
-def cell(value: object) -> str:
-    """One value on one line, without control characters."""
-    if value is None:
-        return "-"
-    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    return "".join(char if char.isprintable() else " " for char in text)
 
 
 def status_page(facts: dict[str, Any]) -> RenderableType:

@@ -133,6 +133,7 @@ def operator(monkeypatch):
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         operator = Operator(runner)
         monkeypatch.setattr(Client, "send", lambda self, request, **_: operator.send(request))
+        monkeypatch.setattr("actonce.cli.healthcheck.probe", lambda *_: None)
         yield operator
 
 
