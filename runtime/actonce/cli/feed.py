@@ -35,8 +35,9 @@ from actonce.lab.demo.feed import Feed, Post
 def feed(port: int, delay_ms: float, check_fences: bool, quiet: bool) -> None:
     """Run a test server that records and prints posts.
 
-    It keeps duplicates: what is posted twice is listed twice. POST /posts takes JSON, GET /posts lists all,
-    GET /posts?key=KEY or /posts/by-key/KEY answers whether a post with that Idempotency-Key came.
+    It keeps duplicates: what is posted twice is listed twice. POST /posts takes JSON, GET /posts lists all, and
+    GET /posts?after=ID the next 1,000. GET /posts?key=KEY or /posts/by-key/KEY answers whether a post with that
+    Idempotency-Key came.
     """
     seen: set[str | None] = set()
 

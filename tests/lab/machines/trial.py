@@ -7,9 +7,17 @@ from tests.lab.machines import guide
 from tests.lab.machines.guide import LIMIT, NAMES, command
 from tests.lab.machines.stage import WAIT_S
 
+from actonce.core.placement import SPREAD, Traits, preference
+from actonce.lab.demo.feed import Post
+
 WAVE = 6
 ALONE_S = 25
 """Longer than a replica waits before it would act alone."""
+WEIGHTS = {"server": int(command("--name server").partition("--weight")[2].split()[0]), "laptop": 1}
+
+
+def owner_of(task):
+    return max(WEIGHTS, key=lambda name: preference(SPREAD, task, name, Traits(weight=WEIGHTS[name])))
 
 
 class Trial:
@@ -49,13 +57,20 @@ class Trial:
 
     async def until_replying(self, name):
         """Send messages until this machine is in the middle of a reply."""
-        replying = self.stage.wire.replying["server" if name == "witness" else name]
+        worker = "server" if name == "witness" else name
+        replying = self.stage.wire.replying[worker]
         replying.clear()
         async with asyncio.timeout(WAIT_S):
             waiting = asyncio.create_task(replying.wait())
             while not waiting.done():
+                self.skip_to_an_id_of(worker)
                 await self.say(WAVE)
                 await asyncio.wait([waiting], timeout=10)
+
+    def skip_to_an_id_of(self, name):
+        """Fill the relay with posts that are no messages, until this machine would answer the next."""
+        while owner_of(f"reply/{len(self.posts) + 1}") != name:
+            self.posts.append(Post(id=len(self.posts) + 1, key=None, body={}, fence=None, at=time.time()))
 
     async def start_together(self):
         await self.say()

@@ -19,7 +19,7 @@ SETTINGS = replace(LAPTOP, tick_s=0.25, heartbeat_s=0.5, compact_after_entries=1
 
 
 class Home(Lab):
-    """The three machines, with the options of the guide's commands."""
+    """The three machines, with the options of the guide's commands. Equal weights let faults hit more tasks."""
 
     wait_s = 180
 
@@ -40,10 +40,10 @@ class Home(Lab):
         agent.sinks["room"] = FeedSink(feed, world)
         return agent
 
-    def get(self, url):
+    def get(self, url, params):
         """Answer the poll. The relay forgets no message."""
         posts = [{"id": number, "body": {"from": "ada", "text": text}} for number, text in enumerate(self.said, 1)]
-        return httpx.Response(200, json=posts, request=httpx.Request("GET", url))
+        return httpx.Response(200, json=posts[params["after"] :], request=httpx.Request("GET", url))
 
     def say(self, count):
         self.said += [f"Remember {len(self.said) + number}" for number in range(count)]
@@ -85,7 +85,7 @@ def make_home(tmp_path, monkeypatch):
     def make(seed, code=guide.CODE):
         (tmp_path / "bot.py").write_text(code)
         home = Home(tmp_path / "bot.py", seed)
-        monkeypatch.setattr(httpx, "get", home.get)
+        monkeypatch.setattr(httpx.Client, "get", home.get)
         return home
 
     return make

@@ -4,6 +4,7 @@
     GET  /posts/by-key/{key}     the answer to the first request with that Idempotency-Key, or 404
     GET  /posts?key={key}        the same
     GET  /posts                  all records: [{"id", "key", "body", "fence", "at"}, ...]
+    GET  /posts?after={id}       the next 1,000 records after that id
     GET  /fenced                 the requests that were refused for their fence
 
 A duplicate request is recorded twice, which makes the feed an independent check. It keeps everything in memory.
@@ -28,6 +29,8 @@ import h11
 
 BODY_BYTES_MAX = 1_048_576
 READ_BYTES = 65_536
+PAGE_POSTS = 1_000
+"""As many as one call of a poll may return."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,11 +130,14 @@ class Feed:
     async def _answer(self, request: h11.Request, content: bytes) -> tuple[int, Any]:
         path, _, query = request.target.decode("ascii").partition("?")
         keys = parse_qs(query).get("key")
+        after = parse_qs(query, keep_blank_values=True).get("after")
         match request.method, path:
             case b"POST", "/posts":
                 return await self._record(request, content)
             case b"GET", "/posts" if keys:
                 return self._look_up(keys[0])
+            case b"GET", "/posts" if after:
+                return self._page(after[0] or "0")
             case b"GET", "/posts":
                 return 200, [as_json(post) for post in self.posts]
             case b"GET", "/fenced":
@@ -139,6 +145,12 @@ class Feed:
             case b"GET", _ if path.startswith("/posts/by-key/"):
                 return self._look_up(unquote(path.removeprefix("/posts/by-key/")))
         return 404, {"error": f"this is a feed, not a replica: there is no {request.method.decode('ascii')} {path}"}
+
+    def _page(self, after: str) -> tuple[int, Any]:
+        if not re.fullmatch("[0-9]{1,18}", after):
+            return 400, {"error": f"after={after!r}: give the id of a post, or 0"}
+        first = int(after)
+        return 200, [as_json(post) for post in self.posts[first : first + PAGE_POSTS]]
 
     def _look_up(self, key: str) -> tuple[int, Any]:
         post = self._first.get(key)
