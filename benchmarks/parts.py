@@ -30,7 +30,7 @@ from benchmarks.starter import crowd
 from benchmarks.tables import commit, conditions, ratios, seconds, spread, table
 from benchmarks.turns import compare
 from benchmarks.turns.cells import Size, by_cells
-from benchmarks.turns.cluster import faults
+from benchmarks.turns.cluster import distance, faults
 from benchmarks.turns.cluster import systems as clusters
 from benchmarks.turns.systems import SYSTEMS, System
 
@@ -141,6 +141,17 @@ def cluster_faults(options: Options) -> list[str]:
     where = conditions(options.runs)
     lines = faults.compare(options.choose(clusters.SYSTEMS), runs=options.runs, say=options.say)
     return [_repeat("python -m benchmarks --only cluster-faults", where), "", *lines]
+
+
+def cluster_distance(options: Options) -> list[str]:
+    """The time of a turn on even links, with a far node and with a silent one."""
+    where = conditions(options.runs)
+    systems = [system for system in options.choose(clusters.SYSTEMS) if system.key in clusters.GUARDED_PAIR]
+    try:
+        lines = distance.compare(systems, runs=options.runs, say=options.say, load=distance.Load())
+    except Missing as error:
+        raise NotMeasured(str(error)) from None
+    return [_repeat("python -m benchmarks --only distance", where), "", *lines]
 
 
 def long_chat(options: Options) -> list[str]:
@@ -460,6 +471,7 @@ PARTS: dict[str, Callable[[Options], list[str]]] = {
     "turns": turns,
     "cluster": cluster,
     "cluster-faults": cluster_faults,
+    "distance": cluster_distance,
     "without-pgo": cluster_without_pgo,
     "long-chat": long_chat,
     "long-loop": long_loop,

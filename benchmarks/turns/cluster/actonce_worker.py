@@ -1,4 +1,4 @@
-"""A replica that runs checked turns. `GUARD` names the guard of its tasks."""
+"""A replica that runs checked turns. `GUARD` names the guard of its tasks, and `WORKING` how many replicas run them."""
 
 from __future__ import annotations
 
@@ -47,6 +47,7 @@ async def main() -> None:
         listen=addresses.pop(start.number),
         join=addresses,
         new=start.number == 0,
+        witness=start.number >= int(os.environ["WORKING"]),
         roster=names if guard == "majority" else (),
     )
     async with replica:

@@ -14,9 +14,18 @@ from contextlib import contextmanager
 from benchmarks.loopback import is_isolated
 from benchmarks.rivals.servers import Missing
 
-GROUP = "64999"
-LAUNCHER = ("setpriv", "--regid", GROUP, "--keep-groups", "--pdeathsig", "keep")
-"""Put before the command of the node."""
+GROUP = 64999
+
+
+def in_group(group: int) -> Sequence[str]:
+    """Return what goes before the command of a node, to run it under this group id."""
+    return "setpriv", "--regid", str(group), "--keep-groups", "--pdeathsig", "keep"
+
+
+def require_firewall() -> None:
+    """Raise `Missing` unless this process has a firewall of its own, and can use it."""
+    if not (is_isolated() and os.geteuid() == 0 and shutil.which("iptables") and shutil.which("setpriv")):
+        raise Missing("it needs root, a network namespace that has only loopback, iptables and setpriv")
 
 
 @contextmanager
@@ -26,9 +35,7 @@ def marking() -> Iterator[None]:
     Raises:
         Missing: this machine cannot cut a node off.
     """
-    if not (is_isolated() and os.geteuid() == 0 and shutil.which("iptables") and shutil.which("setpriv")):
-        raise Missing("a cut needs root, a network namespace that has only loopback, iptables and setpriv")
-    with _rule(f"OUTPUT -m owner --gid-owner {GROUP} -j CONNMARK --set-mark 1"):
+    with firewall_rule(f"OUTPUT -m owner --gid-owner {GROUP} -j CONNMARK --set-mark 1"):
         yield
 
 
@@ -36,12 +43,14 @@ def marking() -> Iterator[None]:
 def dropping(peer_ports: Sequence[int]) -> Iterator[None]:
     """Drop all packets of marked connections on the ports on which nodes talk to each other."""
     ports = ",".join(map(str, peer_ports))
-    with _rule(f"INPUT -p tcp -m connmark --mark 1 -m multiport --ports {ports} -j DROP"):
+    with firewall_rule(f"INPUT -p tcp -m connmark --mark 1 -m multiport --ports {ports} -j DROP"):
         yield
 
 
 @contextmanager
-def _rule(rule: str) -> Iterator[None]:
+def firewall_rule(rule: str) -> Iterator[None]:
+    """Apply a rule of iptables while the block runs. Raises as `require_firewall` does."""
+    require_firewall()
     subprocess.run(["iptables", "--append", *rule.split()], check=True)
     try:
         yield
