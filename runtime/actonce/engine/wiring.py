@@ -302,7 +302,7 @@ class Parts:
             note=self.note,
         )
         self.isolation = Isolation(world=self.world, membership=self.membership, routes=self.routes, note=self.note)
-        self.clock_vote = ClockVote(world=self.world, membership=self.membership, note=self.note)
+        self.clock_vote = ClockVote(world=self.world, membership=self.membership, ledger=self.ledger, note=self.note)
         self.dissemination = Dissemination(
             world=self.world,
             settings=self.settings,
