@@ -217,6 +217,8 @@ def _raised(services: HandlerServices, run: Run, error: BaseException, *, final:
     limit_s = run.spec.retry_for_s
     if final or limit_s is None or (asked_s := outage_wait_s(error, wall_s)) is None:
         return _failed(error, _describe(run, error), final=final)
+    if run.is_healthy_daemon(services.world.now()):  # it has got past its last outage
+        run.outage = None
     since_s = wall_s if run.outage is None else run.outage.since_s
     outage = Outage(
         since_s=since_s,

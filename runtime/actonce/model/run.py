@@ -39,6 +39,8 @@ from actonce_crdt import (
     unpack_value,
 )
 
+HEALTHY_DAEMON_S = 30.0
+
 
 def is_reminder(state: TaskState) -> bool:
     """Whether a turn is the occurrence of a schedule. A message has no start time, whatever its key."""
@@ -204,6 +206,10 @@ class Run:
         if self.may_leave_home:
             what = f"{use.what} ({name!r:.60})" if name else use.what
             raise NonRetryable(f"{what} stays in the home cell, and task {self.task!r} may run in any cell: {use.cure}")
+
+    def is_healthy_daemon(self, now: float) -> bool:
+        """Whether it is a daemon that has run for so long that its earlier failures no longer delay a restart."""
+        return self.spec.is_endless and now - self.claimed_at >= HEALTHY_DAEMON_S
 
     @property
     def is_working(self) -> bool:

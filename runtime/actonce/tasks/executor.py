@@ -151,6 +151,8 @@ class Executor:
         """Runs being cancelled by a control command. They restart when allowed."""
         self._paused: dict[str, Run] = {}
         """Runs that keep their claims, and restart at `resume`. A handler that is still ending is in `running` too."""
+        self._healthy_attempts: dict[str, int] = {}
+        """For each daemon, the counted attempt that last ran well here. Its backoff begins anew from there."""
         self._parked: dict[Run, int] = {}
         """Runs that hold no worker slot, because they wait for other tasks or others wait for them -> number of waits.
 
@@ -475,6 +477,7 @@ class Executor:
             if how.again:
                 (self._left if self.leaving else self._due)[run.task] = run
             elif how.ends(run):
+                self._healthy_attempts.pop(run.task, None)
                 self._conclude(run.task, run.spec, run.epoch, how, last=run)
             else:
                 self._retry(run, how.error, how.outage)
@@ -560,6 +563,7 @@ class Executor:
             if timer is not None:
                 timer.cancel()
         self._paused.pop(task, None)
+        self._healthy_attempts.pop(task, None)
         run = self.running.get(task)
         if run is not None and (not run.revoked or run in self._interrupted):
             self._interrupted.discard(run)
@@ -633,11 +637,14 @@ class Executor:
     def _retry(self, run: Run, error: str, outage: Outage | None) -> None:
         counted = counted_attempts(self._ledger.task(run.task))
         told = storable(error)[:ERROR_CHARS_MAX]
+        attempt = run.attempt - run.outage_attempts
+        if run.is_healthy_daemon(self._world.now()):
+            self._healthy_attempts[run.task] = attempt
         if outage is not None:
             wait_s = outage_backoff_s(outage, self._world, self._settings)
             told = stored_error(told, counted=counted, outage=msgspec.structs.replace(outage, wait_s=wait_s))
         else:
-            wait_s = self._backoff_s(run.attempt - run.outage_attempts)
+            wait_s = self._backoff_s(attempt - self._healthy_attempts.get(run.task, 1) + 1)
             told = stored_error(told, counted=counted + 1, outage=None) if run.outage_attempts else told
         at_ms = int((self._world.wall() + wait_s) * 1000)
         self._ledger.write(Try(run.task, self._ledger.stamp(), self._me.name, run.epoch, run.attempt, at_ms, told))
