@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import os
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -208,3 +209,31 @@ def test_an_adapter_asks_anthropic_again(bodies, monkeypatch):
 @pytest.mark.parametrize("adapter", [on_langgraph, on_pydantic_ai])
 def test_a_fake_model_needs_no_finish_reason(bodies, adapter):
     assert answers(adapter("fake")) == [WHOLE]
+
+
+def gemini_chunk(text, **fields):
+    candidate = {"content": {"role": "model", "parts": [{"text": text}]}, **fields}
+    return f"data: {json.dumps({'candidates': [candidate]})}\r\n\r\n".encode()
+
+
+def test_a_prompt_that_gemini_has_blocked_is_no_cut_stream():
+    blocked = b'data: {"promptFeedback": {"blockReason": "SAFETY"}}\r\n\r\n'
+    with WholeStreams():
+        assert read(blocked, path="/v1beta/models/m:streamGenerateContent") == blocked
+
+
+@pytest.mark.slow
+def test_an_adapter_asks_gemini_again(bodies):
+    require("google.genai")
+    url = os.environ["OPENAI_BASE_URL"]
+    provider = require("pydantic_ai.providers.google").GoogleProvider(api_key="unused", base_url=url)
+    model = require("pydantic_ai.models.google").GoogleModel("gemini-3-flash", provider=provider)
+    durability = require("actonce.integrations.pydantic_ai").ActonceDurability(stream=True)
+    assistant = require("pydantic_ai").Agent(model, capabilities=[durability])
+
+    async def reply(ctx, text):
+        return (await assistant.run(text)).output
+
+    whole = gemini_chunk(HALF) + gemini_chunk(WHOLE.removeprefix(HALF), finishReason="STOP")
+    bodies += [gemini_chunk(HALF), b"", whole[:-8], whole]
+    assert (answers(reply), bodies) == ([WHOLE], [])

@@ -13,12 +13,12 @@ from collections.abc import AsyncIterator, Iterator
 from types import ModuleType
 from typing import Any
 
-_MODEL_PATHS = ("/chat/completions", "/responses", "/v1/messages")
+_MODEL_PATHS = ("/chat/completions", "/responses", "/v1/messages", ":streamGenerateContent")
 
 # A model's own text matches none of these, since JSON escapes its quotes and line breaks.
 _END = re.compile(
     rb"[\r\n]data: ?\[DONE\]"
-    rb'|"(finish|stop)_reason": ?"\w'
+    rb'|"(finish_reason|stop_reason|finishReason|blockReason)": ?"\w'
     rb'|"type": ?"(error|message_stop|response\.(completed|done|incomplete|failed))"'
 )
 _ERROR = re.compile(rb'"error": ?\{')
