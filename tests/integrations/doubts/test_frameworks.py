@@ -300,3 +300,15 @@ def test_a_refusal_that_hides_a_5xx_is_caught(bug_patch):
     bug_patch.setattr(actonce.Context, "_may_have_acted", lambda error: False)
     with ordering(assistants.pydantic_mcp, "mcp", "5xx") as (shop, _):
         assert len(shop.service.orders()) == 2
+
+
+@pytest.mark.parametrize("build", MCP)
+def test_the_error_of_an_mcp_tool_that_is_not_atomic_pauses_the_turn(build):
+    with Service(Mcp) as service:
+        service.fault = "refusal"
+        shop = Shop(None, service=service, atomic=False, short_key=True)
+        with harness(build(shop)) as bot:
+            task = bot.submit("reply", "Buy it.")
+            assert_paused(shop, task)
+            task.resolve("posted")
+            assert (task.result(within="1h"), service.orders()) == (CONFIRMED, [])

@@ -19,7 +19,7 @@ import agents.tool
 from agents.run import get_default_agent_runner, set_default_agent_runner
 from agents.run_internal import run_loop, tool_execution
 
-from actonce import EffectFailed, hooked, mask_url_keys
+from actonce import Effect, EffectFailed, SinkUnknown, hooked, mask_url_keys
 from actonce.integrations.effects import CONFIRMED, is_effect
 from actonce.integrations.openai_agents.errors import control_error
 from actonce.integrations.openai_agents.metered import MeteredModel
@@ -34,6 +34,7 @@ from actonce.integrations.openai_agents.tools import (
     note_failure,
     recorded_invocation,
 )
+from actonce.integrations.past_calls import text_of
 
 _MARK = "__actonce_durable__"
 
@@ -51,9 +52,7 @@ def connect() -> None:
         (agents.ToolInputGuardrail, "run", _run_guardrail),
         (agents.ToolOutputGuardrail, "run", _run_guardrail),
     ):
-        original = getattr(owner, name)
-        if not hasattr(original, _MARK):
-            setattr(owner, name, _in_scope(original, durable))
+        _wrap(owner, name, durable)
     vars(agents.tool)["asyncio"] = _AsyncioOfTools()
     run_sync_tool = getattr(agents.tool, "run_sync_tool", None)  # later releases call it in place of `to_thread`
     if run_sync_tool is not None and not hasattr(run_sync_tool, _MARK):
@@ -61,6 +60,12 @@ def connect() -> None:
     runner = get_default_agent_runner()
     if not isinstance(runner, ScopingRunner):
         set_default_agent_runner(ScopingRunner(runner))
+
+
+def _wrap(owner: Any, name: str, durable: Callable[..., Any]) -> None:
+    original = getattr(owner, name)
+    if not hasattr(original, _MARK):
+        setattr(owner, name, _in_scope(original, durable))
 
 
 class _AsyncioOfTools:
@@ -95,6 +100,9 @@ def _in_scope(original: Callable[..., Any], durable: Callable[..., Any]) -> Call
 
 def _get_model(scope: Scope, original: Callable[..., Any], agent: Any, *args: Any, **kwargs: Any) -> Any:
     check_tools(scope, agent)
+    if any(map(_can_fail_halfway, scope.effects.values())):
+        for server in agent.mcp_servers:
+            _wrap(server, "call_tool", _call_mcp_tool)
     model = ObservedModel(original(agent, *args, **kwargs), scope.context, partial(check_effects, scope, agent))
     return model if scope.quota is None else MeteredModel(model, scope.quota)
 
@@ -112,6 +120,18 @@ def _invoke_tool(
 ) -> Any:
     invoke = partial(original, function_tool=function_tool, context=context, arguments=arguments, **rest)
     return recorded_invocation(scope, invoke, tool=function_tool, tool_context=context, arguments=arguments)
+
+
+async def _call_mcp_tool(scope: Scope, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    """Make `isError` a doubt of an effect that is not atomic. The SDK passes such a result on as a success."""
+    result = await original(*args, **kwargs)
+    if _can_fail_halfway(scope.effects.get(scope.recording_tool or "")) and result.model_dump(by_alias=True)["isError"]:
+        raise SinkUnknown(f"the MCP tool has failed: {text_of(result.model_dump()['content'])}")
+    return result
+
+
+def _can_fail_halfway(effect: Effect | str | None) -> bool:
+    return isinstance(effect, Effect) and not effect.atomic
 
 
 async def _describe_failure(scope: Scope, original: Callable[..., Any], *, error: BaseException, **kwargs: Any) -> Any:
