@@ -10,6 +10,7 @@ from actonce.features.chats.activity import read_activity
 from actonce.features.chats.calls import CALLS_VERSION, call_notes, pack_fields, read_calls, receipt_of
 from actonce.features.chats.events import PARAGRAPH
 from actonce.features.chats.passages import SHORT_FIELD_CHARS
+from actonce.features.chats.plain_forms import plainer
 from actonce.features.chats.questions import bounded, digest
 from actonce.features.chats.replacements import is_marked
 from actonce.features.conversations.failure_log import FailureLog
@@ -23,6 +24,8 @@ RECALLED_CALLS_MAX = 20
 """Of a turn's earlier calls, only those with an action are recalled. It may have failed in an endless loop."""
 RESULTS_CHARS_MAX = 40_000
 """For the results of one turn together. It may have failed because they were too much for the model."""
+_REFUSED = digest("refused")
+"""The subject of the note of a turn whose request a provider has refused. It has no fields, so it counts as no call."""
 
 
 class Recall:
@@ -59,11 +62,18 @@ class Recall:
         run = self._steps.run
         failed = {one.task: one for one in FailureLog(self._memory, run.conversation).standing(self._ledger)}
         recent = [task for task in failed if failed[task].is_recent]  # a later answer may have reset the history
-        rows = [self._row(task, history) for task in recent if task != run.task and task not in known]
+        rows: list[Any] = []
+        later_refusals = 0
+        for task in reversed(recent):
+            subjects = {read_note(note)[1] for note in call_notes(self._ledger.view_of(task).steps_of(task))}
+            if subjects == {_REFUSED}:  # before any call of its own, so the earlier turns may be the reason
+                later_refusals += 1
+            elif task != run.task and task not in known:
+                rows.insert(0, self._row(task, history, later_refusals + (_REFUSED in subjects)))
         retried = [task for task in known if task not in failed and is_success_or_merged(self._ledger.task(task).done)]
         return [row for row in rows if row], retried
 
-    def _row(self, task: str, history: str) -> list[Any]:
+    def _row(self, task: str, history: str, refusals: int) -> list[Any]:
         """Describe a turn by its id, its request and its calls. Empty if its model need not read it."""
         view = self._ledger.view_of(task)
         steps = view.steps_of(task)
@@ -82,4 +92,6 @@ class Recall:
             [one.noted.name, one.noted.arguments, bounded(one.result, chars_max), receipt_of(one, effects)]
             for one in calls
         ]
+        if refusals and not calls[0].noted.is_sequential:  # the loop amends a refused request itself
+            request, rows = plainer(request, calls, rows, refusals=refusals)
         return [task, request, rows]

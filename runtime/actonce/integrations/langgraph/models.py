@@ -29,7 +29,7 @@ from actonce.integrations.langgraph.calls import answer_key, current_node
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.records import Call
 from actonce.integrations.langgraph.values import digest
-from actonce.integrations.metering import WholeStreams
+from actonce.integrations.refusals import ProviderCall
 
 _MESSAGE_FIELDS = ("type", "role", "name", "content", "tool_calls", "tool_call_id")
 """Without `id`, which is random."""
@@ -184,7 +184,7 @@ def _recording_generate(generate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         call.begin_blocking()
-        with call.observe(messages), WholeStreams():
+        with call.observe(messages), ProviderCall():
             result = generate(self, messages, stop, callbacks, **options)
             call.finish(result)
         return result
@@ -204,7 +204,7 @@ def _recording_agenerate(agenerate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         await call.begin()
-        with call.observe(messages), WholeStreams():
+        with call.observe(messages), ProviderCall():
             result = await agenerate(self, messages, stop, callbacks, **options)
             call.finish(result)
         return result
@@ -225,7 +225,7 @@ def _recording_stream(stream: Callable[..., Any]) -> Callable[..., Any]:
             return
         call.begin_blocking()
         seen = []
-        with call.observe(prompts), WholeStreams(), closing(stream(self, input, config, **options)) as chunks:
+        with call.observe(prompts), ProviderCall(), closing(stream(self, input, config, **options)) as chunks:
             for chunk in chunks:
                 seen.append(chunk)
                 yield chunk
@@ -248,7 +248,7 @@ def _recording_astream(astream: Callable[..., Any]) -> Callable[..., Any]:
             else:
                 model = call.playbacks(self)[0]
         seen = []
-        checking = nullcontext() if live is None else WholeStreams()
+        checking = nullcontext() if live is None else ProviderCall()
         with Observation() if live is None else live.observe(prompts), checking:
             async with aclosing(astream(model, input, config, **options)) as chunks:
                 async for chunk in chunks:

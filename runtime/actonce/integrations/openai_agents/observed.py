@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from actonce import Context
-from actonce.integrations.metering import WholeStreams
+from actonce.integrations.refusals import ProviderCall
 
 
 class ObservedModel:
@@ -24,14 +24,14 @@ class ObservedModel:
 
     async def get_response(self, *args: Any, **kwargs: Any) -> Any:
         """As `Model.get_response`."""
-        with self._context.observe("model", self._shown(*args, **kwargs)) as observation:
+        with ProviderCall(), self._context.observe("model", self._shown(*args, **kwargs)) as observation:
             response = await self._model.get_response(*args, **kwargs)
             observation.returned(response)
         return response
 
     async def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
         """As `Model.stream_response`."""
-        with WholeStreams(), ExitStack() as observing:
+        with ProviderCall(), ExitStack() as observing:
             observation = observing.enter_context(self._context.observe("model", self._shown(*args, **kwargs)))
             stream = self._model.stream_response(*args, **kwargs)
             try:

@@ -11,6 +11,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from agents import Runner
+from agents.exceptions import ModelRefusalError
 
 from actonce import ConfigError, Context, Effect, SyncContext, current_context
 from actonce.integrations.approvals import Approver
@@ -23,6 +24,7 @@ from actonce.integrations.openai_agents.scopes import Keys, Scope, current_scope
 from actonce.integrations.openai_agents.seams import connect
 from actonce.integrations.openai_agents.session import open_log
 from actonce.integrations.past_calls import CallLog
+from actonce.integrations.refusals import note_refusal
 from actonce.integrations.twins import Twins, traits_of
 from actonce.integrations.warning import warn_once
 
@@ -223,6 +225,8 @@ def _unwrapping_errors() -> Iterator[None]:
     try:
         yield
     except Exception as error:
+        if isinstance(error, ModelRefusalError):
+            note_refusal()
         found = control_error(error)
         if found is None or found is error or current_context() is None:
             raise

@@ -21,12 +21,12 @@ from pydantic_ai.durable_exec import (
 
 from actonce import Step, hooked
 from actonce.integrations.effects import guarding_tool, is_effect
-from actonce.integrations.metering import WholeStreams
 from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
 from actonce.integrations.pydantic_ai.observed import observe, response_in
 from actonce.integrations.pydantic_ai.state import ToolChanges, deps_of, share_usage
+from actonce.integrations.refusals import ProviderCall
 
 NAME_BYTES_MAX = 160
 
@@ -73,8 +73,8 @@ def _with_hooks(params: Any) -> Any:
     return replace(params, tool=replace(params.tool, call_func=replace(schema, function=wrapped).call))
 
 
-async def _with_whole_streams(body: Body) -> Any:
-    with WholeStreams():
+async def _as_model_call(body: Body) -> Any:
+    with ProviderCall():
         return await body()
 
 
@@ -121,7 +121,7 @@ class StepBackend(JournalCallableOperationBackend[Any]):
         if is_event and not self._records_events:
             return await body()
         if config.is_model_call:
-            body = partial(_with_whole_streams, body)
+            body = partial(_as_model_call, body)
         params = config.params
         run = params.run_context if hasattr(params, "run_context") else params.ctx
         deps_of(run).watch.check()

@@ -42,6 +42,7 @@ from actonce.integrations.pydantic_ai.loops import is_ordered
 from actonce.integrations.pydantic_ai.metered import MeteredModel
 from actonce.integrations.pydantic_ai.state import deps_of
 from actonce.integrations.pydantic_ai.streamed_runs import is_streamed_by_handler
+from actonce.integrations.refusals import note_refusal
 from actonce.integrations.warning import warn_once
 
 UNNAMED = "agent"
@@ -196,7 +197,9 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
     async def after_model_request(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, response: ModelResponse
     ) -> ModelResponse:
-        """Emit the response."""
+        """Emit the response, and note a refusal that has come as one."""
+        if response.finish_reason == "content_filter":
+            note_refusal()
         if self._streams:
             events.emit_response(response)
         return response

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from copy import deepcopy
 from operator import eq
 from typing import Any
 
@@ -22,7 +23,7 @@ from pydantic_ai import (
     UserPromptPart,
 )
 
-from actonce import ConfigError
+from actonce import ConfigError, Context
 from actonce.integrations.histories import bundled, import_list, read_list, unbundled
 from actonce.integrations.past_calls import NOT_FINISHED, CallLog, PastTurn
 from actonce.integrations.pydantic_ai.keys import current_attempt, running_context
@@ -76,11 +77,11 @@ async def with_history(
             result = await handler()
             _replace(name, old=[], new=_dump(result.new_messages()))
         else:
-            await _add_past_turns(name, run)
+            copied_ids = await _add_past_turns(name, run)
             stored = unbundled(context.conversation.list(name))
             run.messages.extend(ModelMessagesTypeAdapter.validate_python(stored))
             loaded = _dump(run.messages)  # another version of PydanticAI may have stored other fields
-            with _explaining_open_calls(name, run.messages):
+            with _explaining_open_calls(name, run.messages), _dropping_refused_results(name, copied_ids):
                 result = await handler()
             _replace(name, old=loaded, new=_dump(result.all_messages()))
     finally:
@@ -88,13 +89,32 @@ async def with_history(
     return result
 
 
-async def _add_past_turns(name: str, run: RunContext[Any]) -> None:
-    """Store the turns that the history lacks, and begin the log of this run's tool calls."""
+async def _add_past_turns(name: str, run: RunContext[Any]) -> set[str]:
+    """Store the turns that the history lacks, and return the ids of their calls. Begin the log of this run's calls."""
+    ids: set[str] = set()
     if run.prompt is not None:  # else it continues the stored messages
         log = current_attempt().call_logs[run.run_id] = CallLog(name, run.prompt)
         for turn in await log.recall():
             _replace(name, old=[], new=_dump(_messages_of(turn, await _missing_prompts(name, run))))
+            ids.update(call.id for call in turn.calls)
         log.remove_outdated_copies(_only_prompts)
+    return ids
+
+
+@contextmanager
+def _dropping_refused_results(name: str, ids: set[str]) -> Iterator[None]:
+    """Take these calls' results out of a history that is refused. A handler that catches the error commits it."""
+    try:
+        yield
+    except Exception as error:
+        if ids and Context._is_content_refused(error):
+            stored = unbundled(running_context().conversation.list(name))
+            plainer = deepcopy(stored)
+            for part in (part for message in plainer for part in message["parts"]):
+                if part["part_kind"] == "tool-return" and part["tool_call_id"] in ids:
+                    part["content"] = "This result is left out. Do not repeat an action without checking."
+            _replace(name, old=stored, new=plainer)
+        raise
 
 
 def _only_prompts(request: dict[str, Any]) -> list[Any]:
