@@ -24,6 +24,7 @@ from actonce import (
     is_outage,
 )
 from actonce.integrations.past_calls import CallLog
+from actonce.loop.schemas import inline_references
 
 Tool = Callable[..., Awaitable[object]]
 """An async function that takes the context, and then the arguments that the model chooses."""
@@ -31,6 +32,8 @@ Tool = Callable[..., Awaitable[object]]
 RESULT_CHARS = 20_000
 CRASHED = "The tool has failed, and may have done a part of its work. Tell the user so, and do not call it again."
 NOT_DONE = "The action was refused by its service, or given up by our staff. Tell the user so, and do not try again."
+NO_ANSWER = "The tool has waited for an answer, and none came in time. It has stopped there. Do not call it again."
+NOT_READ = "The tool has failed, and has changed nothing."
 NOT_SAVED = "(Its turn has ended early, so what it wrote to the agent's memory is lost. All else that it did holds.)"
 ORDINARY = (NonRetryable, QuotaError, StepTimeout, TaskFailed, WaitTimeout)  # Actonce's errors that a model may get
 
@@ -38,15 +41,32 @@ log = logging.getLogger("actonce.handlers")
 
 _JSON: TypeAdapter[Any] = TypeAdapter(Any, config={"ser_json_bytes": "base64"})
 running_tool: ContextVar[str] = ContextVar("actonce_tool", default="")
-_signatures: WeakKeyDictionary[Tool, tuple[type[BaseModel], dict[str, Any]]] = WeakKeyDictionary()
+_signatures: WeakKeyDictionary[Tool, "_Signature"] = WeakKeyDictionary()
 
 
 class ToolError(Exception):
     """Raise this in a tool that has changed nothing. The model and the user read its text, and the model may retry."""
 
 
-class Unanswered(ToolError):
+class FinalToolError(ToolError):
+    """The model reads its text, and must then answer without more tools."""
+
+
+class Unanswered(FinalToolError):
     """Nobody has answered a tool's question, so the model must end its turn."""
+
+
+class _Arguments(BaseModel, extra="allow"):
+    """Keeps the arguments for which it has no field."""
+
+
+class _Signature(NamedTuple):
+    expected: type[_Arguments]
+    described: dict[str, Any]
+    objection: Callable[[dict[str, Any]], str]
+    """Says what is wrong with the arguments for which `expected` has no field, if anything."""
+    is_read: bool = False
+    """The tool is known to change nothing, so its turn can wait out an outage, or go on after another error."""
 
 
 class Result(NamedTuple):
@@ -63,6 +83,14 @@ def sent_at(ctx: Context) -> datetime:
     return ctx._due_at()
 
 
+def with_schema(
+    tool: Tool, description: str, schema: dict[str, Any], *, objection: Callable[[dict[str, Any]], str], is_read: bool
+) -> Tool:
+    """Describe a tool by a JSON schema, in place of its docstring and annotations."""
+    _signatures[tool] = _Signature(_Arguments, _describe(tool, description, schema), objection, is_read)
+    return tool
+
+
 def describe_all(tools: Sequence[Tool]) -> list[dict[str, Any]]:
     """Describe the tools to a model, by their names, docstrings and annotations. Raises `ConfigError`."""
     described: dict[str, dict[str, Any]] = {}
@@ -71,7 +99,7 @@ def describe_all(tools: Sequence[Tool]) -> list[dict[str, Any]]:
             raise ConfigError(f"the tool {tool!r} must be an `async def`: it can run sync code with ctx.step")
         if tool.__name__ in described:
             raise ConfigError(f"two tools are named {tool.__name__!r}: rename one")
-        _, described[tool.__name__] = _signature(tool)
+        described[tool.__name__] = _signature(tool).described
     return list(described.values())
 
 
@@ -83,7 +111,11 @@ async def call_tool(
     ctx.emit({"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)})
 
     async def run() -> list[object]:
-        return list(await _result_of(ctx, name, arguments, tools))
+        tool = next((one for one in tools if one.__name__ == name), None)
+        if tool is None:
+            return list(Result(_shortened(f"There is no tool named {name}."), failed=True))
+        with ctx._watching_tool(tool):
+            return list(await _result_of(ctx, tool, arguments, shown_id))
 
     with calls.calling(shown_id, shown_id, name, arguments) as returned:
         fields, has_written = await ctx._block(Step("tool", key=shown_id), run)
@@ -93,31 +125,36 @@ async def call_tool(
     return result
 
 
-async def _result_of(ctx: Context, name: str, arguments: str, tools: Sequence[Tool]) -> Result:
-    token = running_tool.set(name)
+async def _result_of(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> Result:
+    token = running_tool.set(tool.__name__)
     try:
-        return Result(_shortened(await _run(ctx, name, arguments, tools)))
+        return Result(_shortened(await _run(ctx, tool, arguments, shown_id)))
     except Exception as error:
-        if _must_end_the_attempt(error):
+        if _must_end_the_attempt(error) or (_signature(tool).is_read and is_outage(error)):
             raise
         if isinstance(error, ToolError):
-            return Result(_shortened(str(error)), failed=True, is_last=isinstance(error, Unanswered))
-        log.exception("the tool %s has failed", name)  # only here, since the error may quote a secret
+            return Result(_shortened(str(error)), failed=True, is_last=isinstance(error, FinalToolError))
+        if isinstance(error, WaitTimeout):
+            return Result(NO_ANSWER, failed=True, is_last=True)
+        log.exception("the tool %s has failed", tool.__name__)  # only here, since the error may quote a secret
+        if _signature(tool).is_read:
+            return Result(NOT_READ, failed=True)
         return Result(NOT_DONE if isinstance(error, EffectFailed) else CRASHED, failed=True, is_last=True)
     finally:
         running_tool.reset(token)
 
 
-async def _run(ctx: Context, name: str, arguments: str, tools: Sequence[Tool]) -> str:
-    tool = next((one for one in tools if one.__name__ == name), None)
-    if tool is None:
-        raise ToolError(f"There is no tool named {name}.")
-    expected, _ = _signature(tool)
+async def _run(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> str:
+    signature = _signature(tool)
     try:
-        values = expected.model_validate_json(arguments)
+        values = signature.expected.model_validate_json(arguments)
     except ValidationError as error:
         raise ToolError(f"The arguments are wrong: {error.json(include_url=False)}") from None
-    result = await tool(ctx, **dict(values))
+    untyped = values.__pydantic_extra__ or {}
+    # A call that an earlier run has let pass may have acted, and the model would repeat it.
+    if (objection := signature.objection(untyped)) and ctx.patched(f"wrong arguments {shown_id}"):
+        raise ToolError(f"The arguments are wrong: {objection}")
+    result = await tool(ctx, **(untyped if signature.expected is _Arguments else vars(values)))
     return result if isinstance(result, str) else _JSON.dump_json(result).decode()
 
 
@@ -137,7 +174,7 @@ def _shortened(text: str) -> str:
     return text if len(text) <= RESULT_CHARS else f"{text[:RESULT_CHARS]}\n(The rest is left out: it is too long.)"
 
 
-def _signature(tool: Tool) -> tuple[type[BaseModel], dict[str, Any]]:
+def _signature(tool: Tool) -> _Signature:
     """Return the type of a tool's arguments, and its description."""
     if tool not in _signatures:
         try:
@@ -145,12 +182,21 @@ def _signature(tool: Tool) -> tuple[type[BaseModel], dict[str, Any]]:
             schema = expected.model_json_schema()
         except (NameError, PydanticUserError) as error:
             raise ConfigError(f"the arguments of the tool {tool.__name__} cannot be described: {error}") from None
-        function = {"name": tool.__name__, "description": inspect.getdoc(tool) or "", "parameters": schema}
-        _signatures[tool] = expected, {"type": "function", "function": function}
+        schema.pop("additionalProperties", None)
+        _signatures[tool] = _Signature(expected, _describe(tool, inspect.getdoc(tool) or "", schema), _name_unknown)
     return _signatures[tool]
 
 
-def _arguments(tool: Tool) -> type[BaseModel]:
+def _describe(tool: Tool, description: str, schema: dict[str, Any]) -> dict[str, Any]:
+    function = {"name": tool.__name__, "description": description, "parameters": inline_references(schema)}
+    return {"type": "function", "function": function}
+
+
+def _name_unknown(arguments: dict[str, Any]) -> str:
+    return "; ".join(f"the tool has no argument {name!r}" for name in arguments)
+
+
+def _arguments(tool: Tool) -> type[_Arguments]:
     parameters = list(inspect.signature(tool, eval_str=True).parameters.values())
     if not parameters or parameters[0].annotation not in (Context, Any, inspect.Parameter.empty):
         raise ConfigError(f"the tool {tool.__name__} must take `ctx: Context` first")
@@ -159,4 +205,4 @@ def _arguments(tool: Tool) -> type[BaseModel]:
         if one.annotation is one.empty or one.kind not in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
             raise ConfigError(f"the tool {tool.__name__} needs named arguments with types, as in `{one.name}: str`")
         fields[one.name] = (one.annotation, ... if one.default is one.empty else one.default)
-    return create_model(tool.__name__, **fields)
+    return create_model(tool.__name__, __base__=_Arguments, **fields)

@@ -12,7 +12,7 @@ import logging
 import sys
 import threading
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
@@ -73,6 +73,8 @@ class Detector:
         _install()
         self.states: list[object] = []
         """The objects whose changes an adapter records."""
+        self.losses: dict[str, None] = {}
+        """Messages on what the loop's tools have changed. They fail a strict test only if an action follows."""
         self._run = run
         self._report = report
         self._code = getattr(inspect.unwrap(run.spec.handler), "__code__", None)
@@ -166,7 +168,7 @@ class Detector:
         """Copy the variables that a step can reach. Call the result when its function has ended."""
         lines = step.lines
         given = [getattr(step.fn, "__self__", step.fn), *step.args, *step.kwargs.values()]
-        variables = Variables(lines, given, self._shared)
+        lost = self.copy_variables(lines, given)
         if not self._open_steps:
             self._recorded = []
         self._open_steps += 1
@@ -174,18 +176,29 @@ class Detector:
         self._recorded += [Snapshot({"state": one}, Shared(run, run.spec.handler, one)) for one in self.states]
         self._recorded += [step.arguments.before] if step.arguments else []
         describe = partial(messages.lost_change, lines[0], step.options.name, is_async=run.spec.is_async)
-        here = _here()
-        runs_of_others = self._runs_of_app.total() - self._runs_of_app[here]
 
         def compare() -> None:
             self._open_steps -= 1
+            for name, is_data in lost(self._recorded):
+                self._report(describe(name, is_data=is_data))
+
+        return compare
+
+    def copy_variables(
+        self, lines: Sequence[Place], given: list[object]
+    ) -> Callable[[list[Snapshot]], Iterator[tuple[str, bool]]]:
+        """Return `Variables.lost` of a new copy. It finds nothing if other code of the app has run meanwhile."""
+        variables = Variables(lines, given, self._shared)
+        here = _here()
+        runs_of_others = self._runs_of_app.total() - self._runs_of_app[here]
+
+        def lost(recorded: list[Snapshot]) -> Iterator[tuple[str, bool]]:
             is_by_steps = runs_of_others == self._runs_of_app.total() - self._runs_of_app[here]
             if is_by_steps and self._is_profiled and not any(map(Place.is_allowed, lines)):
                 with suppress(Exception):  # an object that refuses to be compared must not fail its step
-                    for name, is_data in variables.lost(self._recorded):
-                        self._report(describe(name, is_data=is_data))
+                    yield from variables.lost(recorded)
 
-        return compare
+        return lost
 
 
 def counting_writes(function: Callable[..., Any], options: Effect) -> Callable[..., Any]:

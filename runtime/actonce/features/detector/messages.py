@@ -50,6 +50,14 @@ def lost_change(line: Place, step: str, variable: str, *, is_data: bool, is_asyn
     return f"{line}: step {step!r} changes `{variable}`, and a replay loses that change. {cure}. {_OTHERWISE}"
 
 
+def lost_by_tool(line: Place, tool: str, variable: str) -> str:
+    """Word the message for a tool of `actonce.loop` that changes a variable of the handler, or an object in it."""
+    return (
+        f"{line}: tool {tool!r} changes `{variable}`, and a replay loses that change. Keep the value in "
+        f"`ctx.conversation` or `ctx.memory`, or return it to the model. {_OTHERWISE}"
+    )
+
+
 def writes_twice(effect: str, first: Place, second: Place) -> str:
     """The message for the function of an atomic effect that writes at both of these lines."""
     return (
