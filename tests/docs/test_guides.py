@@ -45,6 +45,7 @@ RESULTS: dict[str, object] = {
 
 NEEDS_EXTRA = {
     "agent-loop",
+    "mcp-tools",
     "bring-your-agent",
     "channels",
     "frameworks",

@@ -7,7 +7,8 @@ from actonce import needs_extra
 
 with needs_extra("loop"):
     from actonce.loop.approvals import approve
+    from actonce.loop.mcp import mcp_tools
     from actonce.loop.tools import Tool, ToolError, sent_at
     from actonce.loop.turn import run_turn
 
-__all__ = ["Tool", "ToolError", "approve", "run_turn", "sent_at"]
+__all__ = ["Tool", "ToolError", "approve", "mcp_tools", "run_turn", "sent_at"]
