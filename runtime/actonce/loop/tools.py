@@ -41,7 +41,6 @@ log = logging.getLogger("actonce.handlers")
 
 _JSON: TypeAdapter[Any] = TypeAdapter(Any, config={"ser_json_bytes": "base64"})
 running_tool: ContextVar[str] = ContextVar("actonce_tool", default="")
-_signatures: WeakKeyDictionary[Tool, "_Signature"] = WeakKeyDictionary()
 
 
 class ToolError(Exception):
@@ -67,6 +66,9 @@ class _Signature(NamedTuple):
     """Says what is wrong with the arguments for which `expected` has no field, if anything."""
     is_read: bool = False
     """The tool is known to change nothing, so its turn can wait out an outage, or go on after another error."""
+
+
+_signatures: WeakKeyDictionary[Tool, _Signature] = WeakKeyDictionary()
 
 
 class Result(NamedTuple):
