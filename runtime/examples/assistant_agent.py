@@ -6,6 +6,7 @@ actonce submit chat '{"user": "ada", "text": "remind me stand-up: 0 9 * * mon"}'
 It also knows "research TOPIC...", "stop", "reminders", "drop NAME" and "forget me". It writes to replies.jsonl.
 """
 
+import asyncio
 from dataclasses import dataclass
 
 from actonce import Agent, Concurrency, Context, Failure, FileSink, ScheduleInvalid
@@ -63,7 +64,8 @@ async def use_tool(ctx: Context, message: Message) -> str | None:
         case ["drop", *words] if words:
             return "Dropped." if await ctx.unschedule(" ".join(words)) else "There is no such reminder."
         case ["research", *topics] if topics:
-            jobs = [await ctx.spawn("research", Message(message.user, one), cancel_with_parent=True) for one in topics]
+            spawns = [ctx.spawn("research", Message(message.user, one), cancel_with_parent=True) for one in topics]
+            jobs = await asyncio.gather(*spawns)
             return " ".join(await ctx.gather(*jobs))
     return None
 
