@@ -12,6 +12,7 @@ import anyio
 
 from actonce.channels import questions
 from actonce.channels.access import Access, Allow, Ids, read_ids
+from actonce.channels.approvals import OPTIONS, Verdict, first_verdict
 from actonce.channels.attachments import Attachment
 from actonce.channels.files import FILE_BYTES_MAX, File, download
 from actonce.channels.flows import on_loop, result_of, run_flow
@@ -25,6 +26,7 @@ from actonce.channels.splitting import split_text
 from actonce.channels.typed_answers import TypedAnswers
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, WaitTimeout
 from actonce.core.naming import Key, key_text
+from actonce.features.chats.senders import Sender
 from actonce.features.sources.listeners import SourceContext
 from actonce.features.waits.api import Until, check_deadline
 from actonce.model.agent import Agent
@@ -107,6 +109,7 @@ class Channel(ABC):
 
         def register(handler: Handler) -> Handler:
             declare_task(taking(handler, merge=merge, interrupt=interrupt))
+            self._agent.tasks[self.name] = replace(self._agent.tasks[self.name], channel=self)
             self._declare_source(guard=self._agent.tasks[self.name].guard)
             if self._typing is not None:
                 self._declare_presence(self._typing if shows_typing else None)
@@ -252,12 +255,31 @@ class Channel(ABC):
         async def decide(request: Any) -> bool | str:
             text = f"Run {request.tool}?\n{request.arguments}" if request.tool else request.arguments
             try:
-                choice = await self._ask(ctx, to, text, ["Approve", "Deny"], limit=timeout, who=who, key=request.signal)
+                choice = await self._ask(ctx, to, text, OPTIONS, limit=timeout, who=who, key=request.signal)
             except WaitTimeout:
                 return "Nobody approved this call in time."
             return choice == "Approve"
 
         return lambda request: run_flow(ctx, decide(request))
+
+    async def _approve(
+        self,
+        ctx: Any,
+        sender: Sender,
+        text: str,
+        *,
+        limit: Until | None,
+        signalled: Verdict,
+        typed: questions.GetChoice | None = None,
+    ) -> bool:
+        """Ask the question of `actonce.loop.approve`. Raises `WaitTimeout`."""
+        to = Message(id=sender.message or "", chat=sender.chat, thread=sender.thread, sender=sender.user)
+        key = str(await ctx.uuid())
+
+        async def clicked() -> bool:
+            return await self._ask(ctx, to, text, OPTIONS, limit=limit, who=None, key=key, typed=typed) == "Approve"
+
+        return await first_verdict(clicked, signalled)
 
     async def _ask(
         self,
@@ -270,6 +292,7 @@ class Channel(ABC):
         who: Ids | None,
         key: Key | None,
         markdown: bool = False,
+        typed: questions.GetChoice | None = None,
     ) -> str:
         if self.name not in self._agent.tasks:
             raise ConfigError(f"channel {self.name!r} receives no clicks: declare a handler with on_message")
@@ -298,6 +321,7 @@ class Channel(ABC):
             post=lambda body, key: self._post(ctx, body | reply, key),
             limit=limit,
             key=key,
+            typed=typed,
         )
 
     def _needs_reply_in_each_part(self, reply_to: str | int | None) -> bool:

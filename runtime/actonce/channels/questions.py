@@ -21,7 +21,7 @@ from actonce.channels.splitting import utf16_length
 from actonce.core.errors import ConfigError, NonRetryable, PayloadInvalid, StepsChanged
 from actonce.core.naming import Key, key_text
 from actonce.features.steps.functions import skippable
-from actonce.features.steps.options import Step
+from actonce.features.steps.options import Step, ValueStep
 from actonce.features.waits.api import Until
 from actonce.storage.open_tasks import task_digest
 
@@ -37,6 +37,8 @@ RANDOM_CHARS = 8
 
 PostOne: TypeAlias = Callable[[dict[str, Any], str], Awaitable[Any]]
 """Posts a body under a key."""
+GetChoice: TypeAlias = Callable[[], Awaitable[str]]
+"""Waits for the answer, where a service has no buttons."""
 
 _asked_in_branches: WeakKeyDictionary[object, Counter[str]] = WeakKeyDictionary()
 """How many questions the branches of each attempt have put to each chat."""
@@ -75,7 +77,7 @@ def signal_name(question: str) -> str:
 
 def record_step(question: str) -> Step:
     """The step that records the question with this id, or with this random part."""
-    return Step("question", key=question[:RANDOM_CHARS])
+    return ValueStep("question", key=question[:RANDOM_CHARS])
 
 
 def read_options(options: object) -> list[str]:
@@ -93,7 +95,16 @@ def read_options(options: object) -> list[str]:
     return list(options)
 
 
-async def ask(ctx: Any, question: Question, *, kind: str, post: PostOne, limit: Until | None, key: Key | None) -> str:
+async def ask(
+    ctx: Any,
+    question: Question,
+    *,
+    kind: str,
+    post: PostOne,
+    limit: Until | None,
+    key: Key | None,
+    typed: GetChoice | None = None,
+) -> str:
     """The flow of `Channel.ask`. If a rerun has another question than the open one, it asks that next."""
     if ctx.in_step or skippable.get():
         raise ConfigError("ask waits, so no step, tool or node may enclose it: use channel.approver, or ask outside")
@@ -106,8 +117,8 @@ async def ask(ctx: Any, question: Question, *, kind: str, post: PostOne, limit: 
         key = urlsafe_b64encode(uuid.bytes).decode()[:RANDOM_CHARS]
         asked = msgspec.convert(await _recorded(ctx, record_step(key), msgspec.to_builtins(question)), Question)
         await _post(asked, asked.id(key), address=_address(ctx.task, kind), post=post)
-        answer = await result_of(ctx.wait_for(signal_name(asked.id(key)), timeout=limit))
-        if await _recorded(ctx, Step("answer counts", key=key), asked == question):
+        answer = await result_of(typed() if typed else ctx.wait_for(signal_name(asked.id(key)), timeout=limit))
+        if await _recorded(ctx, ValueStep("answer counts", key=key), asked == question):
             if asked != question:  # the handler may have acted on that answer, so a new one would come too late
                 raise StepsChanged(
                     f"the question {asked.parts[0]!r:.100} was answered, and its text or arguments have changed: "

@@ -179,12 +179,32 @@ def is_answer_lost(error: BaseException) -> bool:
         return False
 
 
+def is_unserved(error: BaseException) -> bool:
+    """Whether the request was never sent, or got an error status in place of an answer. Never raises."""
+    try:
+        return any(is_unsent(one) or _http_status(one) is not None for one in _causes(error))
+    except Exception:  # a property of a foreign error has failed
+        return False
+
+
 def is_unauthorized(error: BaseException) -> bool:
     """Whether the error or a cause is a `PermissionError`, or has the status 401. Never raises."""
     try:
         return any(isinstance(one, PermissionError) or _http_status(one) == 401 for one in _causes(error))
     except Exception:  # a property of a foreign error has failed
         return False
+
+
+def is_content_refused(error: BaseException) -> bool:
+    """Whether a model's provider objects to what a request holds, and not to its key, rate or credit. Never raises."""
+    try:
+        for one in _history(error):
+            is_in_stream = _status(one) is None and any(_codes(one)) and _NO_CREDIT not in _codes(one)
+            if (is_in_stream or _status(one) in (400, FORBIDDEN, 413, 422, 451)) and not is_outage(one):
+                return True
+    except Exception:  # a property of a foreign error has failed
+        return False
+    return False
 
 
 def is_outage(error: BaseException) -> bool:

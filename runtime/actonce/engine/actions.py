@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from actonce.core.errors import ConfigError, KeyReused
 from actonce.core.naming import Key
 from actonce.core.sink import is_stamping
+from actonce.engine.messengers import Messenger
 from actonce.engine.other_slots import OtherSlots
 from actonce.engine.services import HandlerServices
 from actonce.features.effects.api import Effect as Post
@@ -37,7 +38,8 @@ _Result = TypeVar("_Result")
 class Actions:
     """Used on the handler loop, unless a method says otherwise."""
 
-    def __init__(self, services: HandlerServices, steps: StepRunner) -> None:
+    def __init__(self, services: HandlerServices, steps: StepRunner, messenger: Messenger) -> None:
+        self._messenger = messenger
         self._services = services
         self._steps = steps
         self._run = steps.run
@@ -60,6 +62,8 @@ class Actions:
         """Note where the handler makes a call, and return the coroutine that performs it. Any thread."""
         operation = self._replay.declare(its_type, str(target), has_key=key is not None)
         self.unfinished[operation] = f"a {operation.group}"
+        if self._run.spec.channel is not None:
+            self._messenger.note_action(operation)
 
         async def performed() -> _Result:
             try:

@@ -26,7 +26,9 @@ from actonce.core.world import RunAsync
 from actonce.engine.backend import Backend, LocalBackend
 from actonce.engine.context_calls import Calls, Child
 from actonce.engine.eager import eager
+from actonce.features.chats.senders import Sender
 from actonce.features.conversations.api import Conversation
+from actonce.features.detector.tools import watching_tool
 from actonce.features.effects.options import Effect
 from actonce.features.effects.repeats import RepeatGuard
 from actonce.features.memory.api import MemoryView
@@ -259,6 +261,7 @@ class Context:
         return self._run.spec.pauses
 
     _is_answer_lost = staticmethod(outage_errors.is_answer_lost)
+    _is_content_refused = staticmethod(outage_errors.is_content_refused)
     _is_unsent = staticmethod(outage_errors.is_unsent)
     _may_have_acted = staticmethod(outage_errors.may_have_acted)
 
@@ -330,6 +333,25 @@ class Context:
     def _is_turn(self, *, of_chat: bool) -> bool:
         return self._run.turn is not None and (not of_chat or self._backend.call(Calls.is_chat))
 
+    @contextmanager
+    def _answering(self) -> Iterator[None]:
+        """Mark the agent loop. A messenger's user gets the reminders that are set in it, and hears of a failure."""
+        self._backend.notify(Calls.set_answering, True)
+        try:
+            yield
+        finally:
+            self._backend.notify(Calls.set_answering, False)
+
+    def _set_notice(self, text: str) -> None:
+        """Choose what a messenger's user reads if this attempt fails the task."""
+        self._backend.notify(Calls.set_notice, text)
+
+    async def _channel_approver(self) -> Callable[..., Awaitable[bool]] | None:
+        """Return `Channel._approve` for the sender of this task's message, if it is a channel's."""
+        channel = self._run.spec.channel
+        sender = None if channel is None else await self._backend.ask(Calls.origin)
+        return partial(channel._approve, self, sender) if isinstance(sender, Sender) and sender.user else None
+
     def _note_call(self, key: str, fields: dict[str, Any]) -> None:
         """As `Recall.note`."""
         self._backend.notify(Calls.note_call, key, fields)
@@ -339,6 +361,7 @@ class Context:
         return await self._backend.ask(Calls.past_calls, history, known, patch)
 
     _label_of = staticmethod(keyed_name)
+    _watching_tool = staticmethod(watching_tool)
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
         """The stored bodies of this task's posts, by the earlier release that has begun them. Channels read them."""

@@ -16,11 +16,13 @@ from actonce.core.naming import Key, parse_duration_s
 from actonce.core.placement import Way
 from actonce.engine.actions import Actions
 from actonce.engine.gathering import Gathering
+from actonce.engine.messengers import Messenger
 from actonce.engine.services import HandlerServices
 from actonce.features.chats.api import Asking
 from actonce.features.chats.events import read_approval
 from actonce.features.chats.questions import reason_of
 from actonce.features.chats.recall import Recall
+from actonce.features.chats.senders import Sender
 from actonce.features.chats.usage import UsageLog
 from actonce.features.conversations.api import message_spec
 from actonce.features.conversations.taking_api import take_messages
@@ -69,9 +71,10 @@ class Calls:
     coroutine, so that concurrent calls are ordered as they are written. A wait returns its `WaitSpec`.
     """
 
-    def __init__(self, services: HandlerServices, run: Run) -> None:
+    def __init__(self, services: HandlerServices, run: Run, messenger: Messenger | None = None) -> None:
         self.services = services
         self.run = run
+        self._messenger = messenger or Messenger(services, run)
         slots = services.for_sources.ledger.slots
         run.may_leave_home = bool(slots.cell) and (run.slot is not None or not slots.is_home)
         run.home_uses = services.memory.home_uses
@@ -95,8 +98,8 @@ class Calls:
                 self.steps.call_log = UsageLog(services.world.now, self._write_note, records_inputs=run.records_inputs)
         self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
         self.effects = FunctionEffects(services.for_effects, self.steps)
-        self.actions = Actions(services, self.steps)
-        self._schedules = ScheduleCalls(services.for_schedules, self.steps)
+        self.actions = Actions(services, self.steps, self._messenger)
+        self._schedules = ScheduleCalls(services.for_schedules, self.steps, self._messenger.schedule_note)
         self.memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
         self.memory._transaction.check_thread_write = self.steps.thread_writes.check
         self.memory._transaction.replay = self.steps.replay
@@ -345,6 +348,17 @@ class Calls:
     async def past_calls(self, history: str, known: list[str], patch: str) -> tuple[list[Any] | None, list[str]]:
         return await self._recall.read(history, known, patch)
 
+    # Messengers
+
+    def set_answering(self, is_answering: bool) -> None:
+        self._messenger.set_answering(is_answering)
+
+    def set_notice(self, text: str) -> None:
+        self._messenger.text = text.replace("*", "")  # it is sent as plain text
+
+    async def origin(self) -> str | Sender | None:
+        return await self._messenger.origin()
+
     # Schedules
 
     def schedule(self, given: Arguments, key: Key | None) -> Coroutine[Any, Any, dict[str, Any]]:
@@ -391,6 +405,7 @@ class Calls:
             priority=priority,
             scope=scope,
             unsent=unsent,
+            find_user=self._messenger.user,
         )
 
     def quota_limits(self, name: str) -> dict[str, int]:

@@ -31,12 +31,14 @@ from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler, exc_info, trace
 from actonce.engine.conclusion import conclude
 from actonce.engine.context_calls import Calls
+from actonce.engine.messengers import Messenger
+from actonce.engine.notices import send_notice
 from actonce.engine.resending import resend
 from actonce.engine.services import HandlerServices
 from actonce.features.cells.copies import ERASING
 from actonce.features.cells.errands import run_errand
 from actonce.features.conversations.outdated_steps import check_resumption, check_writes
-from actonce.features.effects.resends import is_resend
+from actonce.features.effects.resends import NOTICE, is_resend
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.replay.operations import Divergence
 from actonce.features.sources.poll_runner import poll_forever
@@ -77,9 +79,13 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
     try:
         if not run.take_start():  # it went to another replica while this loop was blocked
             return
+        messenger = Messenger(services, run)
         with ObservedAttempt(services.telemetry, run) as observed:
-            ended = await _attempt(services, run)
+            ended = await _attempt(services, run, messenger)
             observed.finished = ended
+        if (run.is_reminder or run.spec.channel is not None) and ended.ends(run):
+            with suppress(ActonceError):  # the run was revoked, or its payload is lost
+                ended = replace(ended, notice=await messenger.notice(ended))
         if ended.exception is not None and not ended.ends(run):  # or the engine's thread would finalize its locals
             ended = replace(ended, exception=None)
         if run.missing_blob is not None:
@@ -157,7 +163,7 @@ def _keep_traceback(services: HandlerServices, run: Run, how: Finished) -> None:
         services.steps.write_note(run, Note.TRACEBACK, str(run.attempt), pack_value(how.traceback))
 
 
-async def _attempt(services: HandlerServices, run: Run) -> Finished:
+async def _attempt(services: HandlerServices, run: Run, messenger: Messenger) -> Finished:
     no_failures = (anyio.get_cancelled_exc_class(), GeneratorExit, KeyboardInterrupt)
     try:
         payload = await services.values.load(run.payload, run)
@@ -168,7 +174,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
             return READ_AGAIN
         with anyio.move_on_after(run.spec.timeout_s) as scope:  # `fail_after` would replace a frozen error
             try:
-                value = await _call(services, run, payload, scope)
+                value = await _call(services, run, payload, scope, messenger)
             except Exception as error:
                 check_reads(run)
                 final = _final(error) if isinstance(error, ExceptionGroup) else None
@@ -269,7 +275,9 @@ async def _store_writes(services: HandlerServices, run: Run) -> None:
             run.writes[index] = replace(write, value=await services.values.store(write.value, run))
 
 
-async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> object:
+async def _call(
+    services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope, messenger: Messenger
+) -> object:
     if run.spec.kind == ERRAND:
         await _run_errand(services, run, packed, scope)
         return None
@@ -278,9 +286,12 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
         hooks = run.make_hooks(services.agent.hooks)
         current_hooks.set(hooks)
         run.hooks = hooks if services.call_in_process is None else None
-    calls = Calls(services, run)
+    calls = Calls(services, run, messenger)
     calls.deadline.scope = scope
     if is_resend(run.task):
+        if run.task.startswith(NOTICE):
+            await send_notice(calls, unpack_value(packed))
+            return None
         return await resend(services, run, calls, unpack_value(packed))
     if (refusal := refusal_in(packed)) is not None:
         raise PayloadInvalid(refusal)

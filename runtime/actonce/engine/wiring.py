@@ -1180,6 +1180,7 @@ class Parts:
         )
         self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self._rescan_reminders))
         self.executor.failing.subscribe(self.endings.task_failing)
+        self.executor.notifying.subscribe(self.endings.submit_notice)
         self.executor.ended.subscribe(self.taking.task_ended)
         self.executor.ended.subscribe(self.endings.task_ended)
         self.executor.ended.subscribe(self.replacements.task_ended)

@@ -106,6 +106,8 @@ class TaskSpec:
     """Whether its agent has `replay="exact"`."""
     pauses: bool = field(default=False, kw_only=True)
     """Whether its agent has `on_doubt="pause"`."""
+    channel: Any = field(default=None, repr=False, compare=False, kw_only=True)
+    """The `Channel` whose messages it handles, if any."""
     stripped_guard: GuardName | None = field(default=None, kw_only=True)
     """The guard that it has in production, where a test runs it without one."""
     report: Callable[[str], None] | None = field(default=None, repr=False, compare=False, kw_only=True)

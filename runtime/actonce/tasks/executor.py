@@ -59,6 +59,8 @@ class Finished:
     """The task waits this outage out, and the attempt does not count against its `retries`."""
     unseen_steps: frozenset[str] = frozenset()
     """Labels of the steps whose recorded messages never reached the handler that succeeded."""
+    notice: bytes | None = field(default=None, kw_only=True)
+    """The payload of a task that tells a messenger's user of this end."""
     traceback: str = ""
     exception: BaseException | None = field(default=None, kw_only=True, compare=False, repr=False)
     """For the log."""
@@ -128,6 +130,8 @@ class Executor:
         """The handler of this run is about to be launched."""
         self.failing: Event[[Done, Finished]] = Event()
         """We are about to write this failure. What a subscriber writes is committed with it."""
+        self.notifying: Event[[Done, bytes]] = Event()
+        """The same for any outcome with a `Finished.notice`."""
         self.ended: Event[[Done, Finished]] = Event()
         """We have written this outcome. What a subscriber writes goes into the same update.
 
@@ -702,5 +706,7 @@ class Executor:
         done = Done(task, self._ledger.stamp(), self._me.name, epoch, ok, result, why)
         if not ok:
             self.failing.emit(done, how)
+        if how.notice is not None and not why:
+            self.notifying.emit(done, how.notice)
         self._ledger.write(done)
         return done

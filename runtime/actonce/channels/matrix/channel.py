@@ -16,10 +16,12 @@ from actonce.channels.matrix.homeserver import API, authorization, part
 from actonce.channels.matrix.posts import MatrixPosts
 from actonce.channels.matrix.rooms import BACKLOG_S
 from actonce.channels.matrix.source import MatrixSource
+from actonce.channels.matrix.verdicts import HINT, TypedVerdicts
 from actonce.channels.messages import Message
 from actonce.core.durations import Duration
-from actonce.core.errors import ConfigError, PayloadTooLarge
+from actonce.core.errors import ConfigError, PayloadTooLarge, WaitTimeout
 from actonce.core.naming import parse_duration_s
+from actonce.features.chats.senders import Sender
 from actonce.features.sources.listeners import SourceContext
 from actonce.model.agent import Agent
 
@@ -88,6 +90,18 @@ class Matrix(Channel):
     def approver(self, *arguments: Any, **options: Any) -> NoReturn:
         """Raises `ConfigError`, as `ask` does."""
         raise ConfigError(NO_BUTTONS)
+
+    async def _approve(self, ctx: Any, sender: Sender, text: str, **options: Any) -> bool:
+        if not ctx._is_turn(of_chat=False):  # no message could reach it
+            return bool(await options["signalled"]())
+        verdicts = TypedVerdicts(ctx, sender)
+        try:
+            is_approved = await super()._approve(ctx, sender, f"{text}\n\n{HINT}", typed=verdicts.next, **options)
+        except WaitTimeout:
+            await verdicts.queue_others()
+            raise
+        await verdicts.queue_others()
+        return is_approved
 
     def _split(self, text: str, *, markup: bool) -> list[str]:
         limit = self.sink.size_max

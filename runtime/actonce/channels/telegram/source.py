@@ -7,7 +7,6 @@ from typing import Any
 
 import anyio
 
-from actonce.channels.api import RateLimited
 from actonce.channels.clicks import Click, Clicks
 from actonce.channels.messages import Message
 from actonce.channels.reception import Ignored, Reception
@@ -59,11 +58,7 @@ class TelegramSource:
 
     async def _get_updates(self, offset: int | None) -> Any:
         arguments = {"offset": offset, "timeout": LONG_POLL_S, "allowed_updates": ["message", "callback_query"]}
-        try:
-            return await self._bot.call("getUpdates", arguments, timeout_s=LONG_POLL_S + self._bot.api.timeout_s)
-        except RateLimited as limited:
-            await anyio.sleep(min(limited.wait_s, LONG_POLL_S))
-            raise
+        return await self._bot.call("getUpdates", arguments, timeout_s=LONG_POLL_S + self._bot.api.timeout_s)
 
     async def _read_message(self, update: dict[str, Any], username: str | None) -> Message | None:
         if "message" not in update:  # an earlier program has asked for this type

@@ -26,6 +26,8 @@ from actonce_crdt import OPERATOR_EPOCH, Doubt, EffectState, Intent, is_skipped
 
 RESEND = "resend:"
 """Begins the id of a resend. No submitted task has such an id, because a kind cannot hold a colon."""
+NOTICE = f"{RESEND}notice-"
+"""Begins the id of a notice to a messenger's user, which likewise has another task's kind and runs no handler."""
 POST_KEY = "post"
 """The key of a resend's only post."""
 RESEND_VERSION = 2

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from hashlib import blake2b
 from typing import Any
 
 from actonce.core.world import nothing
 from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.service import Conversations
 from actonce.features.conversations.taking import TAKE, results_of, taker_of
-from actonce.features.effects.resends import is_resend
+from actonce.features.effects.resends import NOTICE, is_resend
 from actonce.features.endings.past_effects import EFFECTS_VERSION, list_effects
 from actonce.features.memory.service import Memory
 from actonce.features.replay.recorded import MESSAGES, start_of_wait
@@ -83,6 +84,17 @@ class Endings:
             self._inbox.add(_hook_of(state), kind, pack_value(payload), terms)
         if done.how == "cancelled" and state.task.kind not in self._agent.chats and self._ends_with_stop(state):
             self._commands.drop(done.key, nothing)
+
+    def submit_notice(self, done: Done, payload: bytes) -> None:
+        """Submit the notice to a messenger's user. It follows the task's hook, which may tell the user itself."""
+        if self._ledger.mesh_version < POLICY_VERSION:
+            return
+        state = self._ledger.task(done.key)
+        assert state.task is not None
+        hook = _hook_of(state)
+        has_hook = not done.ok and HOOK + state.task.kind in self._agent.tasks
+        terms = Terms(after=(done.key, hook) if has_hook else (done.key,), needs_ok=False, origin=state.conversation)
+        self._inbox.add(NOTICE + blake2b(hook.encode(), digest_size=12).hexdigest(), state.task.kind, payload, terms)
 
     def _ends_with_stop(self, state: TaskState) -> bool:
         """Whether a task ends with a turn that its user has stopped, and so needs an operator no more than that."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
@@ -15,14 +15,13 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, GateClosed, QuotaBusy, QuotaSpent, QuotaTimeout
 from actonce.core.limit_headers import UNBILLED, LimitNotice, read_complaint
 from actonce.core.naming import as_seconds
+from actonce.core.outage_errors import is_outage, is_unserved
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.user_keys import user_of
 from actonce.core.world import RunAsync
 from actonce.features.quotas.pool import Pool, Waiter
 from actonce.features.quotas.service import Quotas
 from actonce.features.quotas.users import UserCharge, UserServices
-from actonce.model.conversations import split_conversation
 from actonce.model.quotas import BURST, REQUESTS, spent_notice
 from actonce.model.run import Run
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
@@ -49,6 +48,8 @@ class Spend:
         waits_outages_out: bool = False,
     ) -> None:
         self._waits_outages_out = waits_outages_out
+        self._met_outage = False
+        """The provider was down or busy, so the call does not count for its user."""
         self._is_free = False
         """It has met an outage that its task waits out. So many attempts must not use up a budget."""
         self._pool = pool
@@ -105,9 +106,16 @@ class Spend:
         """
         notice = read_complaint(status, headers, self._wall())
         self._refused = status in UNBILLED and self._refused is not False
-        self._is_free = self._waits_outages_out and (status in (408, 429) or status >= 500)
+        self._met_outage = status in (408, 429) or status >= 500
+        self._is_free = self._waits_outages_out and self._met_outage
         if notice is not None:
             self._report_limit(notice, everything)
+
+    def _note_outage(self, *, is_unserved: bool) -> None:
+        """Note that an outage has ended the block. A call that was served in part may be billed, so it is not free."""
+        self._met_outage = True
+        if self._pool.spec.limit_per_user and self._waits_outages_out and is_unserved and self._used is self._amounts:
+            self._is_free = True
 
     def _report_limit(self, notice: LimitNotice, everything: bool) -> None:
         self._tell(notice, "" if everything else self._scope)
@@ -165,6 +173,7 @@ class Spending:
         priority: int,
         scope: str,
         unsent: tuple[type[BaseException], ...],
+        find_user: Callable[[], Awaitable[str | None]] | None = None,
     ) -> None:
         if not -PRIORITY_MAX <= priority <= PRIORITY_MAX:
             raise ConfigError(f"priority={priority}: use -{PRIORITY_MAX} to {PRIORITY_MAX}; more is earlier")
@@ -179,6 +188,7 @@ class Spending:
         self._priority = priority
         self._scope = scope
         self._unsent = unsent
+        self._find_user = find_user
         self._asked = asked
         self._units = pool.spec.amounts(asked, pool.price.lasting)
         self._spend: Spend | None = None
@@ -196,8 +206,8 @@ class Spending:
             raise
 
     async def _charge_user(self) -> None:
-        services, spec, turn = self._services, self._pool.spec, self._run.turn
-        user = None if turn is None else user_of(split_conversation(turn.conversation)[1])
+        services, spec = self._services, self._pool.spec
+        user = None if self._find_user is None else await self._find_user()
         if user is not None:
             self._charge = UserCharge(services.users, spec, user, services.world.wall())
             if not await services.ask(partial(self._charge.take, self._asked.get(REQUESTS, 1))):
@@ -229,8 +239,12 @@ class Spending:
     def end(self, error: BaseException | None) -> None:
         """Leave the block, on the handler loop."""
         assert self._spend is not None
+        if error is not None and is_outage(error):
+            self._spend._note_outage(is_unserved=is_unserved(error))
         spent = self._spend._end(error, self._unsent)
-        if self._charge is not None and spent != self._spend._amounts:
+        if self._charge is not None and self._spend._met_outage:
+            self._services.tell(partial(self._charge.correct, 0))
+        elif self._charge is not None and spent != self._spend._amounts:
             spec = self._pool.spec
             requests = spent[spec.resources.index(spec.requests)] // self._spend._price
             self._services.tell(partial(self._charge.correct, requests))

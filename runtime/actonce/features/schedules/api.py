@@ -8,7 +8,7 @@ until it makes a different one.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -19,6 +19,7 @@ from actonce.features.memory.service import Memory
 from actonce.features.schedules.changes import Change, ScheduleChanges, creation, deletion
 from actonce.features.schedules.definitions import Arguments, Define
 from actonce.features.schedules.listing import conversation_schedules
+from actonce.features.schedules.service import Schedules
 from actonce.features.schedules.store import digest
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.functions import check_has_position, inside, skippable
@@ -26,6 +27,9 @@ from actonce.features.steps.options import Step
 from actonce.model.home_only import SCHEDULES
 from actonce.tasks.children import check_run
 from actonce.tasks.values import check_reads
+
+Note = Callable[[str], None]
+"""Writes more about the schedule with this id, in the update that creates it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,7 +44,10 @@ class ScheduleServices(ThreadBridge):
 class ScheduleCalls:
     """Those of one attempt. Each is documented at its namesake in `Context`."""
 
-    def __init__(self, services: ScheduleServices, steps: StepRunner) -> None:
+    def __init__(
+        self, services: ScheduleServices, steps: StepRunner, get_note: Callable[[], Awaitable[Note | None]]
+    ) -> None:
+        self._get_note = get_note
         self._services = services
         self._steps = steps
         self._run = steps.run
@@ -101,9 +108,17 @@ class ScheduleCalls:
         made.append(change.arguments)
         number = len(made)
         subject = f"{digest(step, change.name, number)} {digest(made)}"
+        if change.arguments and (note := await self._get_note()) is not None:
+            change = change._replace(apply=partial(_create, change, note))
         with self._steps.deadline.for_others(self._steps.services.gate, self._run):
             answer: Any = await services.ask(partial(services.changes.make_once, self._run, step, subject, change))
         if isinstance(answer, Exception) and len(made) == number:  # a rerun need not make the same mistake
             made.pop()
         check_run(self._run)
         return raise_if_error(answer)
+
+
+def _create(change: Change, note: Note, schedules: Schedules) -> Any:
+    answer = change.apply(schedules)
+    note(change.schedule)
+    return answer

@@ -88,3 +88,7 @@ def _check_retry_on(name: str, rule: object) -> None:
             raise ConfigError(
                 f"step {name!r}: retry_on must be an exception class, a tuple of them or a function, not {rule!r}"
             )
+
+
+class ValueStep(Step):
+    """A step of the runtime that only records a value. It cannot fail, so a test injects no error into it."""

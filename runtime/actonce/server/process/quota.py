@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any
 
 from actonce.core.durations import Duration
+from actonce.core.outage_errors import is_outage, is_unserved
 from actonce.features.quotas.api import Spend, Spending
 from actonce.server.process.link import Link
 
@@ -52,6 +53,8 @@ class WorkerSpending(Spending):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if error is not None and is_outage(error):
+            self._link.notify("spend", self._number, "_note_outage", is_unserved=is_unserved(error))
         self._link.notify(
             "exit_quota", self._number, failed=error is not None, is_unsent=isinstance(error, self._unsent)
         )
