@@ -112,6 +112,7 @@ def test_a_failed_release_check_hides_no_later_job(tmp_path):
         take_copy() {{ cd "$checkout"; }}
         environment() {{ :; }}
         get_programs() {{ :; }}
+        llama() {{ :; }}
         matrix() {{ false; }}
     """
     script = (ROOT / ".ci/release").read_text().replace("${BASH_SOURCE[0]}", ".ci/release")

@@ -50,7 +50,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - release matrix promise upgrades frameworks projects processes
+          - release llama matrix promise upgrades frameworks projects processes
           - release simulations without_bugs
           - release cold_starts seeds large_seeds
           - search 120
