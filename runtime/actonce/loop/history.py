@@ -42,7 +42,7 @@ class History:
         """By task, the earlier turns that have called tools and then ended, until this turn stores them."""
         self.calls = CallLog("loop", self.new["content"], is_sequential=True)
         self.zone = str(payload.get("page", {}).get("body", {}).get("timeZone"))
-        self._ctx = ctx
+        self.task = ctx.task
         self.model = model
         self.capacity = math.inf if self._from_page else EXCHANGES_MAX - 1
         """With so many earlier exchanges, the oldest are about to go."""
@@ -61,7 +61,7 @@ class History:
         """Store the model's messages of this turn, after those of the unfinished turns before it."""
         if self.conversation is not None:
             own = [self.new, *map(without_native, turn)]
-            for task, exchange in (self._unfinished | {self._ctx.task: own}).items():
+            for task, exchange in (self._unfinished | {self.task: own}).items():
                 self._store(self.conversation, task, exchange)
 
     def _store(self, conversation: Conversation, task: str, exchange: Exchange) -> None:
@@ -84,7 +84,7 @@ class History:
 
     def _stored(self) -> Iterator[tuple[str, Exchange]]:
         """Yield the conversation's exchanges, newest first."""
-        seen = {self._ctx.task, *self._unfinished}  # a failed turn is stored again if an operator retries it
+        seen = {self.task, *self._unfinished}  # a failed turn is stored again if an operator retries it
         for record in () if self.conversation is None else reversed(self.conversation.list(EXCHANGES)):
             if record["task"] not in seen:
                 seen.add(record["task"])
@@ -189,7 +189,7 @@ def _digest(text: str) -> str:
 def _as_shown(answer: Message) -> Message:
     """Return an answer with the text that the page has of it."""
     text = without_photos(answer)["content"]
-    if not text or text.startswith((*notices.LIMITS, notices.NOT_SET_UP, notices.EMPTY)):
+    if not text.strip() or text.startswith((*notices.LIMITS, notices.NOT_SET_UP, notices.EMPTY)):
         text = NOT_FINISHED  # a model would imitate those notices
     elif "state" in answer:
         text = f"{text}\n\n{NOT_FINISHED}"

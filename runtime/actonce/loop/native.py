@@ -25,6 +25,13 @@ from actonce.loop.model import Request, time_of
 from actonce.loop.refusals import Refused, notice_for
 from actonce.loop.stream import Message
 
+OUTAGES = (
+    errors.ModelConnectionError,
+    errors.ModelRateLimitError,
+    errors.ModelRequestTimeout,
+    errors.ModelUnavailableError,
+)
+
 
 async def send(model: Model, ctx: Context, request: Request, earlier: list[Message], current: Exchange) -> Message:
     """Return the model's next message, as `Send` says. One with tool calls has the whole response under `NATIVE`."""
@@ -66,15 +73,20 @@ def _as_refusal(error: Exception) -> Refused:
     """Judge an error. With a fallback, the turn waits unless all models refuse."""
     if isinstance(error, ExceptionGroup):
         members = list(map(_as_refusal, error.exceptions))
-        found = {one.notice for one in members}
+        found = {one.notice for one in members if one.notice}
         if passing := [one.error for one in members if one.notice is None]:
             return Refused(max(passing, key=is_outage), None, is_by_some=notices.REFUSED in found)
         return Refused(error, min(found, key=[notices.TOO_LONG, notices.REFUSED, notices.NOT_SET_UP].index))
-    if isinstance(error, errors.ModelContextWindowExceededError) and not is_outage(error):
-        return Refused(error, notices.TOO_LONG)
-    if isinstance(error, errors.ModelQuotaExceededError):
+    if isinstance(error, errors.ModelQuotaExceededError):  # which may look like a rate limit
         return Refused(error, notices.NOT_SET_UP)
-    return Refused(error, notice_for(error))
+    notice = notice_for(error)
+    if is_outage(error) or notice in (notices.TOO_LONG, notices.NOT_SET_UP):
+        return Refused(error, notice)
+    if isinstance(error, OUTAGES):  # without an HTTP status
+        return Refused(ConnectionError(str(error)), None)
+    if isinstance(error, errors.ModelContextWindowExceededError):
+        return Refused(error, notices.TOO_LONG)
+    return Refused(error, notices.REFUSED if isinstance(error, errors.ModelRequestRejectedError) else notice)
 
 
 def _as_message(response: ai.ModelResponse) -> Message:

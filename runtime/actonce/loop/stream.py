@@ -49,7 +49,7 @@ async def read_stream(ctx: Context, chunks: AsyncStream[Any], meter: Meter) -> M
     check_ending(str(finish_reason), text)
     if calls:
         return {**said, "content": text, "tool_calls": [await _complete(ctx, call) for call in calls]}
-    if has_declined:
+    if has_declined and text.strip():
         raise Incomplete("", text, reason="it has declined")
     return {**said, "content": text}
 

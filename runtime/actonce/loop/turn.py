@@ -86,7 +86,7 @@ async def run_turn(
         )
     _begun.add(ctx)
     with ctx._answering():
-        history = History(ctx, message, model=getattr(model, "model_id", None) or str(model))
+        history = History(ctx, message, model=model if isinstance(model, str) else getattr(model, "model_id", ""))
         request = Request(prompt=prompt, tools=describe_all(tools), quota=quota, zone=history.zone)
         raises = history.conversation is None if on_incomplete is None else on_incomplete == "raise"
         await history.recall_unfinished()
@@ -94,7 +94,7 @@ async def run_turn(
         return await turn.answer(request, tools, max_rounds)
 
 
-def _sender(client: AsyncOpenAI | StandIn | None, model: str | PydanticModel, fields: Mapping[str, Any]) -> Send:
+def _sender(client: AsyncOpenAI | StandIn | None, model: str | PydanticModel, fields: object) -> Send:
     """Choose how requests are sent. Raises `ConfigError`."""
     if not isinstance(fields, Mapping) or fields.keys() & OWN_FIELDS:
         raise ConfigError(f"extra_body must be a dict without the keys {', '.join(OWN_FIELDS)}")
@@ -133,7 +133,7 @@ class _Turn:
     ) -> None:
         self._ctx = ctx
         self._send = send
-        self._history = history
+        self._calls = history.calls
         self._raises = raises
         self._is_native = is_native
         self._messages: list[Message] = []
@@ -147,7 +147,6 @@ class _Turn:
             self._ctx.emit({"type": "message", "text": said["content"]})  # a replayed step does not stream again
             self._messages.append(said)
             if not said.get("tool_calls"):
-                self._history.remember(self._messages)
                 self._window.remember()
                 return str(said["content"])
             rounds += 1
@@ -155,7 +154,7 @@ class _Turn:
                 request = replace(request, may_call=False, remark=LAST_ROUND)
             for call in said["tool_calls"]:
                 shown_id = f"call-{len(self._messages)}"  # some servers repeat their ids
-                result = await call_tool(self._ctx, call, tools, self._history.calls, shown_id=shown_id)
+                result = await call_tool(self._ctx, call, tools, self._calls, shown_id=shown_id)
                 call["function"]["arguments"] = as_json_object(call["function"]["arguments"])
                 self._messages.append({"role": "tool", "tool_call_id": call["id"], "content": result.text})
                 if result.is_last:

@@ -87,8 +87,7 @@ class Window:
 
     def messages(self) -> tuple[list[Message], Exchange]:
         """Return the earlier messages, and those of this turn."""
-        start = portable(self._turn[: self._portable_until], "")
-        current = [*self._opening, *start, *self._turn[self._portable_until :]]
+        current = self._opening + self._turn_as_sent()
         earlier = [one for exchange in self._earlier.values() for one in exchange]
         if note := self._note():
             first = earlier or current
@@ -105,7 +104,8 @@ class Window:
             self._to_store = (self._to_store or asdict(Cuts(self._cuts.made_for))) | {"was_refused": True}
 
     def remember(self) -> None:
-        """Store the cuts for the next turn. If a replay has lost them, that turn makes them again."""
+        """Store the turn and the cuts. If a replay has lost the cuts, the next turn makes them again."""
+        self._history.remember(self._turn_as_sent())
         conversation = self._history.conversation
         if conversation is not None and self._to_store is not None and conversation.get(CUTS) != self._to_store:
             conversation[CUTS] = self._to_store
@@ -147,6 +147,10 @@ class Window:
             return True
         noted, self._cuts.noted_calls = self._cuts.noted_calls, []
         return bool(noted)
+
+    def _turn_as_sent(self) -> list[Message]:
+        start = self._turn[: self._portable_until]
+        return [*portable(start, self._history.task), *self._turn[len(start) :]] if start else self._turn
 
     def _read(self) -> None:
         cuts = self._cuts
