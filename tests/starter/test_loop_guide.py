@@ -5,6 +5,7 @@ import json
 import pytest
 from tests.docs import examples
 from tests.docs.pages import DOCS, blocks
+from tests.marks import require
 from tests.starter.provider import Refusal, Stream, call, text
 
 from actonce import TaskFailed
@@ -29,12 +30,22 @@ def test_a_messenger_asks_for_each_refund_and_remembers_it(guide, provider, run_
     bot = run_agent(guide["agent"], strict=True)
     provider.replies = [call("refund", invoice=7), call("refund", invoice=8)]
     turn = bot.submit("telegram", Message(id="1", chat="7", sender="8123", text="Both"))
-    for choice in ("Yes", "No"):
+    for choice in ("Approve", "Deny"):
         turn.signal(bot.posts("telegram")[-1]["signal"], choice)
     bot.submit("telegram", Message(id="2", chat="7", sender="8123", text="Thanks")).result()
     assert (bot.posts("refunds"), len(bot.posts("telegram"))) == ([{"invoice": 7}], 4)
     read = [one["content"] for one in provider.messages if one["content"]]
     assert read == ["Both", "Refunded.", "The user has declined.", "Done.", "Thanks"]
+
+
+def test_the_guides_spare_is_asked_when_the_first_model_refuses(guide, provider, run_agent, monkeypatch):
+    require("pydantic_ai")
+    monkeypatch.setenv("ANTHROPIC_API_KEY", "none")
+    monkeypatch.setenv("ANTHROPIC_BASE_URL", provider.url.removesuffix("/v1"))
+    guide["MODEL"].update(client=None, model=guide["model_with_a_spare"]())
+    provider.replies = [Refusal(401, "first key"), Refusal(401, "second key")]
+    with pytest.raises(TaskFailed, match=r"first key.*second key"):
+        run_agent(guide["agent"]).submit("reply", {"chat": "ada", "text": "Hello"}).result()
 
 
 def test_a_schedule_needs_no_conversation(guide, provider, run_agent):
