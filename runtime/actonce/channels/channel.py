@@ -26,6 +26,7 @@ from actonce.channels.splitting import split_text
 from actonce.channels.typed_answers import TypedAnswers
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, WaitTimeout
 from actonce.core.naming import Key, key_text
+from actonce.features.chats.questions import DEFAULT_QUESTION
 from actonce.features.chats.senders import Sender
 from actonce.features.sources.listeners import SourceContext
 from actonce.features.waits.api import Until, check_deadline
@@ -275,6 +276,7 @@ class Channel(ABC):
         """Ask the question of `actonce.loop.approve`. Raises `WaitTimeout`."""
         to = Message(id=sender.message or "", chat=sender.chat, thread=sender.thread, sender=sender.user)
         key = str(await ctx.uuid())
+        text = text or DEFAULT_QUESTION
 
         async def clicked() -> bool:
             return await self._ask(ctx, to, text, OPTIONS, limit=limit, who=None, key=key, typed=typed) == "Approve"

@@ -7,7 +7,7 @@ from actonce.loop.tools import Unanswered, running_tool
 
 EXPIRED = "Nobody approved this call in time."
 BUTTONS = "actonce buttons"
-"""The patch under which a channel asks. A question that release 0.7.0 has left open waits only for its signal."""
+"""The patch under which a channel asks. A turn that has waited under release 0.7.0 takes only signals."""
 
 
 async def approve(ctx: Context, question: str, *, timeout: str | float | timedelta | None = "1d") -> bool:  # noqa: ASYNC109

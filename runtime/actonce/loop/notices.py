@@ -6,6 +6,8 @@ FILTERED = "*The model's provider has withheld the rest of this answer.*"
 LIMITS = ("*You have reached your daily limit.", "*The assistant has reached its daily limit.")
 """How the notices for `QuotaSpent` begin."""
 NOT_SET_UP = "*The assistant cannot use its model. Its operator must check the key, the credit and the model's name.*"
+PARTLY_DONE = "A part of what you asked for may have been done."
+"""In place of `TOOLS_RAN`, where a messenger tells of a failure."""
 REFUSED = "*The model's provider has refused this message.*"
 TOO_LONG = "*This is too long for the model. Please send a shorter message.*"
 TOOLS_RAN = "*The tool calls above have already run.*"

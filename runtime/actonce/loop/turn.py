@@ -203,7 +203,7 @@ class _Turn:
         if not raises:
             return {"role": "assistant", "content": shown}
         self._ctx.emit({"type": "message", "text": shown})
-        self._ctx._set_notice(shown)
+        self._ctx._set_notice(f"{notice} {notices.PARTLY_DONE}" if self._messages else notice)
         if isinstance(error, NonRetryable):
             raise error
         raise NonRetryable(str(error)) from error.__cause__

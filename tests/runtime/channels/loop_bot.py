@@ -33,7 +33,7 @@ async def model(ctx, messages):
     return {"content": " ".join(results) or "Hello."}
 
 
-def make_bot(declare=telegram, *, euros=40, around=None, reminder=None, modes=None, **options):
+def make_bot(declare=telegram, *, euros=40, around=None, reminder=None, modes=None, client=model, **options):
     """Return the agent and its channel. `around(ctx, say, answer)` and `reminder(ctx, channel)` replace handlers."""
     require("openai")
     from actonce.loop import approve, run_turn, sent_at
@@ -62,7 +62,7 @@ def make_bot(declare=telegram, *, euros=40, around=None, reminder=None, modes=No
             await channel.reply(ctx, message, text)
 
         async def answer():
-            await say(await run_turn(ctx, message.text, client=model, model="m", prompt="", tools=[refund, remind]))
+            await say(await run_turn(ctx, message.text, client=client, model="m", prompt="", tools=[refund, remind]))
 
         await (around(ctx, say, answer) if around else answer())
 

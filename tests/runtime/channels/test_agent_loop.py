@@ -2,7 +2,8 @@
 
 import pytest
 from tests.agents import OLDER_MODES
-from tests.runtime.channels.bots import running
+from tests.integrations.loop.providers import Client, Refusal
+from tests.runtime.channels.bots import only, running
 from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
 
 from actonce import NonRetryable
@@ -82,6 +83,21 @@ def test_the_user_hears_once_of_a_failure(text):
         bot.skip("3m")
         assert texts(bot) == ["One moment.", FAILED]
         assert bot.posts()[-1]["thread"] == "3"
+
+
+def test_the_user_hears_that_the_credit_has_ended_after_a_refund():
+    def script(chat):
+        if chat[-1][0] == "tool":
+            raise Refusal("no credit", 402)
+        return "refund", {}
+
+    provider = Client()
+    provider.script = script
+    with Harness(make_bot(client=provider.openai())[0]) as bot:
+        click(bot, say(bot, "refund"), "Approve")
+        _, notice = texts(bot)
+        assert notice.startswith("The assistant cannot use its model.")
+        assert notice.endswith("may have been done.")
 
 
 def heard_with_apology():
@@ -185,10 +201,11 @@ def test_no_fault_repeats_a_refund_a_reminder_or_a_notice(by, sample):
             turn.signal("approval", True)
         bot.skip(10)
         assert bot.posts("bank") == [40]
-        counts = sorted(map(texts(bot, kind).count, [FAILED, "Reminder: *tea*"]))
-        assert counts == [1, 1] or (kind == "telegram" and counts == [0, 1])  # it skips a post that is in doubt
+        assert sorted(text for text in texts(bot, kind) if "40?" not in text) == [FAILED, "Reminder: *tea*"]
 
-    explore(make_bot(declare, retries=2)[0], scenario, sample=sample)
+    agent, channel = make_bot(declare, retries=2)
+    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is skipped
+    explore(agent, scenario, sample=sample)
 
 
 def test_each_service_shows_all_three_and_a_retry_still_answers(server, tmp_path):
@@ -203,3 +220,17 @@ def test_each_service_shows_all_three_and_a_retry_still_answers(server, tmp_path
         server.until(lambda: len(server.posts) == 4)
     heard = [text.replace("\\", "") for text in server.texts(chat)]
     assert sorted(heard) == [FAILED, "Refund 40?", "Refunded. Set.", "Reminder: *tea*"]
+
+
+@only("telegram")
+def test_a_signal_closes_the_buttons_of_its_question(server, tmp_path):
+    chat = server.chat(1)
+    with running(make_bot(server.declare)[0], tmp_path / "a") as operator:
+        task = f"telegram/{server.key(chat, server.say(chat, 'refund refund'))}"
+        first = server.question(1)
+        server.poll(lambda: "question:" in str(operator.tasks(waiting_for="signal")))
+        operator.handle(task).signal("approval", True)
+        second = server.question(2)
+        assert server.click(first, "Deny") == "This question is no longer open."
+        assert server.click(second, "Deny") is None
+        server.until(lambda: "Refunded. Declined." in server.texts(chat))
