@@ -1,0 +1,105 @@
+"""A new project chooses its provider, and a spare, in .env. The real SDKs call mocks on the loopback interface."""
+
+import json
+import threading
+from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from tests.integrations.loop.providers import Anthropic, Completions, Gemini, Refusal, Responses
+from tests.marks import require
+from tests.starter.chatting import Chat
+
+from actonce import ConfigError
+from actonce.testing import Harness
+
+pytestmark = pytest.mark.slow
+
+PROVIDERS = {
+    "openai": (Responses, "OPENAI_BASE_URL", "OPENAI_API_KEY"),
+    "openai-chat": (Completions, "OPENAI_BASE_URL", "OPENAI_API_KEY"),
+    "anthropic": (Anthropic, "ANTHROPIC_BASE_URL", "ANTHROPIC_API_KEY"),
+    "google": (Gemini, "GOOGLE_GEMINI_BASE_URL", "GOOGLE_API_KEY"),
+}
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        status, headers, text = self.server.mock.respond(body)
+        self.send_response(status)
+        for header in headers.items():
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def choose(load, monkeypatch):
+    """Sets the variables of a provider, and returns its mock."""
+    require("pydantic_ai")
+
+    def choose(provider, prefix=""):
+        mock, url, key = PROVIDERS[provider]
+        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        server.mock = mock()
+        server.mock.script = lambda chat: chat[-1][1] if chat[-1][0] == "tool" else ("buy", {"item": "tea"})
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        stack.callback(server.shutdown)
+        name = "gpt-6.2-sol" if provider == "openai" else "small"  # that mock plays a model that reasons
+        variables = {url: f"http://127.0.0.1:{server.server_port}", key: "none", "no_proxy": "127.0.0.1"}
+        for variable in (variables | {f"{prefix}PROVIDER": provider, f"{prefix}MODEL": name}).items():
+            monkeypatch.setenv(*variable)
+        return server.mock
+
+    with ExitStack() as stack:
+        yield choose
+
+
+def check_order(load):
+    chosen = load("app.model").PROVIDER_MODEL
+    assert all(one.base_url.startswith("http://127.0.0.1:") for one in getattr(chosen, "models", [chosen]))
+    with Harness(load("app.bot").agent) as bot:
+        turn = Chat(bot).send("A tea, please")
+        turn.signal("approval", True)
+        assert "One tea is ordered" in turn.result()
+        assert len(bot.posts("orders")) == 1
+
+
+@pytest.mark.parametrize("name", PROVIDERS)
+def test_each_provider_places_an_order(load, choose, name):
+    mock = choose(name)
+    check_order(load)
+    assert (len(mock.bodies), mock.refused) == (2, [])
+
+
+@pytest.mark.parametrize("status", [402, 503])
+def test_the_spare_answers_when_the_first_model_fails(load, choose, status):
+    def refuse(chat):
+        raise Refusal("not now", status)
+
+    first, spare = choose("openai"), choose("anthropic", "SPARE_")
+    first.script = refuse
+    check_order(load)
+    assert first.refused
+    assert len(spare.bodies) == 2
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "error"),
+    [
+        ("PROVIDER", "gemini", "PROVIDER=gemini: use openai, "),
+        ("MODEL", "", "set both PROVIDER and MODEL"),
+        ("SPARE_MODEL", "small", "set both SPARE_PROVIDER and SPARE_MODEL"),
+        ("GOOGLE_API_KEY", "", "GOOGLE_API_KEY"),
+    ],
+)
+def test_a_wrong_choice_stops_the_start(load, choose, monkeypatch, variable, value, error):
+    choose("google")
+    monkeypatch.delenv("GEMINI_API_KEY", raising=False)
+    monkeypatch.setenv(variable, value)
+    with pytest.raises(ConfigError, match=error):
+        load("app.bot")
