@@ -63,7 +63,7 @@ def test_the_answer_is_streamed_under_the_bots_own_prompt(bot, model):
 
 
 def test_each_of_two_calls_needs_its_own_approval(bot, model):
-    model.script = after_calls(("buy", {"item": "tea"}), ("buy", {"item": "coffee", "euros": 0}))
+    model.script = after_calls(("buy", {"item": "tea"}), ("buy", {"item": "coffee"}))
     turn = send(bot, "both")
     turn.signal("approval", False)
     turn.signal("approval", True)
