@@ -689,7 +689,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 for this long. In return, a replica that is out of contact with a majority for this long uses no
                 permits, so the minority side stops; and a call must be sent within `flight` of getting its permit.
                 None: a dead replica's permits wait for its return, and every side keeps what it holds.
-            limit_per_user: with `per="day"`, the most requests for all chats of one `ctx.conversation.user`. At this
+            limit_per_user: with `per="day"`, the most requests for one chat user or channel sender. At this
                 limit or the shared one, a call then raises `QuotaSpent` instead of waiting for midnight.
             units: further limits, all acquired together: tokens=90_000, or cents=(5_000, "day").
 
