@@ -146,7 +146,7 @@ def cluster_faults(options: Options) -> list[str]:
 def cluster_distance(options: Options) -> list[str]:
     """The time of a turn on even links, with a far node and with a silent one."""
     where = conditions(options.runs)
-    systems = [system for system in options.choose(clusters.SYSTEMS) if system.key in clusters.GUARDED_PAIR]
+    systems = options.choose(distance.SYSTEMS)
     try:
         lines = distance.compare(systems, runs=options.runs, say=options.say, load=distance.Load())
     except Missing as error:

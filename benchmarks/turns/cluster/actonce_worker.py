@@ -1,4 +1,4 @@
-"""A replica that runs checked turns. `GUARD` names the guard of its tasks, and `WORKING` how many replicas run them."""
+"""A replica that runs checked turns. Its environment has the options of its `ClusterSystem`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 from typing import cast
 
-from actonce import Agent, CallableSink, Context, Replica
+from actonce import Agent, CallableSink, Context, Replica, Settings
 from actonce.lab.bench.turns.worker import KIND
 from actonce.lab.bench.turns.workload import STEPS, Payload, Start
 from actonce.model.agent import GuardName
@@ -47,6 +47,7 @@ async def main() -> None:
         listen=addresses.pop(start.number),
         join=addresses,
         new=start.number == 0,
+        settings=Settings(may_lag=os.environ["MAY_LAG"] == "True"),
         witness=start.number >= int(os.environ["WORKING"]),
         roster=names if guard == "majority" else (),
     )

@@ -18,15 +18,25 @@ from benchmarks.tables import ratios, spread, table
 from benchmarks.turns.cluster.cut import require_firewall
 from benchmarks.turns.cluster.faults import REQUEST_LIMIT_S
 from benchmarks.turns.cluster.links import Links
-from benchmarks.turns.cluster.systems import Cluster, ClusterSystem, RestateCluster, started
+from benchmarks.turns.cluster.systems import (
+    GUARDED,
+    RESTATE_CLUSTER,
+    Cluster,
+    ClusterSystem,
+    RestateCluster,
+    started,
+)
 from benchmarks.turns.cluster.workload import DEDUPLICATING, count_posts, count_repeated_steps
 from benchmarks.turns.compare import Say, find_installed
 from benchmarks.turns.systems import WORKERS, System
 
+SYSTEMS = (GUARDED, RESTATE_CLUSTER, replace(GUARDED, name="Actonce, `may_lag`", may_lag=True))
 NEAR_S, FAR_S = 0.020, 0.150
 """Round trips."""
 THIRD = 2
 """The node that is far or silent. The client asks node 0."""
+SHARE_BEFORE_SILENCE = 1 / 8
+"""Of the turns. A node that falls silent with open turns costs more than an idle one."""
 ROLES = {"only votes": True, "works": False}
 """What the third node does, and whether that makes it a witness."""
 FIGURES = {f"{case}, {rank}": f"{case}_{rank}_ms" for case in ("even", "far", "silent") for rank in ("p50", "p99")}
@@ -61,7 +71,9 @@ def compare(systems: Sequence[System], *, runs: int, say: Say, load: Load) -> li
                 say(f"distance, the third node {role}, run {run + 1}: {system.name}")
                 found[system.name].append(asyncio.run(measure(replace(system, has_witness=has_witness), load)))
         rows += [(role, name, *_cells(spreads(figures))) for name, figures in found.items()]
-        compared += ratios(found, FIGURES, f"the third node {role}")
+        if theirs := found.pop(RESTATE_CLUSTER.name, None):
+            for name, ours in found.items():
+                compared += ratios({name: ours, RESTATE_CLUSTER.name: theirs}, FIGURES, f"the third node {role}")
     heads = ("the third node", "", *(f"{head} ms" for head in FIGURES), "partitions led by each node")
     return [*table(heads, rows), *compared, "", *notes]
 
@@ -86,7 +98,8 @@ async def measure(system: System, load: Load) -> dict[str, float]:
 
         links.round_trips_s[THIRD] = NEAR_S
         await asyncio.sleep(load.settle_s)
-        cluster.nodes[THIRD].signal(signal.SIGSTOP)
+        before_s = SHARE_BEFORE_SILENCE * load.turns / load.rate
+        asyncio.get_running_loop().call_later(before_s, cluster.nodes[THIRD].signal, signal.SIGSTOP)
         try:
             took_s["silent"] = await time_turns(cluster, "silent", load)
         finally:
