@@ -33,6 +33,10 @@ class Home(Lab):
             node.join = ("server", "witness")
             node.bootstrap_expect = 2 if name in node.join else None
 
+    def start(self, name, *, new=False):
+        self.settings = replace(SETTINGS, may_lag="--may-lag" in guide.command(f"--name {name}"))
+        return super().start(name, new=new)
+
     def _agent(self, world, feed):
         if world.name == "witness":
             return new_agent("kevin", **OLDER_MODES)
