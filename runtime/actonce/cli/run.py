@@ -118,7 +118,7 @@ class RunCommand(SectionedOptions, EnvFileCommand):
             "--lock-tls-key",
         ),
         "Placement": ("--weight", "--priority", "--region", "--follow"),
-        "Guard": ("--roster", "--no-autopilot", "--witness", "--lock"),
+        "Guard": ("--roster", "--no-autopilot", "--may-lag", "--witness", "--lock"),
         "Cell": ("--cell", "--directory", "--per-cell-limits", "--take-slots"),
         "Output": ("--json", "--log-format", "--keep-colors", "--record-inputs"),
         "Chat": (
@@ -387,6 +387,12 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     help="Change the voters only with `actonce roster`. By default, and without --roster, members become voters and "
     "absent voters are removed automatically.",
 )
+@click.option(
+    "--may-lag",
+    is_flag=True,
+    help="Let a majority act without waiting for this replica while it is far, slow or silent. It may then lack the "
+    "latest actions when it takes a user's reply, or when the other disks are lost.",
+)
 @click.option("--witness", is_flag=True, help="Vote but run no handlers. `actonce witness` does that without the code.")
 @click.option(
     "--follow",
@@ -476,6 +482,7 @@ def run(
     region: str,
     roster: str | None,
     no_autopilot: bool,
+    may_lag: bool,
     witness: bool,
     follow: bool,
     lock: str | None,
@@ -547,6 +554,7 @@ def run(
             chat_files_bytes_max=max_chat_files * MIB,
             request_memory_bytes_max=max_request_memory * MIB,
             autopilot=not no_autopilot,
+            may_lag=may_lag,
             record_inputs=record_inputs,
         ),
         traits=Traits(weight=weight, priority=priority, region=region),

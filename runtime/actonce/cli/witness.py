@@ -20,7 +20,7 @@ class WitnessCommand(RunCommand):
             flag for flag in RunCommand.sections["Common"] if flag not in ("--new", "--allow-origin", "--slots")
         ),
         "TLS": tuple(flag for flag in RunCommand.sections["TLS"] if not flag.startswith("--lock")),
-        "Guard": ("--roster", "--no-autopilot"),
+        "Guard": ("--roster", "--no-autopilot", "--may-lag"),
         "Output": ("--json", "--log-format"),
         "Tuning": ("--forget-after", "--disk-reserve", "--max-document"),
     }

@@ -237,6 +237,11 @@ class Settings:
     it, at any size. Others wait for up to 30 s, and then get 503.
     """
 
+    may_lag: bool = False
+    """Whether a majority may act on guarded tasks without waiting for this replica, while it is far, slow or silent.
+    It may then lack the latest actions when it takes a user's reply, or when the other disks are lost.
+    """
+
     def __post_init__(self) -> None:
         for one in fields(self):
             self._check(one.name, one.type)

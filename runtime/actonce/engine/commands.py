@@ -24,7 +24,7 @@ from actonce.features.steps.rewinds import Rewind, RewindRequest, plan_rewind, w
 from actonce.features.streams.readers import Position, Push, Reading
 from actonce.features.tokens.grants import check_chat
 from actonce.features.tokens.service import NewToken
-from actonce.guards.recovery import recover
+from actonce.guards.recovery import may_lack_actions, recover
 from actonce.mesh.blobs.pieces import CutValue
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.bootstrap import SeedList
@@ -301,7 +301,10 @@ class Commands:
         """Replace a roster whose majority is lost for good. `lost` must name exactly the unreachable voters."""
         engine = self._engine
         now = engine.world.now()
+        lacks_actions = may_lack_actions(membership=engine.membership, electorate=engine.electorate)
         recover(ledger=engine.ledger, membership=engine.membership, electorate=engine.electorate, lost=lost, now=now)
+        if lacks_actions:  # in the same update as the roster, so no task starts without it
+            engine.restores.mark(0.0, has_open_tasks=bool(engine.claims.open))
         engine.note(f"an operator recovered the roster without {', '.join(lost) or 'a predecessor'}")
         engine.inbox.when_kept(engine.ledger.next_clock, lambda: reply(None))
 

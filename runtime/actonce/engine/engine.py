@@ -206,6 +206,7 @@ class Engine(Parts):
         reviews = not self.idleness.is_idle
         if reviews:
             self.membership.tick(now)
+            self.availability.tick()
             self.versions.tick(in_contact=now < self.membership.act_until())
             self.admission.tick()
             self.departed.tick()
@@ -217,6 +218,8 @@ class Engine(Parts):
         if reviews:
             self.voting.tick()
             self.minority.tick()
+            if self.barrier.waits:
+                self.keepers.tick(self.quorums)
         if now >= self._beats_at:
             self._beat(now)
         if reviews:

@@ -94,6 +94,7 @@ from actonce.guards.fenced import Fenced
 from actonce.guards.guard import Available, Guards
 from actonce.guards.keepers import Keepers
 from actonce.guards.majority import Majority
+from actonce.guards.quorums import Quorums
 from actonce.guards.voting import Voting
 from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.blobs.service import Blobs
@@ -260,6 +261,8 @@ class Parts:
             version=self.ledger.highest_version,
             manual_roster=self._manual_roster,
             keeps_on_request=self._guarded,
+            guarded=frozenset(filter(self._needs_grants, self.agent.tasks if handles_tasks else ())),
+            may_lag=self.settings.may_lag,
         )
         self.membership = Membership(
             me=self.me,
@@ -409,6 +412,7 @@ class Parts:
             note=self.note,
         )
         self.available = Available(me=self.me)
+        self.quorums = Quorums(ledger=self.ledger, membership=self.membership, electorate=self.electorate)
         self.keepers = Keepers(
             now=self.world.now, ledger=self.ledger, electorate=self.electorate, again_s=self.settings.heartbeat_s
         )
@@ -447,7 +451,7 @@ class Parts:
             now=self.world.now, ledger=self.ledger, membership=self.membership, guards=self.guards, restarted=restarted
         )
         self.barrier = ReplicationBarrier(
-            ledger=self.ledger, membership=self.membership, gate=self.gate, guards=self.guards
+            ledger=self.ledger, membership=self.membership, gate=self.gate, guards=self.guards, quorums=self.quorums
         )
         self.turns = TurnQueues(ledger=self.ledger, membership=self.membership, wall=self.world.wall)
         self.engine_stalls = EngineStalls(
@@ -554,7 +558,9 @@ class Parts:
             agent=self.agent,
             minority=self.minority,
         )
-        self.values = Values(world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor)
+        self.values = Values(
+            world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor, quorums=self.quorums
+        )
         self.commands = TaskCommands(
             ledger=self.ledger,
             membership=self.membership,

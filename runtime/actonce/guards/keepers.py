@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from actonce.core.events import Event
 from actonce.guards.electorate import Electorate
+from actonce.guards.quorums import Quorums
 from actonce.storage.ledger import Ledger
 
 ASK_ALL_S = 1.0
@@ -37,6 +38,7 @@ class Keepers:
         self._asked: dict[str, tuple[int, float]] = {}
         """Name of a voter -> the clock that it was last asked to confirm, and when."""
         self._ask_all_at = -math.inf
+        self._read = 0
 
     def want(self, clock: int) -> None:
         """A run waits until a majority has our entries below this clock on disk."""
@@ -61,6 +63,12 @@ class Keepers:
         names = [name for _, _, name in ranked]
         self._asked |= dict.fromkeys(names, (self._pushed, now))
         return None if asks_all else names
+
+    def tick(self, quorums: Quorums) -> None:
+        """Ask the other voters if a majority has read an awaited update a tick ago, and no keeper has confirmed it."""
+        if self._read > quorums.kept_clock():
+            self.lack(self._read)
+        self._read = min(self._wanted, quorums.read_clock())
 
     def lack(self, clock: int) -> None:
         """Only confirmations of this clock are missing: a keeper is slow or gone, or the wait began after the push."""

@@ -27,6 +27,14 @@ def lost_voters(electorate: Electorate) -> list[str]:
     return sorted({voter[0] for voter in (*voters, *awaited) if not electorate.hears(voter)})
 
 
+def may_lack_actions(*, membership: Membership, electorate: Electorate) -> bool:
+    """Whether all surviving voters may lag, so that the lost ones could act without their knowing."""
+    voters = electorate.version.voters if electorate.version is not None else ()
+    peers = [electorate.peer(voter) for voter in voters if electorate.hears(voter)]
+    lags = [membership.settings.may_lag if peer is None else peer.may_lag for peer in peers]
+    return bool(lags) and all(lags)
+
+
 def recover(
     *, ledger: Ledger, membership: Membership, electorate: Electorate, lost: Collection[str], now: float
 ) -> None:

@@ -275,6 +275,10 @@ class Membership:
         distant = {p.member for p in self.peers.values() if p.condition and Condition.DISTANT in p.condition} & others
         return others - distant if len(distant) == 1 and len(others) > 1 else others
 
+    def others_awaited(self) -> frozenset[Member]:
+        """Return the others in play, except those that let a majority act without them."""
+        return self.others_in_play() - {peer.member for peer in self.peers.values() if peer.may_lag}
+
     # Death
 
     def refused(self, name: str) -> None:
@@ -451,6 +455,12 @@ class Membership:
         self._drop(frozenset(gone), (self.view.lingering - over) | gone)
         if self.settled:
             self._accused |= dict.fromkeys(late, self.view.number)
+
+    def leave_behind(self, peer: Peer) -> None:
+        """Remove a member without a grace, as if a partition had lasted. That does not count as flapping."""
+        peer.round_trips = 0
+        self._removed.add(peer.member)
+        self._drop(frozenset({peer.member}), self.view.lingering)
 
     def _late(self, now: float) -> set[Member]:
         """Members to accuse."""

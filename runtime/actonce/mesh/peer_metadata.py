@@ -23,6 +23,9 @@ direct, relayed and follower links alike. Readers skip reserved rows that they d
 VERSION_ROW = "@version"
 MANUAL_ROSTER_ROW = "@manual-roster"
 KEEPS_ROW = "@keeps"
+GUARDED_ROW = "@guarded"
+"""Has a "1" or a "0" for each kind, in the order of their names."""
+LAGS_ROW = "@lags"
 LATER = "; the later one is incarnation "
 """Ends the denial sent to two live replicas of one name. The later incarnation gives way."""
 
@@ -55,6 +58,10 @@ class PeerMetadata:
     """It runs with --roster or --no-autopilot, so no replica may change the roster on its own."""
     keeps_on_request: bool = False
     """It has a kind with the guard "majority", and reads `GuardedAppend` and `AskKept`. Not up to release 0.5.0."""
+    guarded: frozenset[str] = frozenset()
+    """Its kinds with the guard "majority". Releases up to 0.7.0 name none."""
+    may_lag: bool = False
+    """As `Settings.may_lag`."""
 
     def follows(self, other: PeerMetadata) -> bool:
         """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
@@ -99,11 +106,16 @@ class PeerMetadata:
                 kinds.append([MANUAL_ROSTER_ROW, ""])
             if self.keeps_on_request:
                 kinds.append([KEEPS_ROW, ""])
+            if self.guarded:
+                kinds.append([GUARDED_ROW, "".join(str(int(kind in self.guarded)) for kind in sorted(self.kinds))])
+            if self.may_lag:
+                kinds.append([LAGS_ROW, ""])
         row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
         packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
         if len(packed) > ABOUT_BYTES_MAX:
-            if self.keeps_on_request:  # it only saves work
-                return replace(self, keeps_on_request=False).encode()
+            plain = replace(self, keeps_on_request=False, guarded=frozenset())  # these only save time
+            if plain != self:
+                return plain.encode()
             raise ConfigError(
                 f"the names of {len(self.kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
                 f"{ABOUT_BYTES_MAX:,} that replicas tell each other: declare fewer, or shorter ones"
@@ -133,12 +145,14 @@ class PeerMetadata:
                     *_,  # fields of a later release
                 ] if all(isinstance(text, str) for row in kinds for text in row):
                     rows: dict[str, str] = dict(kinds)
+                    handled = {kind: placed for kind, placed in rows.items() if not kind.startswith(RESERVED)}
+                    flags = zip(sorted(handled), rows.get(GUARDED_ROW, ""), strict=False)
                     metadata = cls(
                         agent=agent,
                         journal=journal,
                         incarnation=incarnation,
                         client=client,
-                        kinds={kind: placed for kind, placed in rows.items() if not kind.startswith(RESERVED)},
+                        kinds=handled,
                         address=address,
                         contact_window_s=window,
                         process=ProcessId(host, pid, started),
@@ -148,6 +162,8 @@ class PeerMetadata:
                         version=int(rows.get(VERSION_ROW, FIRST_VERSION)),
                         manual_roster=MANUAL_ROSTER_ROW in rows,
                         keeps_on_request=KEEPS_ROW in rows,
+                        guarded=frozenset(kind for kind, flag in flags if flag == "1"),
+                        may_lag=LAGS_ROW in rows,
                     )
                     if metadata._is_sound():
                         return metadata

@@ -273,6 +273,11 @@ class Peer:
         return bool(self.condition & UNFIT) and self.contact > self.needs_us_since
 
     @property
+    def may_lag(self) -> bool:
+        """Whether it lets a majority act without it."""
+        return self.metadata is not None and self.metadata.may_lag
+
+    @property
     def ignores_conditions(self) -> bool:
         """Whether its heartbeats show a release that excludes no stalled or slow replica."""
         return self.reported_at > -math.inf and not self.majority_round_trip_s

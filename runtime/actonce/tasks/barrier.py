@@ -2,6 +2,9 @@
 
 The executor waits here before it starts a run that others must know of, steps before they count as finished, and the
 outbox before an effect leaves. A revoked run is always released, so callers check `run.revoked` afterwards.
+
+Where `Quorums` apply, a step or an outcome waits only for a majority. Any other entry also waits for the members that
+may not lag: `runtime/docs/internals/guards.md` says why.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import Protocol
 from actonce.core.events import Event
 from actonce.core.ownership import Member
 from actonce.guards.guard import Guards
+from actonce.guards.quorums import Quorums
 from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
@@ -41,21 +45,24 @@ class _Pending:
     """We must have read all that every member in play had read at this time, on our clock."""
     skips_distant: bool = False
     needs_lease: bool = False
+    needs_only_quorum: bool = False
 
 
 class ReplicationBarrier:
     """The runs of one replica that wait for replication or for the gate."""
 
-    def __init__(self, *, ledger: Ledger, membership: Membership, gate: Gate, guards: Guards) -> None:
+    def __init__(self, *, ledger: Ledger, membership: Membership, gate: Gate, guards: Guards, quorums: Quorums) -> None:
         self._ledger = ledger
         self._membership = membership
         self._gate = gate
         self._guards = guards
+        self._quorums = quorums
         self.released: Event[[int]] = Event()
         """This many runs have just had their reply, after a wait for replication."""
         self.needs_majority: Event[[int]] = Event()
         """A run begins to wait until a majority of the voters has our entries below this clock on disk."""
         self._pending: list[_Pending] = []
+        self._has_guarded_runs = False
         self._at_gate: list[tuple[Run, Callable[[], None]]] = []
 
     def when_open(self, run: Run, reply: Callable[[], None]) -> None:
@@ -78,14 +85,24 @@ class ReplicationBarrier:
 
         That member does not go on without one of those who have read it: see `may_have_acted_alone`.
         """
-        self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, skips_distant=True))
+        clock = self._ledger.next_clock
+        self._wait(_Pending(clock=clock, run=run, reply=reply, skips_distant=True, needs_only_quorum=True))
 
-    def when_committed(self, run: Run, reply: Callable[[], None]) -> None:
+    def when_committed(self, run: Run, reply: Callable[[], None], *, is_outcome: bool = False) -> None:
         """Like `when_safe_nearby`, and the claim's lease holds after that. Every successor then inherits the entries.
 
         Confirmations alone do not show that: voters also store what a superseded run has written.
         """
-        self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, skips_distant=True, needs_lease=True))
+        self._wait(
+            _Pending(
+                clock=self._ledger.next_clock,
+                run=run,
+                reply=reply,
+                skips_distant=True,
+                needs_lease=True,
+                needs_only_quorum=is_outcome,
+            )
+        )
 
     def when_replicated(self, clock: int, run: Run, reply: Callable[[], None]) -> None:
         """Like `when_safe`, for our entries below `clock` only."""
@@ -100,6 +117,7 @@ class ReplicationBarrier:
     def _wait(self, pending: _Pending) -> None:
         self._pending.append(pending)
         if pending.run.spec.guard == "majority":
+            self._has_guarded_runs = True
             self.needs_majority.emit(pending.clock)
         if pending.clock <= self._ledger.durable_clock or pending.run.revoked:  # else the disk causes a pump
             self._pump_few()
@@ -126,6 +144,7 @@ class ReplicationBarrier:
             safe = self._safe_clock(members)
             nearby = self._membership.others_nearby()
             safe_nearby = safe if nearby is members else self._safe_clock(nearby)
+            kept = self._quorums.kept_clock() if self._has_guarded_runs else 0
             ready = [
                 pending
                 for pending in self._pending
@@ -134,6 +153,7 @@ class ReplicationBarrier:
                     pending.clock <= (safe_nearby if pending.skips_distant else safe)
                     and self._is_safe(pending, members)
                 )
+                or (pending.clock <= kept and self._is_safe_on_quorum(pending))
             ]
             if ready:
                 gone = set(ready)
@@ -148,6 +168,13 @@ class ReplicationBarrier:
                 self._at_gate = [waiting for waiting in self._at_gate if waiting not in through]
                 for _, reply in passed:
                     reply()
+
+    def _is_safe_on_quorum(self, pending: _Pending) -> bool:
+        """A majority has the entries on disk. Return whether the other members need not be waited for."""
+        if pending.also or pending.heard_after > -math.inf or not self._quorums.apply_to(pending.run.spec):
+            return False
+        members = frozenset() if pending.needs_only_quorum else self._membership.others_awaited()
+        return pending.clock <= self._safe_clock(members) and self._is_safe(pending, members)
 
     def _is_safe(self, pending: _Pending, members: frozenset[Member]) -> bool:
         if not self._have_read(members, pending.also):

@@ -117,7 +117,8 @@ class Commits:
             ledger.write(part, reencode(part))
 
     def _publish_when_committed(self, run: Run, due: list[Staged], then: Callable[[], None]) -> None:
-        self._barrier.when_committed(run, partial(self._publish_all, run, due, then))
+        is_outcome = due[0].outcome is not None  # it comes last, so no child is due with it
+        self._barrier.when_committed(run, partial(self._publish_all, run, due, then), is_outcome=is_outcome)
 
     def _publish_all(self, run: Run, due: list[Staged], then: Callable[[], None], tries: int = 0) -> None:
         state = self._ledger.state

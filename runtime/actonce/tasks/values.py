@@ -19,6 +19,7 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.payloads import before_upgrade, pack_payload
 from actonce.core.values.typed import Packed
 from actonce.core.world import nothing
+from actonce.guards.quorums import Quorums
 from actonce.mesh.blobs.service import Blobs, too_large_before_upgrade
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.model.footprint import Part, overlaps
@@ -96,6 +97,7 @@ class Values(ThreadBridge):
     blobs: Blobs
     gate: Gate
     executor: Executor
+    quorums: Quorums
 
     @property
     def bytes_max(self) -> int:
@@ -116,12 +118,19 @@ class Values(ThreadBridge):
             raise PayloadTooLarge(too_large_before_upgrade(what, len(packed)))
 
     async def store(
-        self, packed: bytes, run: Run, deadline: AttemptDeadline | None = None, *, hold: Hold | None = None
+        self,
+        packed: bytes,
+        run: Run,
+        deadline: AttemptDeadline | None = None,
+        *,
+        hold: Hold | None = None,
+        is_step: bool = False,
     ) -> bytes:
-        """The bytes for an entry of this run. For a large value, returns once every member in play has its blob.
+        """The bytes for an entry of this run. For a large value, returns once its blob is replicated.
 
         Args:
             hold: may be left out if the entry is written as the run ends.
+            is_step: it is the result of a step, for which a majority can be enough.
 
         Raises:
             GateClosed: the run was revoked.
@@ -130,9 +139,9 @@ class Values(ThreadBridge):
         check_reads(run)
         if len(packed) <= self.blobs.inline_bytes_max:
             return packed
-        return await self._wait(run, deadline, partial(self._save, packed, run, hold or Hold()))
+        return await self._wait(run, deadline, partial(self._save, packed, run, hold or Hold(), is_step=is_step))
 
-    def _save(self, packed: bytes, run: Run, hold: Hold, reply: _Reply) -> Callable[[], None]:
+    def _save(self, packed: bytes, run: Run, hold: Hold, reply: _Reply, *, is_step: bool) -> Callable[[], None]:
         cancelled = False
 
         def cancel() -> None:
@@ -148,6 +157,7 @@ class Values(ThreadBridge):
             quorum=Quorum.ALL_MEMBERS,
             task=run.task,
             may_complete=lambda: run.spec.guard == "available" or self.gate.is_open(run),
+            suffice=partial(self.quorums.suffice, run.spec, is_step=is_step),
             is_cancelled=is_cancelled,
             holds=True,
         )

@@ -73,7 +73,7 @@ class Shop(Lab):
     async def stall(self, function):
         """Run a task up to its first proposal. Returns the task, and a function that lets its commit go on."""
         barrier, held = self.engine("a").barrier, []
-        barrier.when_committed = lambda *args: held.append(args)
+        barrier.when_committed = lambda *args, **_: held.append(args)
         task = self.begin(function)
         await self.sure(lambda: held)
         del barrier.when_committed

@@ -216,7 +216,13 @@ class _Values(Values):
     """Loads blobs, and stores none."""
 
     async def store(
-        self, packed: bytes, run: Run, deadline: AttemptDeadline | None = None, *, hold: Hold | None = None
+        self,
+        packed: bytes,
+        run: Run,
+        deadline: AttemptDeadline | None = None,
+        *,
+        hold: Hold | None = None,
+        is_step: bool = False,
     ) -> bytes:
         check_reads(run)
         return packed if len(packed) <= self.blobs.inline_bytes_max else BlobRef.of(packed).encode()
@@ -246,7 +252,7 @@ def dry_services(
     pools = {name: _Unlimited(spec, 0.0, world.now, nothing) for name, spec in agent.quotas.items()}
     gate = Gate(engine.world.now)
     gate.until = math.inf
-    values = _Values(world=world, blobs=engine.blobs, gate=gate, executor=engine.executor)
+    values = _Values(world=world, blobs=engine.blobs, gate=gate, executor=engine.executor, quorums=engine.quorums)
     steps = Steps(ledger=ledger, membership=engine.membership, barrier=barrier, note=nothing)
     waits = Waits(
         world=engine.world,

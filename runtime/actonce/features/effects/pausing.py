@@ -39,6 +39,7 @@ from actonce.tasks.executor import ERROR_CHARS_MAX
 from actonce_crdt import Json, stamp_wall_s
 
 RESTORED = "the mesh was restored from a backup, and the task may have acted since that was made"
+RECOVERED = "the roster was recovered from a replica that may lag, and the task may have acted without its knowing"
 
 _Result = TypeVar("_Result")
 
@@ -154,7 +155,7 @@ class PausingEffect(Effect):
         if self.services.outbox.suspect(self.run, self.key, self.sink_name, self._stored, before=restore.stamp):
             world = self.services.world
             self._progress.quiet_from = world.now() - max(0.0, world.wall() - stamp_wall_s(restore.stamp))
-            self.services.pauses.note_error(self.run, self.key, RESTORED)
+            self.services.pauses.note_error(self.run, self.key, RESTORED if restore.backup_s else RECOVERED)
 
     def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:
         first_s = doubt.intended_s if self._restore is None else min(doubt.intended_s, self._restore.backup_s)

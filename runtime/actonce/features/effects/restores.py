@@ -1,7 +1,8 @@
 """Tells which tasks may have acted without a record, because the mesh was restored from a backup.
 
 The replica that founds a mesh on an imported journal writes a mark into memory, so that all replicas have it. It covers
-the tasks from before it, and their children, whose keys are the same as in the history that was lost.
+the tasks from before it, and their children, whose keys are the same as in the history that was lost. So does a
+replica that recovers the roster, if the lost voters did not have to wait for any survivor.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class Restore(NamedTuple):
     stamp: int
     """Of the mark."""
     backup_s: float
-    """The unix time of the backup."""
+    """The unix time of the backup, or 0 after a recovery of the roster."""
 
 
 class Restores:
@@ -39,10 +40,15 @@ class Restores:
 
     def found(self, *, has_open_tasks: bool) -> None:
         """Write the mark, if this replica has founded its mesh on a backup with open tasks."""
-        ledger = self._ledger
         backup_s = self._backup_s
         self._backup_s = None
-        if backup_s is not None and (has_open_tasks or any(ledger.dormant.entries())):
+        if backup_s is not None:
+            self.mark(backup_s, has_open_tasks=has_open_tasks)
+
+    def mark(self, backup_s: float, *, has_open_tasks: bool) -> None:
+        """Record that the open tasks may have acted since this unix time."""
+        ledger = self._ledger
+        if has_open_tasks or any(ledger.dormant.entries()):
             value = pack_value([*map(list, self._read()), [ledger.stamp(), backup_s]])
             seen = self._memory.store.cell(_KEY, partial=True).context()
             self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")

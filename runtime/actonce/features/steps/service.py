@@ -2,7 +2,7 @@
 
 A step is *finished* when `ctx.step` returns. Its result is then on disk here and read by every member in play, like an
 effect's intent, so the next owner has it whichever other replicas die. Inherited results are awaited in the same way,
-once, before use, because so far only this replica may have read them.
+once, before use, because so far only this replica may have read them. Under a guard, a majority can be enough.
 
 A step starts only while the claim wins and contact is fresh, since it may be a paid call. A superseded run records
 nothing. Steps of a side that lost a long partition are not used: see `actonce_crdt.step`.

@@ -19,6 +19,7 @@ from actonce.core.ownership import Member
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
+from actonce.mesh.peers import Peer
 from actonce.mesh.session import PeerSession
 from actonce.mesh.wire.blob_messages import BlobKept, BlobOffer
 from actonce.storage.blobs.collector import PIN_S
@@ -56,6 +57,8 @@ class UploadTerms:
     """The task that waits for it, for `explain`."""
     may_complete: Callable[[], bool] = _always
     """A further condition, such as that the members in play are a majority."""
+    suffice: Callable[[Callable[[Peer], bool]], bool] | None = None
+    """Gets a test of whether a peer has the blob, and tells whether those peers are enough in place of `quorum`."""
     is_cancelled: Callable[[], bool] = _never
     holds: bool = False
     """The entry follows in a later turn: keep the pins until it is written, or the upload is cancelled."""
@@ -189,6 +192,8 @@ class Uploads:
         """A member whose disk is full is not waited for, as long as another peer has the blob."""
         if not upload.on_disk or self._membership.settled is None or not upload.terms.may_complete():
             return False
+        if upload.terms.suffice is not None and upload.terms.suffice(lambda peer: self._has(peer.member, upload)):
+            return True
         lacking = self.lacking(upload)
         if lacking and len(lacking) == len(self._peers(upload)):
             return False

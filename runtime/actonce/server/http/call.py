@@ -115,7 +115,8 @@ class Call:
 
         Args:
             asks_first: begin only once the members have answered, which takes up to two heartbeats. A deletion must,
-                or it could arrive after a partition and remove what was written meanwhile.
+                or it could arrive after a partition and remove what was written meanwhile. A replica that may lag
+                always does.
             invites_repeat: a client may repeat the request by itself if the result is unknown. It must not repeat a
                 resend or a rewind, which could then act twice.
 
@@ -128,7 +129,7 @@ class Call:
         if self.queries.is_forming():
             await self._until_formed()
         self.refuse_if_cut_off(guard)
-        if asks_first:
+        if asks_first or self.queries.settings().may_lag:
             with self.until_cut_off(guard):
                 await self.command(partial(self.commands.when_all_known, round_trip=True), cancellable=True)
         with self.until_cut_off(guard, CutOff.unconfirmed if invites_repeat else partial(NotSettled, _UNKNOWN)):
