@@ -27,6 +27,7 @@ MESSAGES = (
     blob_messages.BlobSuspect(DIGEST),
     *recorded.COPY_MESSAGES,
     *recorded.KEEP_MESSAGES,
+    recorded.SHORT_BEAT,
     *recorded.INTRODUCTIONS,
 )
 ENTRIES = (*(record for record, _ in EXAMPLES), *recorded.ENTRIES)

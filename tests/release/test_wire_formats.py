@@ -63,6 +63,7 @@ STREAM_MESSAGES = (
     stream_messages.StreamBundle((stream_messages.StreamFlush(1, True),)),
 )
 COPY_MESSAGES = (CopyState(1, 2, 3, True, False), CopyAsk(DIGEST), CopyKept())
+SHORT_BEAT = messages.ShortBeat(1, 2, 3.0, 4, 5)
 KEEP_MESSAGES = (messages.GuardedAppend(b"append", True), messages.AskKept())
 INTRODUCTIONS = (
     Origins(("a/1",)),
@@ -129,6 +130,11 @@ def test_a_later_message_keeps_its_bytes_and_is_withheld_from_version_1(message)
 def test_a_request_for_kept_keeps_its_bytes(message):
     assert messages.encode(message) == recorded(5, name_of(message))
     assert messages.decode(recorded(5, name_of(message))) == message
+
+
+def test_a_short_heartbeat_keeps_its_bytes():
+    assert messages.encode(SHORT_BEAT) == recorded(6, "ShortBeat")
+    assert messages.decode(recorded(6, "ShortBeat")) == SHORT_BEAT
 
 
 def test_a_candidacy_keeps_its_bytes_and_is_withheld_from_version_1():

@@ -263,6 +263,7 @@ class Parts:
             keeps_on_request=self._guarded,
             guarded=frozenset(filter(self._needs_grants, self.agent.tasks if handles_tasks else ())),
             may_lag=self.settings.may_lag,
+            reads_short_beats=True,
         )
         self.membership = Membership(
             me=self.me,

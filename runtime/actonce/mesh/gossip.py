@@ -527,7 +527,7 @@ class Gossip:
             missed = peer.has_heard < self._membership.announced.number
             if missed and now - session.announced_at >= self._settings.ask_again_s:
                 self._announce(session, now)  # a relay may have died with it
-            self._send_heartbeat(session)
+            self._send_heartbeat(session, is_periodic=True)
             self.text_sync.beat(session)
             lags = now - peer.behind_since >= self._settings.ask_again_s or self._diverged(name)
             if lags and not session.receiving:
@@ -550,7 +550,7 @@ class Gossip:
                 held_ms=round(1000 * (now - peer.beat_at)),
                 round_trip_ms=max(1, round(1000 * self._membership.round_trip_s)),
             )
-            session.send(beat)
+            session.send_heartbeat(beat, is_periodic=True)
 
     def _report_silent_peers(self) -> None:
         """Seek a relay to unresponsive members. Silence is counted in heartbeats sent, so our own pauses do not
@@ -611,7 +611,7 @@ class Gossip:
             addresses=addresses,
         )
 
-    def _send_heartbeat(self, session: PeerSession) -> None:
+    def _send_heartbeat(self, session: PeerSession, *, is_periodic: bool = False) -> None:
         session.repeatable = None
         if session.announced_at == -math.inf and not self._announce(session, self._world.now()):
             return  # the queue is full: nothing may count under what we said before
@@ -636,7 +636,7 @@ class Gossip:
             held_ms=round(1000 * (self._world.now() - peer.beat_at)) if peer.beat_at > -math.inf else 0,
             round_trip_ms=max(1, round(1000 * self._membership.round_trip_s)),
         )
-        if session.send(beat):
+        if session.send_heartbeat(beat, is_periodic=is_periodic):
             self.anti_entropy.told(session, news)
             if not news and not first and beat.echo > -math.inf:
                 session.repeatable = beat

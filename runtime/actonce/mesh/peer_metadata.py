@@ -26,6 +26,7 @@ KEEPS_ROW = "@keeps"
 GUARDED_ROW = "@guarded"
 """Has a "1" or a "0" for each kind, in the order of their names."""
 LAGS_ROW = "@lags"
+SHORT_BEATS_ROW = "@short-beats"
 LATER = "; the later one is incarnation "
 """Ends the denial sent to two live replicas of one name. The later incarnation gives way."""
 
@@ -62,6 +63,8 @@ class PeerMetadata:
     """Its kinds with the guard "majority". Releases up to 0.7.0 name none."""
     may_lag: bool = False
     """As `Settings.may_lag`."""
+    reads_short_beats: bool = False
+    """It reads `ShortBeat`. Not up to release 0.7.0."""
 
     def follows(self, other: PeerMetadata) -> bool:
         """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
@@ -110,11 +113,13 @@ class PeerMetadata:
                 kinds.append([GUARDED_ROW, "".join(str(int(kind in self.guarded)) for kind in sorted(self.kinds))])
             if self.may_lag:
                 kinds.append([LAGS_ROW, ""])
+            if self.reads_short_beats:
+                kinds.append([SHORT_BEATS_ROW, ""])
         row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
         packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
         if len(packed) > ABOUT_BYTES_MAX:
-            plain = replace(self, keeps_on_request=False, guarded=frozenset())  # these only save time
-            if plain != self:
+            plain = replace(self, keeps_on_request=False, guarded=frozenset(), reads_short_beats=False)
+            if plain != self:  # those only save work
                 return plain.encode()
             raise ConfigError(
                 f"the names of {len(self.kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
@@ -164,6 +169,7 @@ class PeerMetadata:
                         keeps_on_request=KEEPS_ROW in rows,
                         guarded=frozenset(kind for kind, flag in flags if flag == "1"),
                         may_lag=LAGS_ROW in rows,
+                        reads_short_beats=SHORT_BEATS_ROW in rows,
                     )
                     if metadata._is_sound():
                         return metadata

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from actonce.core.errors import MessageInvalid
 from actonce.core.world import World
 from actonce.mesh.peer_metadata import PeerMetadata
+from actonce.mesh.short_beats import ShortBeats
 from actonce.mesh.wire.anti_entropy_messages import Rows
 from actonce.mesh.wire.archive_messages import ArchiveRows, Changes
 from actonce.mesh.wire.compatibility import encode_for_version_1
@@ -21,6 +22,7 @@ from actonce.mesh.wire.messages import (
     Heartbeat,
     Message,
     Push,
+    ShortBeat,
     Want,
     decode,
     encode,
@@ -36,6 +38,9 @@ CHUNK_BYTES = FRAME_BYTES_MAX - 1024
 
 DRAIN_AGAIN_S = 0.02
 """Interval between checks whether a link has room for more of a large message."""
+
+UNANSWERED_SHORT_MAX = 2
+"""After more heartbeats than this without an answer, the peer may have missed the last whole one."""
 
 HELD_BYTES_MAX = QUEUE_BYTES_MAX
 """A link is closed when more than this is held back. A new link needs both directions, and syncs anew."""
@@ -88,6 +93,7 @@ class PeerSession:
     held: list[Message] | None = None
     """Messages that wait until the peer answers a heartbeat again: see `guards/availability.py`."""
     _held_bytes: int = 0
+    _beats: ShortBeats = field(default_factory=ShortBeats)
     _parts: list[bytes] = field(default_factory=list)
     _parts_bytes: int = 0
 
@@ -115,6 +121,15 @@ class PeerSession:
             self.counts["withheld"] += 1
             return False
         return self.send_frames(_split(whole))
+
+    def send_heartbeat(self, beat: Heartbeat, *, is_periodic: bool) -> bool:
+        """As `send`. A periodic heartbeat may be shortened."""
+        if not self.metadata.reads_short_beats:
+            return self.send(beat)
+        frame = self._beats.encode(beat, may_shorten=is_periodic and self.unanswered <= UNANSWERED_SHORT_MAX)
+        if not (is_sent := self._send(frame)):
+            self._beats.sent = None
+        return is_sent
 
     def send_frames(self, parts: list[bytes]) -> bool:
         """Send the output of `frames`, which may be shared between sessions."""
@@ -156,6 +171,8 @@ class PeerSession:
         message = decode(frame)
         if isinstance(message, Append):
             return Push(self.update_in(message))
+        if isinstance(message, (Heartbeat, ShortBeat)):
+            return self._beats.decode(message, frame)
         if not isinstance(message, Chunk):
             return message
         whole = self._assemble(message)

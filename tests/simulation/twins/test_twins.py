@@ -227,7 +227,9 @@ async def memory_after_restart_and_join():
 
 def heartbeats_on_the_handler_loop(patch):
     send = Gossip._send_heartbeat
-    patch.setattr(Gossip, "_send_heartbeat", lambda self, to: self._world.runner.block.run(lambda: send(self, to)))
+    patch.setattr(
+        Gossip, "_send_heartbeat", lambda self, to, **how: self._world.runner.block.run(lambda: send(self, to, **how))
+    )
 
 
 def leaves_without_a_word(patch):

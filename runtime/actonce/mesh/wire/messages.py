@@ -48,6 +48,9 @@ CLIENTS_MAX = 65_536
 HELD_MS_MAX = 86_400_000
 """A longer stall is reported as this long."""
 
+SHORT_BEAT_S_MAX = 60
+"""For how long after a whole heartbeat short ones may build on it."""
+
 BEAT_DIGEST_BYTES = 8
 """Of the document's digest, in a heartbeat: enough to see by accident that two differ, ten times a second."""
 
@@ -92,6 +95,18 @@ class Heartbeat(MessageBase, frozen=True, tag=1):
     """How long ago the sender read the heartbeat that it echoes. That time is no part of the round trip."""
     round_trip_ms: Count = 0
     """Within which the sender reaches a majority of its view; at least 1. Releases before 0.3.0 send no value."""
+
+
+class ShortBeat(MessageBase, frozen=True, tag=15):
+    """The last `Heartbeat` on this link, with new times. For peers that announce `PeerMetadata.reads_short_beats`."""
+
+    checksum: Count
+    """The CRC-32 of that heartbeat's frame."""
+    after_us: Annotated[int, Meta(ge=0, le=SHORT_BEAT_S_MAX * 1_000_000)]
+    """To be added to its `sent` and its `wall_s`."""
+    echo: float
+    held_ms: Count
+    round_trip_ms: Count
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +222,7 @@ class TextDigest(MessageBase, frozen=True, tag=34):
 
 _Plain: TypeAlias = (
     Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Stalled | Edit | TextAsk | TextDigest
-    | Candidacy | CopyMessage | GuardedAppend | AskKept | Origins | Welcome | Declarations
+    | Candidacy | CopyMessage | GuardedAppend | AskKept | Origins | Welcome | Declarations | ShortBeat
 )  # fmt: skip
 Message: TypeAlias = (
     Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage | BlobMessage | StreamMessage
