@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from actonce.core.errors import MessageInvalid
 from actonce.core.world import World
+from actonce.mesh.blobs.pushes import Pushes
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.short_beats import ShortBeats
 from actonce.mesh.wire.anti_entropy_messages import Rows
@@ -88,6 +89,7 @@ class PeerSession:
     last_heard: Heartbeat | None = None
     """The peer's last heartbeat, without its timings."""
     last_want: Want | None = None
+    blob_pushes: Pushes = field(default_factory=Pushes)
     backlog: deque[bytes] = field(default_factory=deque)
     """Parts of large messages that wait for room in the link's queue."""
     held: list[Message] | None = None

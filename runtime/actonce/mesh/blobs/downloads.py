@@ -29,6 +29,8 @@ SEARCHES_MAX = 5
 """How often all peers are asked for a blob that no reader waits for, with a doubling pause in between."""
 FIRST_PART_BYTES = 64 * 1024
 """The most that is requested of a blob whose size is not known yet."""
+BACKLOG_MAX = 64
+"""Beyond this many downloads, an offered one is given up once nobody waits for it."""
 SMALL_BYTES = 1024 * 1024
 BUFFER_BYTES_MAX = 2 * PAYLOAD_BYTES_MAX
 """For all downloads above `SMALL_BYTES` together. Background downloads start only within half of it."""
@@ -122,6 +124,15 @@ class Downloads:
         download.offered_by[session.name] = session
         download.tried.discard(session.name)
         self._search_if_idle(download)
+
+    def referenced(self, digest: bytes) -> None:
+        """An entry refers to this blob, so its author has gone on without us. In a backlog, leave it to `repair`."""
+        download = self.active.get(digest)
+        if download is None or download.source is None or download.readers or not download.offered_by:
+            return
+        if len(self.active) > BACKLOG_MAX:
+            self._detach(download)
+            del self.active[digest]
 
     def _get(self, digest: bytes) -> Download:
         if digest not in self.active:
@@ -241,6 +252,8 @@ class Downloads:
         """Take a peer's answer to a request."""
         source = self._sources.get(session)
         if source is None or (answer.digest, answer.offset) not in source.unanswered:
+            if isinstance(answer, BlobPart) and len(answer.data) == answer.size and answer.digest not in self.active:
+                self._take_pushed(session, answer)
             return
         source.unanswered.remove((answer.digest, answer.offset))
         source.heard_at = self._world.now()
@@ -256,6 +269,10 @@ class Downloads:
                 download.denied_by.add(session.name)
                 self._try_another(download)
         self._request(source)
+
+    def _take_pushed(self, session: PeerSession, whole: BlobPart) -> None:
+        download = self.active[whole.digest] = Download(digest=whole.digest, progressed_at=self._world.now())
+        self._append(download, session, whole)
 
     def _append(self, download: Download, session: PeerSession, part: BlobPart) -> None:
         if download.received and part.size != download.size:  # one of two peers has a truncated file

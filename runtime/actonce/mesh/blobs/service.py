@@ -242,6 +242,7 @@ class Blobs:
         for digest in digests:
             self.collector.pin(digest)
             self.uploads.referenced(digest)
+            self.downloads.referenced(digest)
         self.repair.referenced(digests)
 
     def check_references(self) -> None:
@@ -306,6 +307,7 @@ class Blobs:
             case BlobKept():
                 self.uploads.kept(session, message)
             case BlobRequest():
+                session.blob_pushes.requested(message.count, self._world.now())
                 self._serve(session, message)
             case BlobPart() | BlobAbsent():
                 self.downloads.answered(session, message)

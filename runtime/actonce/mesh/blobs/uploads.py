@@ -1,7 +1,7 @@
 """Makes a blob durable here and on peers before an entry refers to it.
 
 The entry is written only afterwards, so it never waits in its log, and nothing but the task that owns the value waits.
-Peers pull the bytes (`downloads`); this side offers the blob and counts their answers.
+Peers pull the bytes (`downloads`); this side offers the blob and counts their answers. See also `pushes`.
 """
 
 from __future__ import annotations
@@ -21,12 +21,14 @@ from actonce.core.world import World
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
 from actonce.mesh.session import PeerSession
-from actonce.mesh.wire.blob_messages import BlobKept, BlobOffer
+from actonce.mesh.wire.blob_messages import BlobKept, BlobOffer, BlobPart
 from actonce.storage.blobs.collector import PIN_S
 from actonce_crdt import BlobRef
 
 RENEW_S = PIN_S / 4
 """A peer's pin is renewed after this long, and no longer counted on after twice as long."""
+PUSH_DELAY = 0.25
+"""The share of the contact window within which a pushed blob must be confirmed."""
 REFUSED_AGAIN_S = 5.0
 """The pause before a blob is offered again to a disk that refused it."""
 
@@ -104,6 +106,8 @@ class Uploads:
         upload = Upload(ref=ref, data=data, terms=terms, reply=reply)
         self.active.setdefault(ref.digest, []).append(upload)
         self._write(upload)
+        if terms.quorum is Quorum.ALL_MEMBERS:  # peers have most pieces of a submitted chat already
+            self._push(ref, data)
         self._offer(upload)
 
     def data_of(self, digest: bytes) -> bytes:
@@ -121,6 +125,7 @@ class Uploads:
     def kept(self, session: PeerSession, answer: BlobKept) -> None:
         """Take a peer's answer to an offer."""
         now = self._world.now()
+        session.blob_pushes.answered(answer.digest, now)
         for upload in list(self.active.get(answer.digest, ())):
             if answer.stored:
                 upload.kept_at[session.name, session.metadata.incarnation] = now
@@ -172,6 +177,12 @@ class Uploads:
             upload.reply(ValueUnavailable(f"{reason}; free disk space, or submit it to another replica"))
         else:
             upload.write_at = self._world.now() + REFUSED_AGAIN_S
+
+    def _push(self, ref: BlobRef, data: bytes) -> None:
+        due_at = self._world.now() + PUSH_DELAY * self._membership.settings.contact_window_s
+        for session in self._sessions.values():
+            if session.blob_pushes.begin(ref.digest, len(data), due_at=due_at):
+                session.send(BlobPart(ref.digest, len(data), 0, data))
 
     def _offer(self, upload: Upload) -> None:
         now = self._world.now()

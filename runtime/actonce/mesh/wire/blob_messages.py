@@ -40,7 +40,7 @@ class BlobRequest(MessageBase, frozen=True, tag=92):
 
 
 class BlobPart(MessageBase, frozen=True, tag=93):
-    """Unverified bytes of a blob that has `size` bytes in all."""
+    """Unverified bytes of a blob that has `size` bytes in all. A whole blob may come unasked, which 0.7.0 ignores."""
 
     digest: BlobDigest
     size: BlobSize
