@@ -438,6 +438,6 @@ class Electorate:
             peer = self._membership.peers.get(name)
             if peer is not None and peer.linked and peer.settled and peer.metadata is not None:
                 voter = (name, peer.metadata.journal)
-                if not departures.is_barred(self._ledger.state, voter):
+                if self.hears(voter) and not departures.is_barred(self._ledger.state, voter):
                     self._want(version, (*version.voters, voter), nothing)
                     return
