@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from tests.agents import current_modes
@@ -32,6 +33,8 @@ class Lab(Cluster):
 
     wait_s = WAIT_S
     """How long `sure` waits."""
+    lagging: Sequence[str] = ()
+    """The replicas that start with `Settings.may_lag`."""
 
     def __init__(
         self,
@@ -48,6 +51,8 @@ class Lab(Cluster):
         self._stubborn: set[str] = set()
 
     def start(self, name: str, *, new: bool = False) -> Engine:
+        if self.lagging:
+            self.settings = replace(self.settings, may_lag=name in self.lagging)
         engine = super().start(name, new=new)
         if name in self._stubborn:
             engine.clock_vote.count = nothing

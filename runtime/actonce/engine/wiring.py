@@ -261,7 +261,7 @@ class Parts:
             version=self.ledger.highest_version,
             manual_roster=self._manual_roster,
             keeps_on_request=self._guarded,
-            guarded=frozenset(filter(self._needs_grants, self.agent.tasks if handles_tasks else ())),
+            unguarded=frozenset(kind for kind in self.agent.tasks if handles_tasks and not self._needs_grants(kind)),
             may_lag=self.settings.may_lag,
             reads_short_beats=True,
         )

@@ -83,10 +83,11 @@ class Availability:
     def _can_do_without(self, peer: Peer, quiet: Collection[Member]) -> bool:
         membership = self._membership
         assert peer.metadata is not None
-        if membership.settled is None or membership.isolated or peer.metadata.kinds.keys() - peer.metadata.guarded:
+        kinds = peer.metadata.kinds
+        if membership.settled is None or membership.isolated or any(map(peer.metadata.may_lack_guard, kinds)):
             return False
         heard = [other for other in membership.member_peers() if other.member not in quiet]
-        return bool(heard) and all(map(self._is_guarded, peer.metadata.kinds)) and self._is_majority_with(heard)
+        return bool(heard) and all(map(self._is_guarded, kinds)) and self._is_majority_with(heard)
 
     def _is_majority_with(self, peers: Iterable[Peer]) -> bool:
         members = {self._membership.me, *(peer.member for peer in peers)}

@@ -35,7 +35,7 @@ class Quorums:
             peer = self._membership.peers.get(member.name)
             if peer is None or peer.member != member or peer.metadata is None:
                 return False
-            if spec.kind in peer.metadata.kinds and spec.kind not in peer.metadata.guarded:
+            if peer.metadata.may_lack_guard(spec.kind):
                 return False
         return True
 

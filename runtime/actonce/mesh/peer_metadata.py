@@ -59,12 +59,16 @@ class PeerMetadata:
     """It runs with --roster or --no-autopilot, so no replica may change the roster on its own."""
     keeps_on_request: bool = False
     """It has a kind with the guard "majority", and reads `GuardedAppend` and `AskKept`. Not up to release 0.5.0."""
-    guarded: frozenset[str] = frozenset()
-    """Its kinds with the guard "majority". Releases up to 0.7.0 name none."""
+    unguarded: frozenset[str] | None = None
+    """Its kinds without the guard "majority". Releases up to 0.7.0 do not say."""
     may_lag: bool = False
     """As `Settings.may_lag`."""
     reads_short_beats: bool = False
     """It reads `ShortBeat`. Not up to release 0.7.0."""
+
+    def may_lack_guard(self, kind: str) -> bool:
+        """Whether it may run a task of this kind without asking a majority."""
+        return kind in (self.kinds if self.unguarded is None else self.unguarded)
 
     def follows(self, other: PeerMetadata) -> bool:
         """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
@@ -109,8 +113,10 @@ class PeerMetadata:
                 kinds.append([MANUAL_ROSTER_ROW, ""])
             if self.keeps_on_request:
                 kinds.append([KEEPS_ROW, ""])
-            if self.guarded:
-                kinds.append([GUARDED_ROW, "".join(str(int(kind in self.guarded)) for kind in sorted(self.kinds))])
+            if self.unguarded is not None:
+                kinds.append(
+                    [GUARDED_ROW, "".join(str(int(kind not in self.unguarded)) for kind in sorted(self.kinds))]
+                )
             if self.may_lag:
                 kinds.append([LAGS_ROW, ""])
             if self.reads_short_beats:
@@ -118,9 +124,10 @@ class PeerMetadata:
         row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
         packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
         if len(packed) > ABOUT_BYTES_MAX:
-            plain = replace(self, keeps_on_request=False, guarded=frozenset(), reads_short_beats=False)
-            if plain != self:  # those only save work
-                return plain.encode()
+            if self.keeps_on_request:  # it only saves work
+                return replace(self, keeps_on_request=False).encode()
+            if self.unguarded is not None or self.reads_short_beats:  # and so do these
+                return replace(self, unguarded=None, reads_short_beats=False).encode()
             raise ConfigError(
                 f"the names of {len(self.kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
                 f"{ABOUT_BYTES_MAX:,} that replicas tell each other: declare fewer, or shorter ones"
@@ -152,6 +159,7 @@ class PeerMetadata:
                     rows: dict[str, str] = dict(kinds)
                     handled = {kind: placed for kind, placed in rows.items() if not kind.startswith(RESERVED)}
                     flags = zip(sorted(handled), rows.get(GUARDED_ROW, ""), strict=False)
+                    unguarded = frozenset(handled) - {kind for kind, flag in flags if flag == "1"}
                     metadata = cls(
                         agent=agent,
                         journal=journal,
@@ -167,7 +175,7 @@ class PeerMetadata:
                         version=int(rows.get(VERSION_ROW, FIRST_VERSION)),
                         manual_roster=MANUAL_ROSTER_ROW in rows,
                         keeps_on_request=KEEPS_ROW in rows,
-                        guarded=frozenset(kind for kind, flag in flags if flag == "1"),
+                        unguarded=unguarded if GUARDED_ROW in rows else None,
                         may_lag=LAGS_ROW in rows,
                         reads_short_beats=SHORT_BEATS_ROW in rows,
                     )
