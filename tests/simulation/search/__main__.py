@@ -27,13 +27,14 @@ def parse_arguments():
     parser.add_argument("--every", action="store_true", help="try every point instead of a sample")
     parser.add_argument("--members", choices=("a", "abc", "abw", "abcde"), help="the mesh, in which w is a witness")
     parser.add_argument("--older-modes", action="store_true", help="use a lenient agent that does not pause")
+    parser.add_argument("--uneven", action="store_true", help="add far members, blobs, roster changes and deploys")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="repeat and print this trial of the first program")
     return parser.parse_args()
 
 
 def subject_of(arguments, seed):
-    return Subject.draw(seed, members=arguments.members, older_modes=arguments.older_modes)
+    return Subject.draw(seed, members=arguments.members, older_modes=arguments.older_modes, uneven=arguments.uneven)
 
 
 def command_for(arguments, seed, number):
@@ -44,6 +45,8 @@ def command_for(arguments, seed, number):
         words.append(f"--members {arguments.members}")
     if arguments.older_modes:
         words.append("--older-modes")
+    if arguments.uneven:
+        words.append("--uneven")
     return " ".join(words)
 
 

@@ -15,6 +15,7 @@ from tests.simulation.search.setups import SERVICES, WITNESS
 from actonce import Agent, EffectInDoubt, WaitTimeout, idempotency_key
 
 CONVERSATION = "ada"
+ROUND_TRIPS_MAX = 4
 
 
 @lru_cache(maxsize=1)
@@ -48,6 +49,10 @@ def load(mesh, world):
 
         return send
 
+    def wait_for(action, timeout):
+        """A program that insists on an action needs the time for its round trips."""
+        return asyncio.wait_for(action, timeout and timeout + 2 * ROUND_TRIPS_MAX * sum(mesh.setup.delays_s.values()))
+
     def caught(error):
         mesh.operator.spared.add(f"turn{mesh.turn}")
         return reason(repr(error))
@@ -58,7 +63,7 @@ def load(mesh, world):
     given = (ask, write_letter, declared, request_signal, report_failure, caught, EffectInDoubt, WaitTimeout)
     namespace = {"__name__": "generated"} | {value.__name__: value for value in given}
     namespace |= {service: client_of(service) for service in SERVICES}
-    namespace |= {"gather": asyncio.gather, "wait_for": asyncio.wait_for} | mesh.chore_tasks.names(world)
+    namespace |= {"gather": asyncio.gather, "wait_for": wait_for} | mesh.chore_tasks.names(world)
     exec(compiled(mesh.program.source), namespace)
     return namespace
 
@@ -73,7 +78,12 @@ def make_agent(mesh, world):
     program, setup = mesh.program, mesh.setup
     handlers = load(mesh, world)
     task_policy = {"on_doubt": "ask"} if setup.on_doubt == "ask" else {}
-    agent = new_agent("shop", replay=setup.replay, on_doubt=None if task_policy else setup.on_doubt)
+    agent = new_agent(
+        "shop",
+        guard=mesh.changes.guard_of(world.name),
+        replay=setup.replay,
+        on_doubt=None if task_policy else setup.on_doubt,
+    )
     for service in SERVICES:
         agent.sink(service, ServiceSink(mesh.services, world, service))
     if program.chore:
@@ -116,7 +126,8 @@ def make_agent(mesh, world):
         await ctx.post("feed", f"too early:{word}")
 
     # An unguarded bystander stays on its replica, or it would rightly run on both sides of a cut.
-    @agent.task("available", guard="available", placement="local", stand_in_after="1h")
+    # A lagging member is left behind only if all its kinds have the guard.
+    @agent.task("available", guard="majority" if setup.lagging else "available", placement="local", stand_in_after="1h")
     @agent.task("majority", placement="local")
     async def stand_by(ctx, key):
         bystander = next(bystander for bystander in program.bystanders if bystander.key == key)

@@ -5,9 +5,11 @@ import contextvars
 import json
 from collections import defaultdict
 from dataclasses import replace
+from unittest.mock import patch
 
 from tests.runtime.harness import Lab, dice
 from tests.simulation.search.agents import CONVERSATION, make_agent
+from tests.simulation.search.changes import Changes
 from tests.simulation.search.chore_tasks import ChoreTasks
 from tests.simulation.search.chores import READS
 from tests.simulation.search.evidence import COMMON_NAMES, PRIVATE_NAMES, Evidence, FinalState
@@ -18,11 +20,13 @@ from tests.simulation.search.setups import WITNESS
 from tests.simulation.search.users import Users
 
 from actonce.core.settings import Settings
+from actonce.engine.status.blobs import show_value
 from actonce.engine.status.memory import recall
 from actonce.engine.status.steps import finish
 from actonce.features.memory.scopes import scope_of
 from actonce.features.schedules.listing import conversation_schedules
 from actonce.server.http.api import HttpApi, HttpRequest
+from actonce_crdt import parse_ref
 
 SETTINGS = Settings(
     tick_s=0.1,
@@ -39,6 +43,7 @@ SETTINGS = Settings(
 )
 """Short times, since idle heartbeats cost CPU time. A post is tried until it arrives."""
 EARLY_ARCHIVE = replace(SETTINGS, compact_after_entries=4, archive_after_s=0.05, compact_absent_after_s=1.0)
+INLINE_BYTES_MAX = 8
 LIMIT_S = 60.0
 FLAKY_LIMIT_S = 240.0
 """The breaker of a failing sink waits longer each time."""
@@ -54,6 +59,8 @@ class Mesh(Lab):
             settings = replace(settings, effect_attempts_max=3)
         if not setup.unloads:
             settings = replace(settings, unload_after_s=LIMIT_S)
+        if setup.has_blobs:
+            settings = replace(settings, inline_bytes_max=INLINE_BYTES_MAX)
         super().__init__(lambda world, feed: make_agent(self, world), names, settings, seed, roster=tuple(names))
         self.one_host = False
         self.traces_entries = False
@@ -67,6 +74,9 @@ class Mesh(Lab):
         self.users = Users(self)
         self.operator = Operator(self)
         self.chore_tasks = ChoreTasks(self)
+        self.changes = Changes(self)
+        self.network.slow_peers_s |= setup.delays_s
+        self.lagging = setup.lagging
         self.apis = {}
         self.background = []
         self.log = []
@@ -148,6 +158,8 @@ class Mesh(Lab):
         for key in self.program.targets:
             await self.users.send_task("target", key)
         self.faults.is_armed = True
+        if self.setup.changes_roster or self.setup.deployed_guard:
+            self.in_background(self.changes.run())
         await asyncio.gather(self.run_turns(), self.chore_tasks.run())
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)
@@ -159,6 +171,7 @@ class Mesh(Lab):
         await self.wait(lambda: not self.services.under_way.total())
         await asyncio.sleep(SETTINGS.tick_s)  # for corrections of memory, and archiving
         await self.quiet(self.limit_s)
+        await self.wait(lambda: not self.lacking_blobs())
 
     async def run_turns(self):
         program = self.program
@@ -206,9 +219,15 @@ def acknowledges_command(path, answer):
 
 def read_memory(engine, names, scope=""):
     """Read names as `actonce memory` does. One history leaves no conflicts, so any conflict is part of the result."""
+
+    def show_whole(stored):
+        ref = parse_ref(stored)
+        return show_value((ref and engine.world.blobs.read(ref.digest)) or stored)
+
     values = {}
     for name in names:
-        shown = finish(recall(engine.memory, scope + name, int(engine.world.wall() * 1000)))
+        with patch("actonce.engine.status.memory.show_value", show_whole):
+            shown = finish(recall(engine.memory, scope + name, int(engine.world.wall() * 1000)))
         if shown and shown["value"]:
             values[name] = shown["value"]
         if shown and shown["conflicts"]:

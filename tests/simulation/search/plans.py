@@ -123,6 +123,11 @@ def with_cancel(rng, plan):
     return replace(plan, first=first, cancel=Cancel(delay_s, is_at_victim=rng.random() < 0.6))
 
 
+def without_cuts(plan):
+    """Replace a plan's faults by one crash. Without the guard, both sides of a cut may act."""
+    return replace(plan, first=replace(plan.first, kind=Kind.CRASH), second=None)
+
+
 def sample_plans(seed, points, voters, count):
     """Yield plans at random points. A larger sample begins with the smaller one."""
     groups = defaultdict(list)

@@ -19,6 +19,12 @@ def broken_promises(program, evidence):
     ]
 
 
+def repeated_actions(evidence):
+    """No action happens twice. Only that is promised while some member runs a task without the guard."""
+    counts = Counter(action.key for action in evidence.actions)
+    return [Difference("repeated action", key) for key, count in counts.items() if count > 1]
+
+
 def check_cancellation(evidence):
     """A cancellation is answered with the state in which its task ends."""
     asked = evidence.cancellation

@@ -1,7 +1,7 @@
 """Draws the surroundings of a program: its mesh, the agent's modes, and the properties of its services."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 WITNESS = "w"
 SERVICES = ("feed", "bank", "mail")
@@ -33,6 +33,15 @@ class Setup:
     archives_early: bool = False
     unloads: bool = True
     """Whether a long wait unloads its handler."""
+    delays_s: dict[str, float] = field(default_factory=dict)
+    """The further delay of each frame from and to a far member."""
+    lagging: str = ""
+    """The members with `Settings.may_lag`."""
+    has_blobs: bool = False
+    """Whether nearly every value is stored as a large one."""
+    changes_roster: bool = False
+    deployed_guard: str | None = None
+    """The guard that a rolling deploy brings during the turns. Before it, the agent has the other one."""
 
 
 def draw_service(rng, *, can_lookup):
@@ -60,4 +69,23 @@ def draw_setup(seed, *, members=None, older_modes=False):
         is_flaky=rng.random() < 0.4 and not older_modes,
         archives_early=rng.random() < 0.3,
         unloads=rng.random() < 0.9,
+    )
+
+
+def make_uneven(setup, seed):
+    """Add far and lagging members, large values, and either changes of the roster or a deploy."""
+    rng = random.Random(f"uneven/{seed}")
+    members = setup.members if len(setup.members) > 1 else "abcde"
+    far = rng.sample(members, len(members) // 2)
+    change = rng.choice((None, None, "roster", "roster", "majority", "available"))
+    deployed_guard = None if change == "roster" else change
+    return replace(
+        setup,
+        members=members,
+        chore_guard="majority",
+        delays_s={name: rng.choice((0.01, 0.02, 0.04)) / len(far) for name in far},
+        lagging=rng.choice(("", "".join(far), members)),
+        has_blobs=rng.random() < 0.4,
+        changes_roster=change == "roster",
+        deployed_guard=deployed_guard,
     )

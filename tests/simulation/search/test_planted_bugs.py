@@ -8,6 +8,8 @@ from tests.simulation.search.trials import Subject, new_among
 
 from actonce.features.effects.api import Effect
 from actonce.features.replay.reads import Reads
+from actonce.guards.majority import Majority
+from actonce.guards.quorums import Quorums
 from actonce.tasks import commits
 from actonce.tasks.commits import Commits
 from actonce.tasks.sealing import Sealing
@@ -86,6 +88,19 @@ def test_the_search_finds_a_wrong_history(remove_part, program, is_wanted, catch
 
     remove_part(bug_patch)
     catch(program, shows_bug)
+
+
+@pytest.mark.slow
+def test_a_quorum_that_is_one_too_small_is_caught(catch, bug_patch):
+    def shows_bug(seed):
+        subject = Subject.draw(seed, members="abc", uneven=True)
+        return wrong_kinds(subject, subject.trials_where(cut_at_a_call, 6))
+
+    needed, kept = Quorums._peers_needed, Majority._count_kept
+    bug_patch.setattr(Quorums, "_peers_needed", lambda self: needed(self) - 1)
+    bug_patch.setattr(Majority, "_count_kept", lambda *given: kept(*given) + 1)
+    bug_patch.setattr(Majority, "is_kept_by", lambda *given: True)
+    catch(4, shows_bug)
 
 
 def kinds_on_one_replica(seed, place):

@@ -13,10 +13,10 @@ from tests.simulation.search.evidence import Difference, Evidence
 from tests.simulation.search.known import KNOWN
 from tests.simulation.search.mesh import Mesh
 from tests.simulation.search.oracle import judge_history
-from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans
+from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans, without_cuts
 from tests.simulation.search.programs import Generator, Program
-from tests.simulation.search.promises import broken_promises
-from tests.simulation.search.setups import draw_setup
+from tests.simulation.search.promises import broken_promises, compare_replicas, repeated_actions
+from tests.simulation.search.setups import draw_setup, make_uneven
 
 from actonce.features.effects import pauses
 from actonce.lab.sim.run import quiet_handlers
@@ -51,9 +51,10 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, older_modes=False):
+    def draw(cls, seed, *, members=None, older_modes=False, uneven=False):
         program = Generator(seed, pauses=not older_modes).program()
-        return cls(program, draw_setup(seed, members=members, older_modes=older_modes), seed)
+        setup = draw_setup(seed, members=members, older_modes=older_modes)
+        return cls(program, make_uneven(setup, seed) if uneven else setup, seed)
 
     @cached_property
     def without_faults(self):
@@ -62,7 +63,8 @@ class Subject:
     def plans(self, count):
         """Return a sample of plans by their trial's number, or with None, plans for every point."""
         given = (self.seed, self.without_faults.points, len(self.setup.members))
-        return dict(enumerate(every_plan(*given) if count is None else sample_plans(*given, count), 1))
+        plans = every_plan(*given) if count is None else sample_plans(*given, count)
+        return dict(enumerate(map(without_cuts, plans) if self.setup.deployed_guard else plans, 1))
 
     def trial(self, plan):
         trial = self.run(plan)
@@ -112,13 +114,14 @@ class Subject:
     def count_calm_items(self, chore):
         """Run a chore alone, with nothing that would make it run again."""
         program = Program(chore=replace(chore, error_at=None, outage_at=None))
-        calm = Subject(program, replace(self.setup, members="a", is_flaky=False, unloads=False)).without_faults
+        alone = replace(self.setup, members="a", lagging="", changes_roster=False, is_flaky=False, unloads=False)
+        calm = Subject(program, alone).without_faults
         assert not calm.breakdowns, calm.breakdowns
         assert calm.evidence.results["chore"][0][0], calm.log
         return items.count_items(calm.evidence)
 
     def chore_verdict(self, trial):
-        if self.program.chore is None or trial.breakdowns:
+        if self.program.chore is None or trial.breakdowns or self.setup.deployed_guard:
             return None
         return items.judge_chore(self.program.chore, trial.evidence, self.calm_items)
 
@@ -126,6 +129,8 @@ class Subject:
         """Return all that is wrong with a trial."""
         if trial.breakdowns:
             return trial.breakdowns
+        if self.setup.deployed_guard:
+            return [*repeated_actions(trial.evidence), *compare_replicas(trial.evidence)]
         found = judge_history(self.program, self.setup, trial.evidence) + broken_promises(self.program, trial.evidence)
         verdict = self.chore_verdict(trial)
         return [*found, verdict] if verdict and verdict.kind in items.WRONG else found

@@ -3,9 +3,10 @@
 import asyncio
 from collections import defaultdict
 
+from msgspec.structs import replace
 from tests.simulation.search.evidence import Answer, Cancellation, reason
 
-from actonce_crdt import unpack_value
+from actonce_crdt import parse_ref, unpack_value
 
 RESEND_S = 0.1
 
@@ -98,6 +99,8 @@ class Users:
         def tell(done):
             if done.stamp in self.retried[key]:
                 engine.world.call_later(RESEND_S / 2, ask)
+            elif ref := parse_ref(done.result):
+                engine.blobs.load(ref, lambda result: tell(replace(done, result=result)))
             else:
                 self.note_result(engine.me.name, key, done)
 
