@@ -14,7 +14,7 @@ BUDGETS = {
     # A turn of the generated app with its page open, summed over three replicas, beyond their ticks and heartbeats.
     "generated app: calls in Actonce": 28_400,
     "generated app: bytes of journal rows": 24_400,
-    "generated app: bytes of messages": 17_600,
+    "generated app: bytes of messages": 18_100,
     # Its three guarded replicas, with nothing to do.
     "generated app: calls in Actonce in an idle second": 9_750,
     # What each further piece of its answer adds, at 50 pieces a second, with the libraries that Actonce calls.

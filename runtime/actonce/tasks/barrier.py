@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Protocol
 
 from actonce.core.events import Event
@@ -64,7 +65,6 @@ class ReplicationBarrier:
         self.needs_majority: Event[[int]] = Event()
         """A run begins to wait until a majority of the voters has our entries below this clock on disk."""
         self._pending: list[_Pending] = []
-        self._has_guarded_runs = False
         self._at_gate: list[tuple[Run, Callable[[], None]]] = []
 
     def when_open(self, run: Run, reply: Callable[[], None]) -> None:
@@ -123,7 +123,6 @@ class ReplicationBarrier:
     def _wait(self, pending: _Pending) -> None:
         self._pending.append(pending)
         if pending.run.spec.guard == "majority":
-            self._has_guarded_runs = True
             self.needs_majority.emit(pending.clock)
         if pending.clock <= self._ledger.durable_clock or pending.run.revoked:  # else the disk causes a pump
             self._pump_few()
@@ -150,7 +149,8 @@ class ReplicationBarrier:
             safe = self._safe_clock(members)
             nearby = self._membership.others_nearby()
             safe_nearby = safe if nearby is members else self._safe_clock(nearby)
-            kept = self._quorums.kept_clock() if self._has_guarded_runs else 0
+            is_a_voter_ahead = max(map(attrgetter("kept"), self._membership.peers.values()), default=0) > safe
+            kept = self._quorums.kept_clock() if is_a_voter_ahead else 0
             ready = [
                 pending
                 for pending in self._pending
