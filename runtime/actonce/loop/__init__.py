@@ -1,4 +1,4 @@
-"""An agent loop for any OpenAI-compatible model: it answers a message, and calls typed functions on the way.
+"""An agent loop: its model answers a message, and calls typed functions on the way.
 
 A finished tool call is a fact. No replay runs it again, and the next turn's model reads it, however its turn has ended.
 """

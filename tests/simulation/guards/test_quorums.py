@@ -64,6 +64,10 @@ class Shop(Lab):
             for number in range(count):
                 await ctx.effect("charge", think, number)
 
+        @task("fetch")
+        async def fetch(ctx, size):
+            await ctx.effect("fetch", think, "page", size)
+
         @task("chat", conversation=lambda text: "ada")
         async def chat(ctx, text):
             if text == "order":
@@ -200,6 +204,18 @@ def test_a_sleeping_member_that_may_lag_delays_no_action_and_returns_at_once(lag
             shop.resume("c")
             assert await shop.formed(1.5)
         assert shop.payments == [*range(6)] * 4
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("lagging", ["", "c"])
+def test_a_large_receipt_waits_for_a_far_member_unless_that_may_lag(lagging):
+    async def scenario():
+        shop = await Shop(lagging=lagging).open()
+        shop.network.slow_peers_s["c"] = 0.2
+        await shop.lapse(5)
+        small_s = await shop.seconds_of("fetch", 0, "small")
+        assert (await shop.seconds_of("fetch", 200_000) - small_s < MOMENT_S) is bool(lagging)
 
     run(scenario)
 
