@@ -26,7 +26,7 @@ def use_a_shop_that_cannot_tell(app):
     replace_once(app.parent / "shop.py", r"return find_order\(.*", 'raise HTTPException(504, "<b>too slow</b>")')
     replace_once(app / "orders.py", r"lookup_url=.*", "")
     replace_once(app / "orders.py", r"dedupe_window_s=.*", "")
-    replace_once(app / "orders.py", r"timeout_s=2", "timeout_s=20")
+    replace_once(app / "orders.py", r"dedupe_concurrent=.*", "timeout_s=20,")
     replace_once(app / "bot.py", r"await ctx\.post", "receipt = await ctx.post")
     replace_once(app / "bot.py", "is ordered", "is order {receipt['id']}")
 
