@@ -137,8 +137,10 @@ async def rich(ctx, large):
 
 @agent.task("timed")
 async def timed(ctx, _):
+    limit_s = 0.2
+    # patient: limit_s = 3
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(0.2):
+        async with asyncio.timeout(limit_s):
             await ctx.wait_for("never")
     # step: await ctx.step("moderate", work, "moderate")
     await ctx.step("after", work, "after")

@@ -167,9 +167,10 @@ def test_another_agent_is_refused(shop):
 
 @pytest.mark.soak
 def test_a_mesh_of_release_0_2_0(tmp_path):
+    """That release records no timeout, so the handler's must outlast a stall, or its wait may never begin."""
     with Shop(tmp_path) as shop:
-        shop.deploy("old", names=["a"], program=old_release("0.2.0"))
+        shop.deploy("old", "patient", names=["a"], program=old_release("0.2.0"))
         fill(shop)
-        assert shop.verdicts() == {}
-        verdicts = shop.verdicts("insert", "step")
+        assert shop.verdicts("patient") == {}
+        verdicts = shop.verdicts("insert", "step", "patient")
         assert verdicts == dict.fromkeys(["order/1", "heavy/1", "chat/1", "rich/1", "branches/1"], "diverges")
