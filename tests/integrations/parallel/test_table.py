@@ -1,5 +1,7 @@
 """Concurrent agents of all four loops act once under faults. tests/README.md describes the table."""
 
+import gc
+
 import pytest
 from tests.integrations.parallel.services import LATE, judge
 from tests.integrations.parallel.table import KNOWN_BY_INPUT, Row, list_rows, try_faults, try_model_errors, try_row
@@ -18,9 +20,12 @@ def not_right(outcomes):
 
 
 @pytest.mark.soak
+# A simulated crash also cancels tasks that have not begun, and anyio then leaves their coroutines unclosed.
+@pytest.mark.filterwarnings("ignore:coroutine '_GraphIterator._run_tracked_task' was never awaited")
 @pytest.mark.parametrize("row", list(list_rows()), ids=str)
 def test_every_trial_is_right_or_stops_for_a_known_reason(row):
     others = not_right(try_row(row))
+    gc.collect()  # while that warning is ignored
     assert "no fault" not in others
     for trial, (verdict, evidence) in others.items():
         is_known = row in MAY_STOP and MAY_STOP[row] in evidence
