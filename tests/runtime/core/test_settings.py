@@ -24,7 +24,8 @@ def about(settings: Settings) -> PeerMetadata:
 
 
 def test_every_field_is_a_float_or_a_whole_number_or_a_known_flag() -> None:
-    assert {*FLOATS, *INTS, "autopilot", "record_inputs"} == {one.name for one in dataclasses.fields(Settings)}
+    flags = ("autopilot", "record_inputs", "may_lag")
+    assert {*FLOATS, *INTS, *flags} == {one.name for one in dataclasses.fields(Settings)}
 
 
 @pytest.mark.parametrize("name", FLOATS)
