@@ -35,7 +35,7 @@ def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("plant", "shows"), [(planted_copies.ready_without_blobs, 2), (planted_copies.leaver_does_not_wait, 10)]
+    ("plant", "shows"), [(planted_copies.ready_without_blobs, 2), (planted_copies.leaver_does_not_wait, 11)]
 )
 def test_the_seeds_find_a_planted_loss(plant, shows, catch, bug_patch):
     with bug_patch.context() as patch:

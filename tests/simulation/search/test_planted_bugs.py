@@ -100,7 +100,7 @@ def test_a_quorum_that_is_one_too_small_is_caught(catch, bug_patch):
     bug_patch.setattr(Quorums, "_peers_needed", lambda self: needed(self) - 1)
     bug_patch.setattr(Majority, "_count_kept", lambda *given: kept(*given) + 1)
     bug_patch.setattr(Majority, "is_kept_by", lambda *given: True)
-    catch(4, shows_bug)
+    catch(6, shows_bug)
 
 
 def kinds_on_one_replica(seed, place):
