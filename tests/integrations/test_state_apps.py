@@ -242,7 +242,9 @@ def test_clients_are_left_alone_and_secrets_are_not_stored(kit, monkeypatch, cap
     steps = require("actonce.features.steps.service").Steps
     for name in ("write_note", "finish"):
         original = getattr(steps, name)
-        monkeypatch.setattr(steps, name, lambda *args, call=original: (written.append(args[2:]), call(*args))[1])
+        monkeypatch.setattr(
+            steps, name, lambda *args, call=original, **how: (written.append(args[2:]), call(*args, **how))[1]
+        )
 
     class ShopClient:
         token = None
