@@ -131,7 +131,8 @@ class Subject:
             return trial.breakdowns
         if self.setup.deployed_guard:
             return [*repeated_actions(trial.evidence), *compare_replicas(trial.evidence)]
-        found = judge_history(self.program, self.setup, trial.evidence) + broken_promises(self.program, trial.evidence)
+        given = (self.program, self.setup, trial.evidence)
+        found = judge_history(*given) + broken_promises(*given)
         verdict = self.chore_verdict(trial)
         return [*found, verdict] if verdict and verdict.kind in items.WRONG else found
 
