@@ -160,7 +160,8 @@ async def run_again(seed: int, plan: Plan | None) -> list[str]:
             if first is not None and first[0] != event.pid:
                 found.append(f"{label} was finished again at {event.at}: first at {first[1]}")
             finished.setdefault(label, (event.pid, event.at))
-    assert len({task for task, _ in finished}) >= 30
+    assert finished
+    assert {task for task, _ in finished} >= set(course.cluster.acknowledged)
     return found
 
 
