@@ -17,7 +17,7 @@ COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
 UNTRACKED = "untracked"
 """The kind of note that holds a write to an `UntrackedValue`."""
 CALLERS = "callers"
-"""That of a `@task` which has written to the state. LangGraph drops such writes when it skips the calling node."""
+"""That of a `@task` which has written to the state. LangGraph drops such writes when it skips a caller."""
 RETURN = "__return__"
 
 
@@ -51,9 +51,11 @@ def _restore_unstored(run: Run, namespace: str, loaded: CheckpointTuple) -> None
     run.skip(skipped)
     writes = loaded.pending_writes
     finished = {task for task, channel, _ in writes if channel not in WRITES_IDX_MAP}
-    nodes = finished - {task for task, channel, _ in writes if channel == RETURN}
-    heirs = {task: node for task, callers in run.notes.recovered(CALLERS) for node in nodes.intersection(callers)}
-    writes += [(heirs[task], key, value) for task, key, value in writes if task in heirs and not key.startswith("__")]
+    # Each finished caller inherits the writes. LangGraph applies only those of the outermost, since it skips the rest.
+    heirs = {task: finished.intersection(callers) for task, callers in run.notes.recovered(CALLERS)}
+    writes += [
+        (heir, key, value) for task, key, value in writes if not key.startswith("__") for heir in heirs.get(task, ())
+    ]
     values = {
         (task if task in finished else COMMAND_TASK, key): value
         for graph, task, key, value in run.notes.recovered(UNTRACKED)
