@@ -64,12 +64,22 @@ class TaskWatcher(BaseCallbackHandler):
             run.task_names[task] = name
             self._tasks[run_id] = (outer, task)
             enclosing = (*enclosing_work(), *tasks_in(outer))
+            superstep = (outer, metadata.get("langgraph_step"))
             if metadata.get("langgraph_path", [None])[-1] is True:  # a @task
-                run.mutations.begin(task, enclosing, caller=outer.rpartition(":")[2])
+                caller = outer.rpartition(":")[2]
+                run.mutations.begin(task, enclosing, caller=caller)
+                run.write_order.begin(task, superstep, caller=caller)
             else:
                 run.mutations.begin(task, enclosing, graph=outer)
+                run.write_order.begin(task, superstep)
 
     def on_chain_end(self, outputs: Any, *, run_id: UUID, **options: Any) -> None:
+        """LangGraph stores the task's writes next."""
+        if run_id in self._tasks:
+            self._run.write_order.expect(self._tasks[run_id][1])
+        self._end(outputs, run_id)
+
+    def _end(self, outputs: Any, run_id: UUID) -> None:
         """An untracked value that cannot be serialized is a resource, which its owner opens again after a resume."""
         if run_id in self._tasks:
             graph, task = self._tasks.pop(run_id)
@@ -86,7 +96,7 @@ class TaskWatcher(BaseCallbackHandler):
 
     def on_chain_error(self, error: BaseException, *, run_id: UUID, **options: Any) -> None:
         """Also for an interrupt."""
-        self.on_chain_end(None, run_id=run_id)
+        self._end(None, run_id)
 
     def on_tool_error(self, error: BaseException, *, tool_call_id: str | None = None, **options: Any) -> None:
         """A middleware may call the tool again."""

@@ -143,6 +143,7 @@ class Checkpointer(BaseCheckpointSaver[int]):
     ) -> RunnableConfig:
         """Store a checkpoint. In a durable run, it returns once the writes that led to it are replicated."""
         record = self._describe(config, checkpoint, metadata, new_versions)
+        _await_writes(record, metadata)
         _add_checkpoint(record, checkpoint, metadata)
         _replicate_blocking()
         return _config_of(record, record.id)
@@ -154,6 +155,8 @@ class Checkpointer(BaseCheckpointSaver[int]):
         if current_run() is None and (run := config["configurable"].get(RUN_KEY)):
             run.call_inside(self.put_writes, config, writes, task_id, task_path)
             return
+        if run := current_run():
+            run.write_order.await_calls(task_id)
         self._add_writes(config, writes, task_id, task_path)
         _replicate_blocking()
 
@@ -196,6 +199,8 @@ class Checkpointer(BaseCheckpointSaver[int]):
         run = current_run()
         channels = {channel for channel, _ in writes}
         with session.lock:
+            if run is not None:
+                run.write_order.arrive(task)  # whoever has waited for it needs the lock too
             record = Writes(
                 thread=self._thread_of(session, config).id,
                 namespace=options.get("checkpoint_ns", ""),
@@ -380,6 +385,13 @@ def _add(session: Session, records: Sequence[ThreadRecord]) -> None:
                 run.add(record)
         if run is None:
             session.save()
+
+
+def _await_writes(checkpoint: Checkpoint, metadata: CheckpointMetadata) -> None:
+    """Block for the writes that led to it. A subgraph with `durability="exit"` stores neither those nor the parent."""
+    run = current_run()
+    if run and metadata.get("source") == "loop" and run.thread.has(checkpoint.namespace, checkpoint.parent or ""):
+        run.write_order.await_superstep((checkpoint.namespace, metadata.get("step")))
 
 
 def _add_checkpoint(checkpoint: Checkpoint, data: CheckpointData, metadata: CheckpointMetadata) -> None:

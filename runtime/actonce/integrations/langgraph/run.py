@@ -32,6 +32,7 @@ from actonce.integrations.langgraph.records import (
 )
 from actonce.integrations.langgraph.session import Session
 from actonce.integrations.langgraph.values import digest
+from actonce.integrations.langgraph.write_order import WriteOrder
 from actonce.integrations.past_calls import CallLog
 
 _Result = TypeVar("_Result")
@@ -175,6 +176,7 @@ class Run:
         self.journal.is_advancing = True
         self.notes = Notes(self.journal, session.values, serde)
         self.mutations = Mutations(context, self.journal, self.notes)
+        self.write_order = WriteOrder()
         session.journals[self.thread.id] = self.journal
 
     # Recovery
