@@ -426,6 +426,9 @@ class Compactor:
 
     def _has_many_finished(self) -> bool:
         """Sleepers count as finished until they have a row."""
+        archivable_max = len(self._ledger.tasks.resident) + len(self._sleepers)
+        if archivable_max < self._settings.compact_after_entries:  # every tick asks, and a small document stops here
+            return False
         resident, unfinished, sleeping = self._task_counts()
         archivable = resident - unfinished + max(0, sleeping - len(self._ledger.residency.rows))
         return archivable >= max(self.pass_min, unfinished - sleeping)

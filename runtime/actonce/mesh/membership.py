@@ -223,14 +223,14 @@ class Membership:
     @property
     def suspects_a_peer(self) -> bool:
         """Whether we are about to exclude a member, if our own disk proves to be quick."""
-        return any(self._shuns(peer) for peer in self._ailing_peers())
+        return any(self.shuns(peer) for peer in self._ailing_peers())
 
     def _ailing_peers(self) -> list[Peer]:
         """The members, lingering or not, that report any condition."""
         ailing = [peer for peer in self.peers.values() if peer.condition]
         return [peer for peer in ailing if peer.member in self.view.members | self.view.lingering]
 
-    def _shuns(self, peer: Peer) -> bool:
+    def shuns(self, peer: Peer) -> bool:
         """Whether the peer is unfit, and we are not.
 
         A replica of an earlier release would keep it in its view, where it would own tasks that it may not run.
@@ -243,13 +243,13 @@ class Membership:
         """Whether an unfit peer is refused admission. One that does not need us may be acting, so it comes in."""
         if not peer.condition or peer.needs_us_since == math.inf:
             return False
-        return self._shuns(peer) or suspicion.is_left_out(peer, self.member_peers())
+        return self.shuns(peer) or suspicion.is_left_out(peer, self.member_peers())
 
     def _unfit(self) -> set[Member]:
         """Members to accuse for the condition that they report."""
         unfit = set()
         for peer in self._ailing_peers():
-            if not self._shuns(peer) or self._silence(peer.member) >= self.settings.suspicion_s:
+            if not self.shuns(peer) or self._silence(peer.member) >= self.settings.suspicion_s:
                 peer.unfit_since = math.inf
                 continue
             peer.unfit_since = min(peer.unfit_since, self._active) if self.has_quick_disk else math.inf
@@ -464,6 +464,8 @@ class Membership:
 
     def _late(self, now: float) -> set[Member]:
         """Members to accuse."""
+        if suspicion.all_answer_in_time(self.settings, self.peers.values(), now):  # as in nearly every tick
+            return set()
         late = set()
         for member in (self.view.members | self.view.lingering) - {self.me}:
             peer = self.peers.get(member.name)

@@ -76,6 +76,12 @@ def look_at_answers(settings: Settings, peer: Peer, now: float, active: float) -
         peer.late_since = min(peer.late_since, active)
 
 
+def all_answer_in_time(settings: Settings, peers: Iterable[Peer], now: float) -> bool:
+    """Whether no peer's answers are late or were so at the last look, so that `look_at_answers` would note nothing."""
+    late_after_s = LATE_SHARE * settings.contact_window_s
+    return not [peer for peer in peers if now - peer.echoed >= late_after_s or peer.late_since != math.inf]
+
+
 def is_late(settings: Settings, peer: Peer, active: float) -> bool:
     """Whether it has been late for as long as silence takes to evict. A shorter delay must not move tasks."""
     given_up_s = settings.suspicion_s + settings.grace_s

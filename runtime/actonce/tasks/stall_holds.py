@@ -92,6 +92,8 @@ class StallHolds:
         last = self._membership.peers.get(claim.claimant[0])
         if spec is None or spec.executor == "process" or last is None or last.member != Member(*claim.claimant):
             return None
+        if self._is_being_excluded(last):
+            return f"{last.member.name} is stuck with it, and is about to be excluded. No action is needed."
         if not self._may_be_frozen(last):
             return None
         longest_s = self._stalls.longest_s(task)
@@ -132,6 +134,15 @@ class StallHolds:
         members = self._membership.in_play() | {first.member, last.member}
         able = self._membership.able(spec.kind)
         return owner(placement_key(task, state), members, able, spec.placement) == first.member
+
+    def _is_being_excluded(self, peer: Peer) -> bool:
+        """Whether we go on without this peer because its handler loop is stuck, but it is still in play.
+
+        It gives up its guarded tasks as soon as it hears of its exclusion. Both rules judge only peers that are out of
+        play, so a takeover in the moment between would pass them by.
+        """
+        membership = self._membership
+        return Condition.LOOP_STUCK in peer.condition and membership.shuns(peer) and peer.member in membership.in_play()
 
     def _may_be_frozen(self, peer: Peer) -> bool:
         membership = self._membership
