@@ -209,7 +209,10 @@ class Trials:
         """The run is about to start, or goes on after a wait."""
         if run.task == self._released:
             self._released = ""
-        if run.task == self._lead:
+        # A guarded lead starts only after the vote. If another process has died meanwhile, it is no lead for that
+        # death, and must not keep the new leads from their trials.
+        is_turn_since_last_death = self._turns > 0
+        if run.task == self._lead and is_turn_since_last_death:
             self._running_leads.add(run)
         if deaths := self._ledger.task(run.task).deaths:
             self._by_deaths.setdefault(deaths, {})[run] = None
