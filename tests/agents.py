@@ -1,11 +1,14 @@
 """The factory of the tests' agents. tests/README.md describes its use."""
 
+from functools import wraps
+from unittest.mock import patch
+
 from actonce import Agent
 
 README_MODES = {"guard": "majority", "replay": "exact", "on_doubt": "pause"}
 OLDER_MODES = {"guard": "available", "replay": "lenient", "on_doubt": None}
 
-# The plugin `modes.py` sets these two for each test.
+# `plugins/modes.py` sets these two for each test.
 current_modes = dict(README_MODES)
 drawn_properties = {}
 
@@ -14,6 +17,20 @@ def new_agent(name, *, guard=None, **options):
     """Return an agent that is guarded, exact and pausing, unless the arguments or the running test name other modes."""
     options["guard"] = guard or current_modes["guard"]
     return Agent(name, **(current_modes | options))
+
+
+def in_modes(**modes):
+    """Decorate an async scenario whose subject is an older mode, so that each test which runs it gets that mode."""
+
+    def decorate(scenario):
+        @wraps(scenario)
+        async def run_in_modes(*arguments, **options):
+            with patch.dict(current_modes, modes):
+                return await scenario(*arguments, **options)
+
+        return run_in_modes
+
+    return decorate
 
 
 def with_drawn_properties(sink):

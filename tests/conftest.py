@@ -1,11 +1,12 @@
 """Settings for all tests.
 
 - Tests marked `slow` run only when `-m` selects them or their file is named on the command line.
-- Tests marked `soak` run only when `-m` names that mark.
-- `-m sample` selects a part of the quick tests: see `sample.py`.
-- `--seeds` selects the seeded tests of every tier, and no others: see `seeds.py`.
-- `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `planting.py`.
-- A `Harness` starts at a fixed time: see `harness_start.py`.
+- Tests marked `soak` run only when `-m` names that mark, or with `-m "not gate"`.
+- `-m gate` selects what `.ci/run` runs, and `-m "not gate"` the rest: see `plugins/gate.py`.
+- `-m sample` selects a part of the quick tests: see `plugins/sample.py`.
+- `--seeds` selects the seeded tests of every tier, and no others: see `plugins/seeds.py`.
+- `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `plugins/planting.py`.
+- A `Harness` starts at a fixed time: see `plugins/harness_start.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -21,17 +22,17 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import (
+from tests.plugins import (
     app_digest,
     click_help,
     costs,
     forks,
+    gate,
     harness_start,
     modes,
     planting,
     sample,
     seeds,
-    thinning,
     time_budget,
 )
 
@@ -54,12 +55,12 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(click_help)
     pluginmanager.register(costs)
     pluginmanager.register(forks)
+    pluginmanager.register(gate)
     pluginmanager.register(harness_start)
     pluginmanager.register(modes)
     pluginmanager.register(planting)
     pluginmanager.register(sample)
     pluginmanager.register(seeds)
-    pluginmanager.register(thinning)
     pluginmanager.register(time_budget)
 
 
@@ -107,7 +108,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         elif config.option.seeds:
             is_wanted = seeds.takes_seeds(item)
         elif item.get_closest_marker("soak") is not None:
-            is_wanted = "soak" in marks
+            is_wanted = "soak" in marks or "not gate" in marks
         elif item.get_closest_marker("slow") is not None:
             is_wanted = bool(marks) or item.path.resolve() in named
         else:

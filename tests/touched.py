@@ -3,11 +3,12 @@
 A file is chosen if it has changed itself. The cheapest of the related files follow, as far as `BUDGET_S` goes.
 """
 
-import json
 import re
 import subprocess
 import sys
 from pathlib import Path, PurePosixPath
+
+from tests.plugins.costs import read_durations
 
 ROOT = Path(__file__).resolve().parents[1]
 BUDGET_S = 120
@@ -54,12 +55,12 @@ def read_if_there(file):
 
 
 def main():
-    durations = json.loads((ROOT / "tests/durations.json").read_text())
+    durations = {file: sum(cases.values()) for file, cases in read_durations(ROOT).items()}
     chosen, left = choose(changed_files(sys.argv[1]), durations, read_if_there)
     for file in chosen:
         print(file)
     for file in left:
-        print(f"left to .ci/run: {file} ({durations[file]:.0f} CPU s)", file=sys.stderr)
+        print(f"left out: {file} ({durations[file]:.0f} CPU s)", file=sys.stderr)
 
 
 if __name__ == "__main__":

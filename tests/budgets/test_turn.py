@@ -30,6 +30,7 @@ def test_a_turn_stays_within_its_budgets():
     check_turn()
 
 
+@pytest.mark.promise("No feature slows every turn")
 @pytest.mark.slow
 def test_a_guarded_turn_stays_within_its_budgets():
     found = simulate(lambda: count(turns=TURNS, in_flight=IN_FLIGHT, replicas=3, rate=RATE, guarded=True))

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Protocol
 
 import pytest
-from tests import forks
+from tests.plugins import forks
 
 from actonce.core.handler_source import HandlerSource
 from actonce.core.values.restoring import conforms

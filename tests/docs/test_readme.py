@@ -80,6 +80,7 @@ def test_the_agent_passes_its_exploration(tmp_path):
     assert "trials passed" in output
 
 
+@pytest.mark.promise("The README works as written")
 @pytest.mark.slow
 def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
     localized = partial(on_ports, defaultdict(free_port))

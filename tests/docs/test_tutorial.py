@@ -115,6 +115,7 @@ def model(monkeypatch: pytest.MonkeyPatch) -> Iterator[ModelServer]:
         yield server
 
 
+@pytest.mark.promise("The tutorial works as written")
 async def test_the_tutorial_works_as_written(model: ModelServer, terminals: Terminals) -> None:
     shown = ""
     outputs = {}

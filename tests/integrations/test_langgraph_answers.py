@@ -376,7 +376,6 @@ class Decision(BaseModel):
     ("answer", "paid"),
     [({"euros": 7}, [7]), (Decision(euros=7), [7]), (Command(resume={"euros": 7}), [7]), (False, []), ("no", [])],
 )
-@pytest.mark.each_value_once
 def test_a_typed_interrupt_gets_its_value_or_ends_the_run(shop, place, answer, paid):
     def refund(state=None):
         shop.pay(interrupt("How much?", response_schema=Decision).euros)

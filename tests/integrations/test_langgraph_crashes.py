@@ -196,7 +196,6 @@ WAYS = [
 
 @pytest.mark.parametrize("build", [nested_graph, functional_graph])
 @pytest.mark.parametrize("way", others_soak(WAYS, but=[stream, astream, slow_reader, events_v2, events_v3]))
-@pytest.mark.each_value_once
 def test_a_crash_changes_neither_the_result_nor_the_stream(way, build):
     is_async = inspect.iscoroutinefunction(way)
     expected = asyncio.run(way(build(is_async))) if is_async else way(build(is_async))

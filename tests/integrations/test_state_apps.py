@@ -130,7 +130,6 @@ def test_a_change_that_may_count_twice_stops_the_task(kit):
 
 
 @pytest.mark.parametrize("calls", ["late a, flaky", "late aaa, flaky", "add a, flaky"])
-@pytest.mark.each_value_once
 def test_a_retry_repeats_no_change_of_a_failed_tool(kit, calls):
     async def flaky(run) -> str:
         await late(run, "bb")

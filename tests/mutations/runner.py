@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.mutations.source import Mutation, apply, watch
-from tests.planting import plants_a_bug
+from tests.plugins.planting import plants_a_bug
 
 HANG_FACTOR = 4
 HANG_EXTRA_S = 3.0

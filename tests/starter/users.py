@@ -5,7 +5,7 @@ import time
 from unittest.mock import patch
 
 import httpx
-from tests.harness_start import START
+from tests.plugins.harness_start import START
 
 from actonce import Replica
 

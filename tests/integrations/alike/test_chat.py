@@ -144,14 +144,12 @@ def differences(framework, *, tool_details=False, approves=True, kill_after_s=No
 @each_framework
 @pytest.mark.parametrize("tool_details", [False, True])
 @pytest.mark.parametrize("approves", [True, False])
-@pytest.mark.each_value_once
 def test_text_calls_results_failures_and_the_card_look_alike(framework, tool_details, approves):
     assert differences(framework, tool_details=tool_details, approves=approves) == []
 
 
 @each_framework
 @pytest.mark.parametrize("kill_after_s", [0.5, 1.5, 5], ids=["first tool", "second tool", "question"])
-@pytest.mark.each_value_once
 def test_a_chat_looks_the_same_after_a_takeover(framework, kill_after_s):
     assert differences(framework, tool_details=True, kill_after_s=kill_after_s) == []
 

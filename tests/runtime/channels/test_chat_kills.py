@@ -130,6 +130,7 @@ class Story:
         assert server.texts(chat) == ["", *["First?"] * copies, "Second?"]
 
 
+@pytest.mark.promise("A chat is answered once through kills")
 def test_a_photo_is_answered_once_and_only_the_right_clicks_count(server, tmp_path):
     (tmp_path / "bot.py").write_text(AGENT.format(name=server.name, title=server.name.title(), options=server.options))
     server.click_limit_s = 3.0

@@ -13,7 +13,7 @@ from actonce.cli.main import commands
 
 from .test_processes import AGENT
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.system_python]
 
 
 @pytest.fixture

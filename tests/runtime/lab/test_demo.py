@@ -197,6 +197,7 @@ def descendants(pid: int) -> set[int]:
 
 
 @pytest.mark.slow
+@pytest.mark.system_python
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the process table, and relies on prctl(2)")
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT])
 def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> None:

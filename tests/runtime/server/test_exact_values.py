@@ -43,7 +43,6 @@ async def asks_for_a_message(replica, task):
 @pytest.mark.parametrize("suffix", ["", WORKER])
 @pytest.mark.parametrize("size", [0, 20_000])
 @pytest.mark.parametrize("sender", ["replica", "client"])
-@pytest.mark.each_value_once
 async def test_a_value_arrives_unchanged_on_every_path(replica, sender, size, suffix):
     parcel = make_parcel(size)
     async with Client(replica.address, secret=SECRET) as client:

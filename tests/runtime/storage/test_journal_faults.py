@@ -24,7 +24,7 @@ from actonce.storage.sqlite.high_water_mark import read_mark
 from actonce.storage.sqlite.journal import open_journal
 from actonce_crdt import Document
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.system_python]
 
 SYNCS_AT_START = 17
 """Up to so many syncs come before the first commit."""

@@ -74,6 +74,7 @@ async def idle(ctx, _):
     pass
 
 
+@pytest.mark.promise("`explore` tries every fault")
 @pytest.mark.slow
 def test_a_guarded_order_passes_every_trial(capsys):
     found = Shop().explore()

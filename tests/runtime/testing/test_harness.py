@@ -15,8 +15,8 @@ from unittest import mock
 import anyio
 import httpx
 import pytest
-from tests import harness_start
 from tests.agents import OLDER_MODES, new_agent
+from tests.plugins import harness_start
 
 from actonce import (
     CallableSink,

@@ -115,6 +115,7 @@ def keys_in(folder: Path) -> list[str]:
     return [json.loads(line)["key"] for path in files for line in path.read_text().splitlines() if line]
 
 
+@pytest.mark.promise("A replica crashes during a task")
 @pytest.mark.parametrize("pairs", CASES, ids=lambda pairs: "+".join(f"{sink}:{rule}" for sink, rule in pairs))
 def test_what_happens_to_real_processes_is_what_is_documented(tmp_path: Path, pairs: list[tuple[str, OnDoubt]]) -> None:
     pairs = [(sink, rule) for sink, rule in pairs if CAN_SIGN or sink != "nostr"]

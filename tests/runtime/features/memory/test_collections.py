@@ -91,7 +91,6 @@ def test_items_follow_those_of_a_writer_whose_clock_is_far_ahead() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("by", ["handler", "operator"])
 @pytest.mark.parametrize("shape", FILL)
-@pytest.mark.each_value_once
 def test_every_type_is_deleted_and_its_name_takes_another(shape: str, by: str) -> None:
     async def scenario() -> None:
         lab = MemoryLab("ab")

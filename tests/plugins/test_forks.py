@@ -11,8 +11,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests import forks
-from tests.costs import cpu_seconds
+from tests.plugins import forks
+from tests.plugins.costs import cpu_seconds
 from tests.processes import STRICT, WAIT_S, replica_of
 from tests.release.program import CURRENT, ROOT
 
@@ -155,7 +155,7 @@ def state_of(pid):
 def test_nothing_outlives_a_killed_test_process(tmp_path):
     program = (
         "import signal, subprocess, sys, time, pytest\n"
-        "from tests import forks\n"
+        "from tests.plugins import forks\n"
         "forks.patch_popen(pytest.MonkeyPatch())\n"
         "forks.FORKS.is_on = True\n"
         "feed = [sys.executable, '-m', 'actonce', 'feed', '--port=0', '--quiet']\n"

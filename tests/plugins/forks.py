@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from tests.fork_server import MESSAGE_BYTES
+from tests.plugins.fork_server import MESSAGE_BYTES
 from tests.release.program import CURRENT, ROOT
 
 HASH_SEEDS = 4
@@ -120,7 +120,7 @@ class Server:
         self._kind = kind
         self._modules = set()
         self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        script = ROOT / "tests" / "fork_server.py"
+        script = Path(__file__).with_name("fork_server.py")
         with theirs:
             self.process = subprocess.Popen(
                 [sys.executable, *kind.options, script, str(theirs.fileno()), *kind.libraries],

@@ -1,4 +1,4 @@
-"""Marks every eighth quick test of each file `sample`. The README's command runs those, and `.ci/run` all."""
+"""Marks every eighth of the gate's quick tests in each file as `sample`. The README's command runs those."""
 
 from collections import defaultdict
 
@@ -16,7 +16,7 @@ def pytest_collection_modifyitems(items):
     """Runs before `-m` selects. The tests are sorted, so that every run marks the same ones, whatever their order."""
     files = defaultdict(list)
     for item in sorted(items, key=lambda item: item.nodeid):
-        if not item.get_closest_marker("slow") and not item.get_closest_marker("soak"):
+        if item.get_closest_marker("gate") and not item.get_closest_marker("slow"):
             files[item.path].append(item)
     for tests in files.values():
         for item in tests[::STEP]:

@@ -1,15 +1,14 @@
-"""`--seeds`, `--budget` and `each_value_once`, on a small suite in a process of its own."""
+"""`--seeds` and `--budget`, on a small suite in a process of its own."""
 
-import re
 import shlex
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from tests.seeds import batches, parse
+from tests.plugins.seeds import batches, parse
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 SUITE = """
 import pytest
 
@@ -25,14 +24,6 @@ def test_bug(catch):
     catch(1, lambda seed: seed == 9)
 
 def test_plain(): ...
-"""
-COMBINATIONS = """
-import pytest
-
-@pytest.mark.each_value_once
-@pytest.mark.parametrize("number", [1, 2])
-@pytest.mark.parametrize("letter", "abcd")
-def test_both(letter, number): ...
 """
 
 
@@ -82,13 +73,6 @@ def test_a_spent_budget_begins_no_further_case_and_the_seeds_choose_the_first(pr
     output = printed("--seeds", "100-199", "--budget", "0", "-m", "seeds", "-rp")
     assert "\n1 passed" in output
     assert "test_one[100]" not in output
-
-
-@pytest.mark.slow
-def test_the_gate_tries_each_value_and_the_release_checks_the_other_combinations(printed, tmp_path):
-    (tmp_path / "test_a.py").write_text(COMBINATIONS)
-    gate, release = (re.findall(r"\[(.-.)\]", printed("--collect-only", "-m", marks)) for marks in ("", "soak"))
-    assert (gate, release) == (["a-1", "b-2", "c-1", "d-2"], ["a-2", "b-1", "c-2", "d-1"])
 
 
 @pytest.mark.slow

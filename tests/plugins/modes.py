@@ -2,7 +2,6 @@
 
 import math
 import random
-from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -16,7 +15,6 @@ SINK_PROPERTIES = (
     {"can_lookup": False, "dedupe_window_s": math.inf},
 )
 """Each lets a replica settle a doubt without an operator."""
-OLDER_FILES = frozenset(Path(__file__).with_name("older_modes.txt").read_text().splitlines())
 
 
 def pytest_configure(config):
@@ -30,11 +28,9 @@ def draw(seed, subject, choices):
 
 
 def keeps_older_modes(item):
-    """Whether a case is a seed that `but` lists, or a slow, soak or seeded case of a file in `older_modes.txt`."""
-    if mark := item.get_closest_marker("draws_modes"):
-        return item.callspec.params["seed"] in mark.kwargs.get("but", ())
-    is_long = any(mark.name in ("slow", "soak", "seeds") for mark in item.iter_markers())
-    return is_long and item.nodeid.partition("::")[0] in OLDER_FILES
+    """Whether a case is a seed that the argument `but` of `draws_modes` lists."""
+    mark = item.get_closest_marker("draws_modes")
+    return mark is not None and item.callspec.params["seed"] in mark.kwargs.get("but", ())
 
 
 def modes_of(item):
