@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
+from tests.agents import in_modes
 from tests.simulation.archive.archiving import EXPIRING, Archiving, keys
 
 from actonce import KeyReused
@@ -162,6 +163,7 @@ async def both_sides_keep_acting_while_they_copy():
     await mesh.settle()
 
 
+@in_modes(guard="available")
 async def a_crash_loses_nothing_that_left_the_document():
     mesh = Archiving()
     await mesh.meet()

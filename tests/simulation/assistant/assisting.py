@@ -5,7 +5,7 @@ from dataclasses import replace
 from itertools import count
 
 import anyio
-from tests.agents import new_agent
+from tests.agents import in_modes, new_agent
 from tests.simulation.conversations.conversing import HOUR_S, Chat, _ranking
 
 from actonce import Concurrency, Effect
@@ -128,6 +128,7 @@ async def takeover_after_the_taking():
     assert [chat.result(number, "b") for number in range(3)] == [[0, 1], [0, 1], [2]]
 
 
+@in_modes(guard="available")
 async def taking_that_only_a_dead_replica_recorded():
     """It returns with the step and the message while its successor, which took nothing, still runs the turn."""
     chat = Assistant()
@@ -247,6 +248,7 @@ async def stop_crosses_the_claim_of_the_next_turn():
     assert [chat.ending(0), chat.ending(1)] == ["done", "interrupted"]
 
 
+@in_modes(on_doubt=None)  # a pausing agent waits for the payment's outcome, and has no doubt
 async def stop_during_a_payment():
     chat = Assistant()
     await chat.form()
@@ -302,12 +304,14 @@ async def _fails_unheard(chat, *, fails_again):
     await chat.settle()
 
 
+@in_modes(guard="available")
 async def two_replicas_record_one_failure():
     chat = Assistant()
     await _fails_unheard(chat, fails_again=True)
     assert chat.apologies() == [["error", 0]]
 
 
+@in_modes(guard="available")
 async def dead_replica_returns_with_the_failure_of_a_turn_that_succeeded():
     chat = Assistant()
     await _fails_unheard(chat, fails_again=False)

@@ -91,7 +91,6 @@ async def six_messages(names, **offsets_s):
 
 @WRONG
 @pytest.mark.parametrize("names", ["ab", "abc"])
-@pytest.mark.each_value_once
 def test_turns_are_shown_in_the_order_in_which_they_ran(names, offset_s):
     async def scenario():
         user = await six_messages(names, b=offset_s, **({"c": -offset_s} if "c" in names else {}))
@@ -193,7 +192,6 @@ async def reminder_and_sleep(wrong, offset_s):
 
 @WRONG
 @pytest.mark.parametrize("wrong", "abc")
-@pytest.mark.each_value_once
 def test_one_wrong_clock_of_three_moves_no_reminder_and_no_sleep(wrong, offset_s):
     run(lambda: reminder_and_sleep(wrong, offset_s))
 

@@ -282,9 +282,11 @@ async def delete_100_chats(overwrite_s=1.0):
         overwrites.append(loop.call_later(overwrite_s, lambda: overwrite(done, **options)))
 
     async def delete():
-        for number in range(100):
-            await ada.ask(f"DELETE /chat/reply/{number}")
-            await asyncio.sleep(0.2)
+        """Begin five deletions a second, however long the guard takes to confirm each."""
+        async with asyncio.TaskGroup() as requests:
+            for number in range(100):
+                requests.create_task(ada.ask(f"DELETE /chat/reply/{number}"))
+                await asyncio.sleep(0.2)
 
     journal.overwrite = overwrite_slowly
     deleting = asyncio.create_task(delete())

@@ -161,7 +161,6 @@ def approve_by(protocol, turn):
 @GUARDED
 @pytest.mark.parametrize("after_s", [0, NOTICED_S], ids=["at once", "later"])
 @pytest.mark.parametrize("protocol", ["signal", "OpenAI", "AI SDK", "AG-UI"])
-@pytest.mark.each_value_once
 def test_an_approval_gets_503_and_its_repeat_elsewhere_buys_once(protocol, after_s, guarded):
     if protocol == "AG-UI":
         pytest.importorskip("ag_ui")
@@ -186,7 +185,6 @@ def test_an_approval_gets_503_and_its_repeat_elsewhere_buys_once(protocol, after
 @pytest.mark.parametrize("after_s", [0, NOTICED_S], ids=["at once", "later"])
 @pytest.mark.parametrize("is_owner", [True, False], ids=["owner", "other"])
 @pytest.mark.parametrize("line", [f"POST /ai-sdk/reply/{ADA}/stop", "POST /cancel/{task}"])
-@pytest.mark.each_value_once
 def test_a_stop_gets_503_and_never_hides_the_order_of_the_majority(line, is_owner, after_s, guarded):
     async def scenario(shop):
         turn = await shop.say("slow")
@@ -204,7 +202,6 @@ def test_a_stop_gets_503_and_never_hides_the_order_of_the_majority(line, is_owne
 @GUARDED
 @pytest.mark.parametrize("after_s", [0, NOTICED_S], ids=["at once", "later"])
 @pytest.mark.parametrize("line", [f"DELETE /conversations/reply/{ADA}", f"POST /erasures/reply/{ADA}"])
-@pytest.mark.each_value_once
 def test_a_deletion_gets_503_and_does_no_harm_after_the_heal(line, after_s, guarded):
     async def scenario(shop):
         turn = await shop.say("ask")
@@ -256,7 +253,6 @@ def test_a_stop_that_the_majority_confirms_holds_although_the_owner_is_cut_off()
 @GUARDED
 @pytest.mark.parametrize("after_s", [0, NOTICED_S], ids=["at once", "later"])
 @pytest.mark.parametrize("holder", ["user", "conversation"])
-@pytest.mark.each_value_once
 def test_a_revocation_gets_503_and_still_counts_on_that_replica(holder, after_s, guarded):
     async def scenario(shop):
         token = (await shop.http("a", f"POST /{holder}-tokens", {"kind": "reply", holder: ADA})).json["token"]
@@ -370,7 +366,6 @@ END_MARKS = ("[DONE]", "RUN_FINISHED", "id: end", "Bought.")
 @GUARDED
 @pytest.mark.parametrize("is_owner", [True, False], ids=["owner", "other"])
 @pytest.mark.parametrize("name", ANSWERS)
-@pytest.mark.each_value_once
 def test_a_stream_breaks_off_without_its_end_and_cancels_nothing(name, is_owner, guarded):
     if name == "AG-UI":
         pytest.importorskip("ag_ui")

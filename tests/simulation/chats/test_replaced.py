@@ -65,7 +65,6 @@ async def orders_after_trying_again(client, history, upgrade=None, pause_s=0):
 @pytest.mark.parametrize("pause_s", [0, 30], ids=["resident", "archived"])
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize(("client", "history"), ALL)
-@pytest.mark.each_value_once
 def test_a_message_that_was_tried_again_is_no_dead_letter(client, history, release, pause_s, monkeypatch):
     assert run(orders_after_trying_again, client, history, store_as(release, monkeypatch), pause_s) == (["lamp"], 0)
 
@@ -339,7 +338,6 @@ async def orders_after_a_race(client, history, operator_at, lead_s, think_s):
 
 @pytest.mark.parametrize(("client", "history"), [(AiSdk, "client"), (OpenAi, "agent"), (Plain, "agent")])
 @pytest.mark.parametrize(("lead_s", "think_s"), [(-0.5, 0), (0, 0), (0, 2), (1, 2)])
-@pytest.mark.each_value_once
 def test_trying_again_during_a_retry_orders_once(client, history, lead_s, think_s):
     assert run(orders_after_a_race, client, history, "b", lead_s, think_s) == ["lamp"]
 

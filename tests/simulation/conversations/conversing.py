@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import count
 
 import anyio
-from tests.agents import new_agent
+from tests.agents import in_modes, new_agent
 from tests.runtime.harness import Lab, broken
 from tests.simulation.mesh import GIVEN_UP_S
 
@@ -184,6 +184,7 @@ async def repeat_of_a_turn_that_the_owner_has_not_read(make):
     await chat.expect([0, 1])
 
 
+@in_modes(guard="available")
 async def submission_to_a_replica_that_is_catching_up(make):
     chat = make()
     chat.force_skew("c", -HOUR_S)
@@ -207,6 +208,7 @@ async def takeover(make):
     assert chat.started == [(0, "a"), (1, "a"), (1, "b"), (2, "b")]
 
 
+@in_modes(guard="available")
 async def new_owner_joins_during_a_turn(make):
     chat = make()
     await chat.form("ab", ranking="cab")
@@ -218,6 +220,7 @@ async def new_owner_joins_during_a_turn(make):
     assert chat.started == [(0, "a"), (1, "c")]
 
 
+@in_modes(guard="available")
 async def dead_turn_is_retried_during_another(make):
     """The operator's clock is behind, so the retried turn has the lower position."""
     chat = make()
@@ -234,6 +237,7 @@ async def dead_turn_is_retried_during_another(make):
     assert chat.started == [(0, "a"), (1, "a"), (0, "a")]
 
 
+@in_modes(guard="available")
 async def delegate_has_not_read_the_previous_outcome(make):
     chat = make(settings=replace(LAN, slots=1))
     chat.force_skew("c", -HOUR_S)
@@ -253,6 +257,7 @@ async def delegate_has_not_read_the_previous_outcome(make):
     assert chat.started == [(0, "a"), (1, "b"), (0, "c")]
 
 
+@in_modes(guard="available")
 async def owner_dies_with_a_claim_that_nobody_read(make):
     """Its turn has the lower position, and arrives while the next owner runs another."""
     chat = make()
@@ -268,6 +273,7 @@ async def owner_dies_with_a_claim_that_nobody_read(make):
     assert chat.started == [(1, "b"), (0, "a")]
 
 
+@in_modes(guard="available")
 async def winning_outcome_arrives_after_the_next_turn(make):
     chat = make()
     chat.force_skew("b", HOUR_S)
@@ -289,6 +295,7 @@ async def winning_outcome_arrives_after_the_next_turn(make):
     assert chat.engine("a").ledger.task("chat/0").done.author == "b"
 
 
+@in_modes(guard="available")
 async def heal_leaves_two_heads(make):
     chat = make()
     await chat.form(ranking="abc")

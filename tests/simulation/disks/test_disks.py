@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import replace
 
 import pytest
+from tests.agents import in_modes
 from tests.runtime.harness import run
 from tests.simulation.disks import planted_disks
 from tests.simulation.mesh import Mesh, Plan
@@ -46,6 +47,7 @@ def found_in(seed: int) -> tuple[list[str], Counter[str]]:
 
 
 @pytest.mark.seeds(slow=range(1, 2))
+@pytest.mark.modes(guard="available")  # a guarded mesh stops for good when most of its voters lose their disks
 def test_meshes_whose_disks_are_damaged_again_and_again(seeds: range) -> None:
     sometimes: Counter[str] = Counter()
     violations: list[str] = []
@@ -141,6 +143,7 @@ def forget(mesh: Mesh, name: str, rows: int) -> None:
     disk.image = [StoredRow(seq, row, checksum(seq, row.kind, row.data)) for seq, row in kept], rows
 
 
+@in_modes(guard="available")
 async def forgot_who_joined() -> Mesh:
     """b joins a, does what it is asked, and dies; a dies too, and its disk is set back to before b joined."""
     mesh = Mesh(1, "ab", Plan(work_s=(0.01, 0.02)))
@@ -164,6 +167,7 @@ async def forgot_who_joined() -> Mesh:
     return mesh
 
 
+@in_modes(guard="available")
 async def all_start_and_one_forgot() -> Mesh:
     """b and c die, a does what it is asked and dies, its disk is lost. All start: who knows whether that was done?
 
@@ -190,6 +194,7 @@ async def all_start_and_one_forgot() -> Mesh:
     return mesh
 
 
+@in_modes(guard="available")
 async def one_slept_and_one_forgot() -> Mesh:
     """a sleeps, out of reach; b does what it is asked and dies, its disk is lost. Back comes a b that does not know."""
     mesh = Mesh(5, "ab")
@@ -213,6 +218,7 @@ async def one_slept_and_one_forgot() -> Mesh:
     return mesh
 
 
+@in_modes(guard="available")
 async def a_newcomer_at_a_cold_start() -> Mesh:
     """a and b die and start again, and in that moment c joins for the first time: nobody waits for c's promise, while c
     waits for their word."""
@@ -257,6 +263,7 @@ async def set_back_as_a_whole(*, repaired: bool = False) -> Mesh:
     return mesh
 
 
+@in_modes(guard="available")
 async def set_back_after_a_repair() -> Mesh:
     return await set_back_as_a_whole(repaired=True)
 

@@ -85,6 +85,7 @@ async def two_sides(seed: int) -> Cluster:
 
 
 @pytest.mark.seeds(quick=[BOTH_ACT])
+@pytest.mark.modes(guard="available")
 def test_what_the_report_calls_doubled_is_what_the_sink_saw(seed: int) -> None:
     async def scenario() -> None:
         cluster = await two_sides(seed)
@@ -173,6 +174,7 @@ def test_reports_on_bad_days(seed: int) -> None:
 
 
 @pytest.mark.seeds(slow=[1])
+@pytest.mark.modes(guard="available")
 def test_no_double_is_reported_where_replicas_only_die(seed: int) -> None:
     cluster, found = simulate(lambda: rough(seed, CONNECTED))
     assert surplus(cluster) == {}

@@ -112,7 +112,6 @@ def after_a_kill(*arguments, failing_lookups=(), **options):
 @each_way
 @pytest.mark.parametrize("lookup", [False, True])
 @pytest.mark.parametrize(("overlap", "limit_s"), [("waits", TAKES_S + 0.2), ("fails", 3)])
-@pytest.mark.each_value_once
 def test_a_declared_service_gets_the_resend_at_once(mode, via, lookup, overlap, limit_s):
     result, charges, wait_s = after_a_kill(mode, via, overlap, lookup=lookup)
     assert (result, charges) == ("paid", 1)
@@ -148,7 +147,6 @@ def test_a_lasting_refusal_still_reaches_the_handler(mode, via):
 @each_mode
 @each_way
 @pytest.mark.parametrize(("failing", "limit_s"), [((), 1.5), ((2,), 3.5)])
-@pytest.mark.each_value_once
 def test_a_lookup_is_repeated_during_the_wait(mode, via, failing, limit_s):
     result, charges, wait_s = after_a_kill(
         mode, via, "acts", declared=False, lookup=True, window=0, failing_lookups=failing

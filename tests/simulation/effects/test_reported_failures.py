@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import suppress
 
+import pytest
 from tests.runtime.harness import run
 from tests.simulation.voters import Voters
 
@@ -14,6 +15,7 @@ async def result_of(handler):
     return await mesh.result(mesh.begin())
 
 
+@pytest.mark.promise("No handler or model is told that an action failed while it may have happened")
 def test_a_function_that_charged_before_it_was_refused_returns_the_charge():
     charges = []
 

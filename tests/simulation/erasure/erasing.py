@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import anyio
-from tests.agents import new_agent
+from tests.agents import in_modes, new_agent
 from tests.runtime.harness import Lab, broken, dice
 
 from actonce.core.settings import EAGER_ARCHIVE, LAN
@@ -225,6 +225,7 @@ async def reminders_end(settings=LAN, **options):
     assert lab.holders() == []
 
 
+@in_modes(guard="available")
 async def an_absent_replica_holds_unread_entries(**options):
     lab = Assistant(**options)
     await lab.form()
@@ -252,6 +253,7 @@ async def an_absent_replica_holds_unread_entries(**options):
     assert await lab.ask("c", 6, "again") == after("hello")
 
 
+@in_modes(guard="available")
 async def the_other_side_goes_on(**options):
     """Its turns come after the erasure by every clock, and copy the old history."""
     lab = Assistant(**options)

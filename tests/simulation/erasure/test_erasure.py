@@ -37,7 +37,6 @@ def test_scenario(scenario, settings):
 @pytest.mark.slow
 @pytest.mark.parametrize("guard", ["majority", "fenced"])
 @pytest.mark.parametrize("scenario", CONNECTED)
-@pytest.mark.each_value_once
 def test_scenario_under_a_guard(scenario, guard):
     run(lambda: scenario(guard=guard))
 

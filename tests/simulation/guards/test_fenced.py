@@ -61,7 +61,7 @@ BACK = "with fence"
 FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     # name, a seed that shows it, where, what the checkers say
     ("gate_ignores_expiry", 1, CUT_OFF, f"{AGAIN}|{BACK}"),
-    ("token_is_the_epoch", 2, TAKEN_OVER, BACK),
+    ("token_is_the_epoch", 9, TAKEN_OVER, BACK),
     ("session_ended_unwaited", 1, SIDES, f"{AGAIN}|{BACK}"),
     ("nothing_is_doubtful", 1, CUT_OFF, AGAIN),
     ("readers_not_awaited", 1, CUT_OFF_EARLY, AGAIN),

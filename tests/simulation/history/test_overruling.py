@@ -96,7 +96,6 @@ async def the_servers_run_goes_on(state, later_claim, has_topic):
 @pytest.mark.parametrize("has_topic", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("later_claim", ["", "server", "laptop"])
 @pytest.mark.parametrize("state", SETTINGS)
-@pytest.mark.each_value_once
 def test_the_servers_run_goes_on(state, later_claim, has_topic):
     run(the_servers_run_goes_on, state, later_claim, has_topic)
 

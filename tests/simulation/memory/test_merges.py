@@ -107,6 +107,7 @@ CRASHES = Scenario(
 
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
 @pytest.mark.seeds(slow=range(1, 3), soak=range(3, 11))
+@pytest.mark.modes(guard="available")  # both sides of a cut write
 def test_whatever_is_cut_or_crashes_all_that_was_written_is_merged(seeds: range, scenario: Scenario) -> None:
     made = Merging()
     for seed in seeds:

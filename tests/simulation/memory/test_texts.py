@@ -110,7 +110,8 @@ CRASHES = Scenario(
 
 
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
-@pytest.mark.seeds(slow=[1])
+@pytest.mark.seeds(slow=[1, 2])
+@pytest.mark.draws_modes(but=[2])  # the guard can hide that an edit was lost
 def test_every_run_is_there_once_on_all_replicas(seed: int, scenario: Scenario) -> None:
     outcome = run_seed(seed, scenario, editing_agent)
     assert outcome.violations == [], f"seed {seed}: {outcome.plan}"
@@ -169,8 +170,10 @@ def positions_as_they_were(patch: Patch) -> None:
 @pytest.mark.parametrize(
     ("fault", "scenario", "says"),
     [
-        (not_in_the_journal, CRASHES, "is not in the text"),
-        (dropped_and_not_asked_for, SPLITS, "is not in the text"),
+        pytest.param(not_in_the_journal, CRASHES, "is not in the text", marks=pytest.mark.modes(guard="available")),
+        pytest.param(
+            dropped_and_not_asked_for, SPLITS, "is not in the text", marks=pytest.mark.modes(guard="available")
+        ),
         (positions_as_they_were, SPLITS, "is not in the text"),
         (written_at_once, CRASHES, "nobody wrote it"),
     ],

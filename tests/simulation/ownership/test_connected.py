@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.agents import OLDER_MODES
 from tests.runtime.harness import run
 from tests.simulation import planted
 from tests.simulation.ownership import connected
@@ -10,6 +11,7 @@ from tests.simulation.ownership import connected
 from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
 
 
+@pytest.mark.promise("Replicas join, leave, restart or are overloaded")
 @pytest.mark.seeds(quick=[1, 2], soak=[*range(3, 15), *range(16, 102)])
 @pytest.mark.draws_modes(but=range(3, 102, 4))
 def test_nothing_is_lost_and_nothing_is_doubled(seed: int) -> None:
@@ -29,6 +31,7 @@ def test_a_day_whose_only_post_is_in_doubt():
 @pytest.mark.parametrize(
     ("fault", "shows"), [("settled_at_once", 1), ("promise_not_needed", 13), ("doubt_not_asked", 12)]
 )
+@pytest.mark.modes(**OLDER_MODES)
 def test_a_fault_is_found(fault, shows, catch, bug_patch):
     getattr(planted, fault)(bug_patch)
     catch(shows, lambda seed: connected.violations(*run(connected.one_day, seed)))
@@ -105,5 +108,6 @@ FOUND: dict[str, tuple[int, Plan]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FOUND)
+@pytest.mark.modes(**OLDER_MODES)
 def test_what_seeds_found(name: str) -> None:
     assert connected.violations(*run(connected.one_day, *FOUND[name])) == []

@@ -92,6 +92,7 @@ def test_the_script_has_points_of_every_sort() -> None:
     assert points_of(1) >= POINTS_MIN
 
 
+@pytest.mark.promise("A replica crashes during a task")
 @pytest.mark.parametrize(
     ("seed", "disk"),
     [

@@ -106,6 +106,7 @@ def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: 
 
 
 @pytest.mark.seeds(slow=[0], soak=range(1, 6))
+@pytest.mark.modes(guard="available")
 def test_rolling_restarts_under_load(seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc"), []
@@ -126,6 +127,7 @@ def test_rolling_restarts_under_load(seed: int) -> None:
 
 
 @pytest.mark.seeds(slow=[0], soak=range(1, 5))
+@pytest.mark.modes(guard="available")
 def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
     """A rolling restart under load: each message is begun as soon as without it, give or take a new view."""
 
@@ -156,6 +158,7 @@ def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("order", others_soak(permutations("abc"), but=[tuple("abc"), tuple("cba")]), ids="".join)
+@pytest.mark.modes(guard="available")  # under the guard, a majority is enough
 def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(order: tuple[str, ...]) -> None:
     async def scenario() -> None:
         mesh = Mesh(3, "abc", Plan(work_s=(0.5, 0.5)))
@@ -178,6 +181,7 @@ def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(ord
 
 @pytest.mark.seeds(slow=[0], soak=range(1, 10))
 @pytest.mark.parametrize("gap_s", others_soak([0.0, 0.001, 0.01, 0.3], but=[0.0, 0.3]))
+@pytest.mark.modes(guard="available")
 def test_after_a_cold_start_every_open_task_is_taken_up_once(gap_s: float, seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc", Plan(work_s=(0.5, 1.0))), [f"m{index}" for index in range(10)]
@@ -227,6 +231,7 @@ def test_a_restart_on_an_older_journal_does_nothing_again(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("deaths", others_soak(permutations("abc"), but=[tuple("abc"), tuple("cba")]), ids="".join)
+@pytest.mark.modes(guard="available")  # the last one that is up goes on alone
 def test_cold_starts_in_every_order_on_journals_of_different_age_do_nothing_again(deaths: tuple[str, ...]) -> None:
     """They die one after the other; what one did not hear of, the next ones do. Each message comes again to each."""
 
@@ -280,6 +285,7 @@ def test_an_empty_journal_waits_for_a_mesh() -> None:
     run(scenario)
 
 
+@pytest.mark.promise("losing any single replica cannot lose the task")
 def test_what_one_acknowledged_survives_its_disk() -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(6, "abc", Plan(work_s=(0.3, 0.3))), [f"m{index}" for index in range(30)]

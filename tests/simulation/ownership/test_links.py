@@ -41,7 +41,9 @@ async def breaking(seed: int) -> None:
     assert set(mesh.lost()) <= {f"reply/{key}" for key in aside}, mesh.story()
 
 
+@pytest.mark.promise("A link is down")
 @pytest.mark.seeds(slow=[0], soak=range(1, 10))
+@pytest.mark.modes(guard="available")
 def test_links_that_break(seed: int) -> None:
     run(breaking, seed)
 

@@ -125,6 +125,7 @@ def test_what_is_no_plan_is_refused_with_a_sentence(text: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.modes(guard="available")
 def test_a_planted_fault_shrinks_to_a_small_plan() -> None:
     """Effects that pass a gate which is always open: pauses alone show it."""
     pauses: st.SearchStrategy[Fault] = st.builds(faults.Pause, st.just(1.0), names, st.just(PAUSE_S))

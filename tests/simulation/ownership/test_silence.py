@@ -1,7 +1,9 @@
 """Replicas that are paused or cut off, shorter and longer than the others wait for them."""
 
 import asyncio
+import math
 from collections import Counter
+from functools import partial
 
 import pytest
 from tests.runtime.harness import run
@@ -9,6 +11,7 @@ from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.ownership.gate import StoppedAtTheGate, paused_at_the_gate
 
 from actonce.core.settings import LAN, Settings
+from actonce.lab.sim.feed import FeedSink
 
 pytestmark = pytest.mark.modes(guard="available")
 
@@ -16,6 +19,7 @@ SHORT_S = GIVEN_UP_S - LAN.heartbeat_s - LAN.tick_s - 0.05
 """A silence that nobody takes for a death, whenever in the rhythm of heartbeats it begins."""
 
 
+@pytest.mark.promise("A replica pauses")
 @pytest.mark.seeds(quick=[0], soak=range(1, 8))
 def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     mesh = run(paused_at_the_gate, seed)
@@ -61,6 +65,7 @@ def test_a_pause_shorter_than_the_grace_changes_nothing(seed: int) -> None:
     run(scenario)
 
 
+@pytest.mark.promise("A short partition")
 @pytest.mark.seeds(slow=[0], soak=range(1, 12))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("ab", "cd"), ("a", "b")], ids=str)
 def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], seed: int) -> None:
@@ -81,6 +86,7 @@ def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], se
     run(scenario)
 
 
+@pytest.mark.promise("At most once on each side")
 @pytest.mark.seeds(slow=[0], soak=range(1, 6))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("a", "b"), ("ab", "cd")], ids=str)
 def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, str], seed: int) -> None:
@@ -105,6 +111,22 @@ def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, s
         assert once == Counter(f"reply/{key}/#1" for key in more), mesh.story()
         assert not mesh.lost()
         assert not mesh.failures
+
+    run(scenario)
+
+
+@pytest.mark.promise("a deduplicating sink performs it once even in a long partition")
+def test_a_deduplicating_service_acts_once_although_both_sides_of_a_long_partition_send() -> None:
+    async def scenario() -> None:
+        mesh = Mesh(1, "ab", Plan(make_sink=partial(FeedSink, can_lookup=False, dedupe_window_s=math.inf)))
+        await mesh.form()
+        mesh.network.cut({"a"}, {"b"})
+        mesh.ask("m")
+        await asyncio.sleep(GIVEN_UP_S + 1.0)
+        mesh.network.heal()
+        assert await mesh.quiet(), mesh.story()
+        assert list(mesh.runs().values()) == [2], "both sides go on"
+        assert len(mesh.feed.posts) == 1, mesh.story()
 
     run(scenario)
 

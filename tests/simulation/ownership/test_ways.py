@@ -56,12 +56,14 @@ TROUBLES: dict[str, Plan] = {
 @pytest.mark.parametrize("replicas", others_soak(REPLICAS, but=[3]))
 @pytest.mark.parametrize("trouble", others_soak(TROUBLES, but=list(TROUBLES)[1::2]))
 @pytest.mark.seeds(slow=[1])
+@pytest.mark.modes(guard="available")
 def test_nothing_waits_long_and_nothing_doubles(seed: int, trouble: str, replicas: int) -> None:
     found = outcome(seed, replicas, TROUBLES[trouble])
     assert found.wait_s <= WAIT_S, f"seed {seed}: a task waited for {found.wait_s:.2f} s"
 
 
 @pytest.mark.seeds(slow=[1])
+@pytest.mark.modes(guard="available")
 def test_sides_come_and_go_and_each_acts_once(seed: int) -> None:
     """Partitions longer than the grace, one after the other: what waits, waits for the others' side only."""
     found = run_seed(seed, course(3), make_agent, LONG_FLAPS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from tests.agents import OLDER_MODES
 from tests.marks import first_is_quick
 from tests.simulation.quotas import limited, planted_leases, scarce
 from tests.simulation.quotas.limited import Patch
@@ -31,20 +32,22 @@ FAULTS = (
     # the bug, the limits (or those that the seed draws), a seed that shows it
     (limited.given_twice, "", 1),
     (limited.window_from_the_start, "", 1),
-    (limited.window_one_tick_short, "", 1),
+    (limited.window_one_tick_short, "", 2),
     (limited.estimate_given_back, "", 1),
     (limited.minted_on_join, "", 9),
-    (limited.jumps_believed, "budget", 20),
     (limited.late_taken_for_fresh, "few", 10),
-    (limited.used_too_early_after_a_crash, "one", 11),
+    (limited.used_too_early_after_a_crash, "one", 4),
     (planted_leases.given_unannounced, "leased", 1),
     (planted_leases.kept_by_who_returns, "leased", 1),
     (planted_leases.reclaimed_too_early, "leased", 5),
 )
 """Short runs miss the other planted bugs. `test_reclaim.py` and `test_limits.py` catch those."""
+SHOWN_IN_OLDER_MODES = pytest.param(
+    (limited.jumps_believed, "budget", 20), marks=[pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+)
 
 
-@pytest.mark.parametrize("fault", first_is_quick(FAULTS), ids=lambda fault: fault[0].__name__)
+@pytest.mark.parametrize("fault", [*first_is_quick(FAULTS), SHOWN_IN_OLDER_MODES], ids=lambda fault: fault[0].__name__)
 def test_a_fault_is_found(fault, catch, bug_patch, monkeypatch):
     plant, limits, shows = fault
     plant(bug_patch)

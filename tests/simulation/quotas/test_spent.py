@@ -251,7 +251,7 @@ def test_tasks_that_wait_for_the_next_day_leave_room_for_others(monkeypatch: pyt
         work.do = spend_a_cent
         for number in range(30):
             lab.put("do", key=f"{number}")
-        await anyio.sleep(WAITED_LONG_S + 10.0)
+        await anyio.sleep(WAITED_LONG_S + 20.0)  # they start in batches, and each records once that it waits long
         assert all(0 < len(engine.executor.running) <= 4 for engine in lab.live())
         waits = [reporting.explain(engine, f"do/{number}") for engine in lab.live() for number in range(30)]
         assert any("wait for a quota here" in str(story) for story in waits)

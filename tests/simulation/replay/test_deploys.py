@@ -33,6 +33,7 @@ async def announces_and_pays(ctx, payload):
     await ctx.post("out", "done")
 
 
+@pytest.mark.promise("You deploy while a task is open")
 def test_a_post_before_a_recorded_one_stops_the_task_and_a_retry_sends_only_that():
     bot, task = deployed(pays, announces_and_pays)
     with bot:

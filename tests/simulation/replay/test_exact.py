@@ -424,7 +424,6 @@ def asking(world, how):
 @pytest.mark.parametrize("how", ["post", "event"])
 @pytest.mark.parametrize("new", ["Pay $5 a month?", "Pay £5 a year?", "Pay $5 a year!"])
 @pytest.mark.parametrize("is_deployed", [True, False])
-@pytest.mark.each_value_once
 def test_an_approval_that_differs_at_all_is_asked_again(world, how, new, is_deployed):
     async def job(ctx, payload):
         with ctx.may_differ():

@@ -5,11 +5,11 @@ import re
 
 import anyio
 import pytest
-from tests.agents import new_agent
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
 
-from actonce import EffectInDoubt, Step
+from actonce import EffectFailed, EffectInDoubt, Step
 from actonce.core.ownership import owner
 from actonce.features.effects.functions import _Send
 from actonce.features.replay.matching import Matcher
@@ -50,7 +50,7 @@ def tool_agent(world, feed):
         assert found == list("abc"), "a call got another call's result"
         try:
             await ctx.effect("mail", work, "mail", 0.3)
-        except (Overloaded, EffectInDoubt):
+        except (Overloaded, EffectInDoubt, EffectFailed):  # the last if an operator gives a doubt up
             await ctx.step("apology", work, "apology")
         await ctx.step("reply", work, str(await ctx.uuid()))
 
@@ -73,8 +73,9 @@ def problems(seed, scenario):
     return [*outcome.violations, *(error for error in outcome.errors.values() if "set aside" not in error)]
 
 
-@pytest.mark.seeds(slow=[1], soak=range(2, 5))
+@pytest.mark.seeds(slow=[1, 2], soak=range(3, 5))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
+@pytest.mark.draws_modes(but=[2])  # only a lenient replay can give a call the result of another
 def test_turns_on_bad_days(scenario, seed):
     assert problems(seed, scenario) == []
 
@@ -101,7 +102,7 @@ def doubts_resent(patch):
     ("plant", "seed", "says"),
     [
         (errors_forgotten, 1, "StepsChanged"),
-        (numbered_by_arrival, 2, "another call's result"),
+        pytest.param(numbered_by_arrival, 2, "another call's result", marks=pytest.mark.modes(**OLDER_MODES)),
         (doubts_resent, 2, "called by"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),

@@ -151,9 +151,9 @@ def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("fault", "shows", "says"),
     [
-        (recorded_before_it_ran, 1, "where it never ran"),
-        (not_acknowledged, 2, "step '.*' began on"),
-        (on_own_disk_only, 3, "step '.*' began on"),
+        (recorded_before_it_ran, 2, "where it never ran"),
+        (not_acknowledged, 5, "step '.*' began on"),
+        pytest.param(on_own_disk_only, 3, "step '.*' began on", marks=pytest.mark.modes(guard="available")),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )

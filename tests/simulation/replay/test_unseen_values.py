@@ -48,7 +48,6 @@ MESSAGE = {"chat": "ada", "text": "hello"}
         ("Pay to 1234567890?", "Pay to 1234567891?"),
     ],
 )
-@pytest.mark.each_value_once
 def test_other_digits_signs_or_currencies_are_asked_again(world, how, old, new):
     async def job(ctx, payload):
         await show(ctx, how, world["text"])

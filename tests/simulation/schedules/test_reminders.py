@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
+from tests.agents import in_modes
 from tests.runtime.harness import broken, run
 from tests.simulation.schedules.reminders import ADA, Reminders, violations
 
@@ -76,6 +77,7 @@ async def an_unread_occurrence_returns():
     await stays_deleted(lab)
 
 
+@in_modes(guard="available")
 async def an_unread_creation_returns():
     lab = await formed()
     owner = lab.owner()
@@ -108,6 +110,7 @@ async def concurrent_changes_to_one_name_all_end():
     assert [lab.listed(on) for on in "abc"] == [["tick"]] * 3
 
 
+@in_modes(guard="available")
 async def an_unread_deletion_returns():
     lab = await formed()
     owner = lab.owner()
@@ -121,6 +124,7 @@ async def an_unread_deletion_returns():
     assert lab.texts() == ["tick"]
 
 
+@in_modes(guard="available")
 async def an_unread_creation_returns_to_a_deleted_conversation():
     lab = await formed()
     owner = lab.owner()

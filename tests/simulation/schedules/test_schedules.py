@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
+from tests.agents import current_modes
 from tests.marks import others_soak
 from tests.runtime.harness import broken, dice, run
 from tests.simulation.schedules.clockwork import Clockwork
@@ -206,7 +207,13 @@ def test_making_up_is_bounded() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("overlap", "most", "done"), [("skip", 1, (8, 20)), ("queue", 1, (8, 20)), ("allow", 4, (24, 30))]
+    ("overlap", "most", "done"),
+    [
+        ("skip", 1, (8, 20)),
+        ("queue", 1, (8, 20)),
+        ("allow", 4, (24, 30)),
+        pytest.param("skip", 1, (8, 20), marks=pytest.mark.modes(guard="available"), id="skip-unguarded"),
+    ],
 )
 def test_slots_that_overlap(overlap: Overlap, most: int, done: tuple[int, int]) -> None:
     """A slot each second, a handler of two and a half."""
@@ -220,7 +227,8 @@ def test_slots_that_overlap(overlap: Overlap, most: int, done: tuple[int, int]) 
         states = Counter(
             state.done.how if state.done else "open" for state in cluster.live()[0].ledger.state.tasks.values()
         )
-        assert (states["skipped"] > 10) == (overlap == "skip")
+        lists_skipped_slots = current_modes["guard"] == "available"  # a guarded schedule writes no task for them
+        assert (states["skipped"] > 10) == (overlap == "skip" and lists_skipped_slots)
         assert (states["open"] > 10) == (overlap == "queue")
         assert set(cluster.slots().values()) == {1}
 

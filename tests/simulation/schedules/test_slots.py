@@ -13,6 +13,7 @@ from actonce_crdt import Done
 
 
 @pytest.mark.slow
+@pytest.mark.modes(guard="available")
 def test_a_slot_that_runs_is_done_though_the_other_side_of_a_cut_skipped_it() -> None:
     """That side had taken the slot before over, and was still at it."""
 

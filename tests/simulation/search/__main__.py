@@ -1,4 +1,22 @@
-"""Runs the search from the command line. It exits with 1 if it finds anything but the known faults."""
+"""Runs the search from the command line. It exits with 1 if it finds anything but the known faults.
+
+    python -m tests.simulation.search 1 300 --jobs 2    # a calm trial and ten others for each of 300 programs
+    python -m tests.simulation.search 7 1 --show 3      # repeat one trial: its source, faults, log and findings
+
+Generated programs combine posts, effects, hooks, children, parallel branches, waits, conversations and shared memory.
+They are guarded, exact and pausing; with `--older-modes`, only guarded. The seed draws the mesh, and each service's
+lookup, deduplication and timeout. Services act late, fail before or after they act, and never give one answer twice.
+
+A trial aims a cut, a crash, a sleep or a graceful stop at a journal append, an outside call or a statement. Users
+approve and cancel, and a truthful operator settles and retries, on any member, also on a witness. All work must end.
+Beyond that, `oracle.py`, `promises.py` and `items.py` judge only what services and callers saw.
+
+`--uneven` adds far members, `may_lag` and large values. It also removes and adds a voter, or deploys code that adds or
+removes the guard. Such a deploy meets only crashes, and is judged only by repeated actions and convergence.
+
+`known.py` lists the faults that are not fixed yet. Delete a fault there when you fix it: its strict expected failure in
+`test_search.py` then becomes an ordinary test. Add a handler that went wrong to `test_stories.py`.
+"""
 
 import argparse
 import gc

@@ -37,6 +37,7 @@ def test_a_poller_that_slept_changes_nothing(seed: int) -> None:
 
 
 @pytest.mark.seeds(slow=[0])
+@pytest.mark.modes(guard="available")
 def test_after_a_partition_one_cursor_counts_and_no_item_is_lost(seed: int) -> None:
     """Each side polls, and handles what it reads: an item is handled once a side, and never lost."""
     cluster = run(away, seed, "cut")
@@ -48,6 +49,7 @@ def test_after_a_partition_one_cursor_counts_and_no_item_is_lost(seed: int) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("remembered_s", "times"), [(60.0, 1), (0.5, 2)])
+@pytest.mark.modes(guard="available")
 def test_what_the_other_side_read_is_known_while_it_is_remembered(remembered_s: float, times: int) -> None:
     """The cursor of the side that saw less of the outside counts after the cut. The limit that `polls` states."""
 
@@ -188,7 +190,7 @@ BAD_ANSWERS: tuple[tuple[Any, str], ...] = (
 
 
 async def refused(bad: Any) -> tuple[list[str], list[str], list[Cursor], int]:
-    cluster = Polling(7, "ab")
+    cluster = Polling(7, "abc")
     await cluster.form()
     cluster.items = 3
     await cluster.rest()

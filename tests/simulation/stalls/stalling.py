@@ -4,7 +4,7 @@ import asyncio
 from itertools import count
 
 import anyio
-from tests.agents import new_agent
+from tests.agents import in_modes, new_agent
 from tests.runtime.harness import broken
 from tests.simulation.conversations.conversing import Chat
 
@@ -205,6 +205,7 @@ async def a_loop_is_blocked_for_good(guard):
     assert broken(mesh) == []
 
 
+@in_modes(guard="available")
 async def near_replicas_die_after_a_step():
     """The distant one has not read the step, so it must wait for them."""
     mesh = Chats()
@@ -270,6 +271,7 @@ async def sources_on_a_minority():
     await mesh.ended("polled")
 
 
+@in_modes(guard="available")
 async def near_replicas_are_lost_after_a_post():
     """A post waits for the distant replica too, which therefore never repeats it, even when it acts alone at last."""
     mesh = Chats()

@@ -176,6 +176,7 @@ def as_release_0_2_0(frame):
 # Handler loops
 
 
+@pytest.mark.promise("a handler blocks its event loop")
 @slow
 @pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
 def test_a_handler_may_block_its_loop(guard):
@@ -189,15 +190,18 @@ def test_a_loop_that_is_blocked_for_good_is_excluded(guard):
 
 
 @slow
-def test_a_handler_that_never_returns_blocks_two_replicas_at_most():
+@pytest.mark.parametrize(("names", "guard"), [("abc", "available"), ("abcde", "majority")])
+def test_a_handler_that_never_returns_blocks_two_replicas_at_most(names, guard):
+    """The others go on. Under the guard they must be a majority for that, so it takes five replicas."""
+
     async def scenario():
-        mesh = Chats(timeout="10s")
+        mesh = Chats(names, timeout="10s", guard=guard)
         await mesh.form()
         mesh.ask(blocks_s=1e6)
         await mesh.lapse(140.0)
         blocked = {name for _, name in mesh.started}
         assert len(blocked) == 2
-        (last,) = set("abc") - blocked
+        last = min(set(names) - blocked)
         await mesh.ended(mesh.ask(last), last)
 
     run(scenario)
@@ -289,12 +293,10 @@ def test_slow_links_that_exclude_nobody(case):
     run(scenario)
 
 
-@pytest.mark.modes(guard="available")
 def test_a_distant_member_repeats_no_step():
     run(stalling.near_replicas_die_after_a_step)
 
 
-@pytest.mark.modes(guard="available")
 def test_a_distant_member_repeats_no_post():
     run(stalling.near_replicas_are_lost_after_a_post)
 

@@ -89,16 +89,16 @@ def ended_with_the_outcome(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("plant", "expected"),
+    ("plant", "shows", "expected"),
     [
-        (resets_left_out, "no prefix of one generation"),
-        (offset_kept_across_generations, "no prefix of one generation"),
-        (ended_with_the_outcome, "without the whole generation"),
+        (resets_left_out, 1, "no prefix of one generation"),
+        (offset_kept_across_generations, 5, "no prefix of one generation"),
+        (ended_with_the_outcome, 1, "without the whole generation"),
     ],
 )
-def test_a_planted_bug_is_caught(plant, expected, catch, bug_patch):
+def test_a_planted_bug_is_caught(plant, shows, expected, catch, bug_patch):
     plant(bug_patch)
-    catch(1, lambda seed: any(expected in violation for violation in run_streams(seed)[0]))
+    catch(shows, lambda seed: any(expected in violation for violation in run_streams(seed)[0]))
 
 
 def test_readers_before_during_and_after_the_run_get_everything_on_any_replica():

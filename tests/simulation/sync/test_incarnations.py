@@ -39,7 +39,7 @@ def test_a_mesh_with_thousands_of_dead_processes(seed: int) -> None:
 FAULTS = [
     ("as_of_now", FAR_DROPS, 2, "which it has not"),
     ("statement_not_needed", BAD_DAYS, 1, "has not read what that one had"),
-    ("another_moment", BAD_DAYS, 2, "which it has not"),
+    ("another_moment", BAD_DAYS, 7, "which it has not"),
     ("removals_left_out", BAD_DAYS, 1, "not converged"),
 ]
 

@@ -334,6 +334,7 @@ def test_after_a_third_kill_chats_wait_for_a_bounded_time():
     run(scenario)
 
 
+@pytest.mark.promise("A task keeps killing its process")
 @pytest.mark.parametrize(
     ("kind", "payload", "where"),
     [

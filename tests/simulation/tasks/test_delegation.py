@@ -34,6 +34,7 @@ def test_others_help_a_saturated_owner(seed: int) -> None:
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 9))
+@pytest.mark.modes(guard="available")  # only unguarded tasks are delegated
 def test_nothing_doubles_while_tasks_are_delegated_and_replicas_die_or_sleep(seed: int) -> None:
     mix = only((0.4, 1.5), Mix(down_s=(0.0, 1.0), pause_s=(0.3, 2.4)), **{Crash.__name__: 2, Pause.__name__: 2})
     found = run_seed(seed, scenario(10.0, 250, (0.1, 0.4), settings=SETTINGS, mix=mix, replicas=(3, 4)), make_agent)

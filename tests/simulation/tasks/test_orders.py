@@ -302,7 +302,6 @@ def test_the_highest_priority_goes_first() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("slots", [1, 2, 32])
 @pytest.mark.parametrize("names", ["a", "abc"])
-@pytest.mark.each_value_once
 def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots: int) -> None:
     async def scenario() -> None:
         cluster = Office(1, names, Settings(slots=slots))
@@ -413,6 +412,7 @@ def cancelled_effects_leave(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.modes(guard="available")
 def test_a_cancelled_effect_that_leaves_is_found(catch, bug_patch):
     cancelled_effects_leave(bug_patch)
     says = "left .* after .* had read that it was cancelled"

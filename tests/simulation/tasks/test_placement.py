@@ -108,6 +108,7 @@ def test_a_local_task_runs_where_it_was_received_and_elsewhere_only_when_that_is
 
 @pytest.mark.slow
 @SEEDS
+@pytest.mark.modes(guard="available")  # one replica of three remains
 def test_another_region_waits_longer_before_it_stands_in(seed: int) -> None:
     async def scenario(seed: int) -> None:
         mesh = await cluster(seed, a=Traits(region="eu"), b=Traits(region="eu"), c=Traits(region="us"))

@@ -83,6 +83,7 @@ def facts(claims: Claims) -> tuple[Any, ...]:
 
 
 @pytest.mark.seeds(slow=range(1, 3))
+@pytest.mark.modes(guard="available")  # a guarded task is looked at in every scan
 def test_a_look_would_have_done_nothing(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     audit = Audit(monkeypatch)
     for seed in seeds:
@@ -112,6 +113,7 @@ PLANTED = ((blind_to_replicas, 3), (blind_to_time, 1), (blind_to_what_was_taken,
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed"), PLANTED)
+@pytest.mark.modes(guard="available")  # a guarded task is looked at in every scan
 def test_planted(plant: Any, seed: int, bug_patch: pytest.MonkeyPatch, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(bug_patch)
     audit = Audit(monkeypatch)

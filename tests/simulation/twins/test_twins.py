@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import anyio
 import pytest
-from tests.agents import new_agent
+from tests.agents import in_modes, new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation import planted
 from tests.simulation.conversations import planted_conversations
@@ -127,6 +127,7 @@ async def stop_while_posting(seconds):
     await mesh.check_once(list(asked))
 
 
+@in_modes(guard="available")
 async def short_stop():
     await stop_while_posting(0.5)
 
@@ -156,6 +157,7 @@ def chat_agent(world, feed):
     return agent
 
 
+@in_modes(guard="available")
 async def conversations():
     """`tests/lab/test_conversations.py`, with 50 conversations."""
     lab = Lab(chat_agent, "abc")

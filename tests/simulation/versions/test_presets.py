@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from tests.agents import in_modes
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
@@ -14,6 +15,7 @@ KEYS = 3
 FORM_S = 10.0
 
 
+@in_modes(guard="available")
 async def sleeper(seed: int, mine: Settings, others: Settings, sleep_s: float) -> Mesh:
     """a sleeps; b answers its messages, and dies before a wakes and gets them too."""
     mesh = Mesh(seed, "ab", Plan(work_s=(0.0, 0.05)))
