@@ -1,113 +1,85 @@
 # shellcheck shell=bash disable=SC2154 # the variables are those of common.sh
-# Runs jobs side by side, and reports the result and the cost of each. The job NAME is the function job_NAME.
+# Runs the jobs of a script one after the other, and reports their results. The job NAME is the function job_NAME.
 
-mkdir "$scratch/jobs"
-kept="" # see keep_results
-declare -A budgets # job -> CPU seconds. Machines differ, so a job above its budget is reported and does not fail.
+mapfile -t all_jobs < <(sed --quiet 's/^job_\(\w*\)().*/\1/p' "$0")
+results=$scratch/results
 
-# select_jobs [NAME...]: without a name, all of them.
-select_jobs() {
-    local name known
-    mapfile -t known < <(compgen -A function job_ | sed 's/^job_//')
-    for name in "$@"; do
-        if ! declare -F "job_$name" >/dev/null; then
-            echo "There is no job '$name'. The jobs are: ${known[*]}" >&2
-            exit 2
-        fi
-    done
-    selected=("${@:-${known[@]}}")
-    trap 'clean_up report_jobs' EXIT
+# step NAME COMMAND...: runs the command, and says what it was and how long it took.
+step() {
+    local started=$SECONDS
+    current_step=$1
+    printf '\n== %s\n' "$1"
+    "${@:2}"
+    printf -- '-- %s: ok, %d s\n' "$1" "$((SECONDS - started))"
+}
+
+# once NAME FUNCTION: a step that several jobs need. After it has passed for one of them, the others leave it out.
+once() {
+    if [[ ! -e $scratch/$2.passed ]]; then
+        step "$@"
+        touch "$scratch/$2.passed"
+    fi
+}
+
+# skip WHAT: reports a check that this machine cannot run, here and again at the end.
+skip() {
+    printf '!! NOT RUN: %s\n' "$1" | tee --append "$results/not_run"
+}
+
+# may_skip WHAT COMMAND...: runs a check whose status 75 means that this machine cannot run it.
+may_skip() {
+    local status=0
+    "${@:2}" || status=$?
+    ((status == 75)) || return "$status"
+    skip "$1"
 }
 
 # keep_results FOLDER: makes the run resumable. A job that has ended on the same files keeps its result, also a failure.
-# Call it in the fresh copy of the checkout.
 keep_results() {
-    kept=$1/$(find . -path "./${1##*/}" -prune -o -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -c -12)
-    mkdir --parents "$kept"
-    touch "$kept/not_run"
-    ln --symbolic --force "$kept/not_run" "$scratch/not_run"
-    echo "Results and logs are kept in $kept"
+    results=$1/$(find . -path "./${1##*/}" -prune -o -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -c -12)
+    echo "Results and logs are kept in $results"
 }
 
-# once NAME COMMAND...: a step that several jobs need. The first one runs it, and the others wait for its result.
-once() {
-    local mark=$scratch/once.$2
-    current=$1
-    {
-        flock 9
-        if [[ ! -e $mark.begun ]]; then
-            touch "$mark.begun"
-            step "$@" 9>&-
-            touch "$mark.passed"
-        fi
-    } 9>"$mark.lock"
-    [[ -e $mark.passed ]]
-}
-
-# Never call this in a condition: bash would ignore `set -e` in the whole job.
-judge_job() (
-    result_file=$scratch/jobs/$1.result
-    set -e
-    trap 'echo "FAILED in: $current (status $?)" >"$result_file"' EXIT
+# A job that is interrupted leaves no result. Never call this in a condition: bash would then ignore `set -e` in the job.
+run_job() (
+    local result_file=$results/$1.result current_step="its start"
+    SECONDS=0
+    set -eE
+    trap 'echo "$SECONDS FAILED in: $current_step (status $?)" >"$result_file"' ERR
+    trap 'rm --force "$result_file" && exit 130' HUP INT TERM
     "job_$1"
-    trap - EXIT
-    echo ok >"$result_file"
+    echo "$SECONDS ok" >"$result_file"
 )
 
-run_job() {
-    local files=$scratch/jobs/$1 TIMEFORMAT='%0R %0U %0S'
-    if [[ $kept && -s $kept/$1.result ]]; then
-        printf '\n#### %s ended in an earlier run: see %s\n' "$1" "$kept/$1.log"
-        cp "$kept/$1".{time,result} "$scratch/jobs"
-        return
-    fi
-    printf '\n#### %s began at %d s\n' "$1" "$SECONDS"
-    set +e
-    { time judge_job "$1" >"$files.log" 2>&1; } 2>"$files.time"
-    set -e
-    printf '\n#### %s ended at %d s\n' "$1" "$SECONDS" >>"$files.log"
-    if [[ $kept && -s $files.result ]]; then
-        cp "$files".{log,time,result} "$kept"
-    fi
-    flock "$scratch/output.lock" cat "$files.log"
-    rm "$files.log"
-}
-
-# lane NICENESS JOB...: runs those that are selected in the background, one after the other, also after a failure.
-# It has a process group of its own, so that it can be killed whole.
-lane() {
-    local name
-    set -m
-    (
-        renice --priority "$(($(nice) + $1))" --pid "$BASHPID" >/dev/null
-        for name in "${@:2}"; do
-            if [[ " ${selected[*]} " == *" $name "* ]]; then
-                run_job "$name"
-            fi
-        done
-    ) &
-    set +m
-}
-
-# Prints the output of interrupted jobs, then a row for each job. Fails unless every selected job has passed.
-report_jobs() {
-    local name files result wall user system status=0
-    find "$scratch/jobs" -name '*.log' -exec cat {} +
-    printf '\n%-12s %7s %7s\n' job "wall s" "CPU s"
-    for name in "${selected[@]}"; do
-        files=$scratch/jobs/$name
-        if [[ -s $files.time && -s $files.result ]]; then
-            read -r wall user system < <(tail -n 1 "$files.time")
-            result=$(<"$files.result")
-            printf '%-12s %7d %7d  %s\n' "$name" "$wall" "$((user + system))" "$result"
-            if [[ -v budgets[$name] ]] && ((user + system > budgets[$name])); then
-                printf '!! OVER BUDGET: %s should take at most %d CPU s\n' "$name" "${budgets[$name]}"
-            fi
-        else
-            result="DID NOT FINISH"
-            printf '%-12s %7s %7s  %s\n' "$name" - - "$result"
+# run_jobs [NAME...]: runs these jobs, or all in the order of the script, also after a failure. Fails unless all pass.
+run_jobs() {
+    local name seconds result status=0
+    for name in "$@"; do
+        if [[ " ${all_jobs[*]} " != *" $name "* ]]; then
+            echo "There is no job '$name'. The jobs are: ${all_jobs[*]}" >&2
+            exit 2
         fi
+    done
+    mkdir --parents "$results"
+    touch "$results/not_run"
+    set +e
+    for name in "${@:-${all_jobs[@]}}"; do
+        if [[ ! -s $results/$name.result ]]; then
+            printf '\n#### %s began at %d s\n' "$name" "$SECONDS"
+            run_job "$name" > >(tee --ignore-interrupts "$results/$name.log") 2>&1
+        fi
+    done
+    printf '\n%-14s %7s\n' job seconds
+    for name in "${@:-${all_jobs[@]}}"; do
+        read -r seconds result < <(cat "$results/$name.result" 2>/dev/null || echo "- DID NOT FINISH")
+        printf '%-14s %7s  %s\n' "$name" "$seconds" "$result"
         [[ $result == ok ]] || status=1
     done
-    return "$status"
+    sort --unique "$results/not_run"
+    if ((status == 0)); then
+        printf '\nAll checks that ran passed in %d s.\n' "$SECONDS"
+    else
+        printf '\n!! FAILED after %d s.\n' "$SECONDS"
+    fi
+    exit "$status"
 }

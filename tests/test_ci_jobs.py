@@ -8,70 +8,67 @@ from pathlib import Path
 
 import pytest
 import yaml
+from tests.plugins.costs import record_durations
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the scripts need Linux")
 ROOT = Path(__file__).resolve().parents[1]
-SCRIPT = """
+SCRIPT = """#!/usr/bin/env bash
 source .ci/common.sh
-source .ci/jobs.sh
 install() { echo installing; }
 breaks() { false; echo "went on"; }
-job_good() { once setup install; may_skip "a check" sh -c "exit 75"; }
-job_other() { once setup install; }
 job_bad() { once "bad setup" breaks; }
-job_also_bad() { once "bad setup" breaks; echo "went on"; }
 job_killed() { kill -KILL "$BASHPID"; }
-job_interrupted() { echo "last words"; kill $$; sleep 100; }
-job_in_no_lane() { true; }
-select_jobs "$@"
-lane 0 bad killed good interrupted
-lane 1 also_bad other
-wait
+job_good() { once setup install; may_skip "a check" sh -c "exit 75"; }
+job_also_bad() { once "bad setup" breaks; echo "went on"; }
+job_other() { once setup install; }
+job_interrupted() { echo "last words"; [[ -z ${INTERRUPT:-} ]] || sh -c 'trap "exit 2" INT; kill -INT 0'; }
+run_jobs "$@"
 """
 
 
-def run(*jobs, script=SCRIPT):
-    """The exit status, the result of each job, and the whole output."""
-    done = subprocess.run(["bash", "-c", script, "run", *jobs], cwd=ROOT, capture_output=True, text=True, check=False)
-    results = dict(re.findall(r"^(\w+) +[-\d]+ +[-\d]+  (.+)$", done.stdout, re.MULTILINE))
-    assert ("All checks that ran passed" in done.stdout) == (done.returncode == 0)
-    return done.returncode, results, done.stdout + done.stderr
+@pytest.fixture
+def run(tmp_path):
+    def run(*jobs, script=SCRIPT):
+        """Return the exit status, the result of each job, and the whole output."""
+        (tmp_path / "script").write_text(script)
+        command = ["bash", tmp_path / "script", *jobs]
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, start_new_session=True)
+        results = dict(re.findall(r"^(\w+) +[-\d]+  (.+)$", done.stdout, re.MULTILINE))
+        assert ("All checks that ran passed" in done.stdout) == (done.returncode == 0)
+        return done.returncode, results, done.stdout + done.stderr
+
+    return run
 
 
-def test_named_jobs_share_their_setup():
+def test_named_jobs_share_their_setup(run):
     status, results, output = run("good", "other")
     assert (status, results) == (0, {"good": "ok", "other": "ok"})
     assert output.count("installing") == 1
     assert output.count("NOT RUN: a check") == 2
 
 
-def test_without_names_all_jobs_run_and_each_failure_is_reported():
-    status, results, output = run(script=SCRIPT.replace("kill $$; sleep 100;", ""))
+def test_without_names_all_jobs_run_in_their_order_and_each_failure_is_reported(run):
+    status, results, output = run()
     assert status == 1
+    assert re.findall(r"#### (\w+) began", output) == ["bad", "killed", "good", "also_bad", "other", "interrupted"]
     assert results["bad"] == results["also_bad"] == "FAILED in: bad setup (status 1)"
     assert results["good"] == results["other"] == "ok"
     assert "went on" not in output
 
 
-def test_a_job_above_its_budget_is_named_and_passes():
-    script = SCRIPT.replace("select_jobs", "budgets=([good]=-1 [other]=100)\nselect_jobs")
-    status, _, output = run("good", "other", script=script)
-    assert status == 0
-    assert re.findall(r"OVER BUDGET: (\w+)", output) == ["good"]
+def test_a_job_without_a_result_fails_the_run(run):
+    assert run("killed", "good")[:2] == (1, {"killed": "DID NOT FINISH", "good": "ok"})
 
 
-@pytest.mark.parametrize("job", ["killed", "in_no_lane"])
-def test_a_job_without_a_result_fails_the_run(job):
-    assert run(job, "good")[:2] == (1, {job: "DID NOT FINISH", "good": "ok"})
-
-
-def test_an_interrupted_job_shows_its_output():
-    status, _, output = run("interrupted")
-    assert status == 1
+def test_an_interrupted_job_shows_its_output_and_no_other_begins(run, monkeypatch):
+    monkeypatch.setenv("INTERRUPT", "1")
+    status, _, output = run("interrupted", "good")
+    assert status == 130
     assert "last words" in output
+    assert "good began" not in output
 
 
-def test_an_unknown_job_is_refused():
+def test_an_unknown_job_is_refused(run):
     status, results, output = run("good", "god")
     assert (status, results) == (2, {})
     assert "There is no job 'god'" in output
@@ -79,23 +76,24 @@ def test_an_unknown_job_is_refused():
 
 @pytest.fixture
 def resumable(tmp_path):
-    """The script with kept results, for the files in `source`. The job `interrupted` ends only the first run."""
+    """The script with kept results, for the files in `source`."""
     (tmp_path / "source").mkdir()
     (tmp_path / "source/code.py").write_text("old")
-    script = SCRIPT.replace("kill $$; sleep 100;", "if mkdir ../stopped; then kill $$; sleep 100; fi;")
-    return script.replace("lane 0", f"cd '{tmp_path}/source'\nkeep_results '{tmp_path}/kept'\nlane 0")
+    return SCRIPT.replace("run_jobs", f"cd '{tmp_path}/source'\nkeep_results '{tmp_path}/kept'\nrun_jobs")
 
 
-def test_a_resumed_run_begins_only_unfinished_jobs_and_keeps_a_failure(resumable):
+def test_a_resumed_run_begins_only_unfinished_jobs_and_keeps_a_failure(run, resumable, monkeypatch):
     jobs = ("bad", "good", "interrupted")
+    monkeypatch.setenv("INTERRUPT", "1")
     run(*jobs, script=resumable)
+    monkeypatch.delenv("INTERRUPT")
     status, results, output = run(*jobs, script=resumable.replace("false;", ""))
     assert re.findall(r"#### (\w+) began", output) == ["interrupted"]
     assert (status, results) == (1, {"bad": "FAILED in: bad setup (status 1)", "good": "ok", "interrupted": "ok"})
     assert "NOT RUN: a check" in output
 
 
-def test_no_result_is_kept_for_changed_files(resumable, tmp_path):
+def test_no_result_is_kept_for_changed_files(run, resumable, tmp_path):
     run("good", script=resumable)
     (tmp_path / "source/code.py").write_text("new")
     assert "good began" in run("good", script=resumable)[2]
@@ -105,21 +103,78 @@ def jobs_of(script):
     return sorted(re.findall(r"^job_(\w+)\(\)", (ROOT / ".ci" / script).read_text(), re.MULTILINE))
 
 
-def test_a_failed_release_check_hides_no_later_job(tmp_path):
+def with_fakes(script, fakes):
+    """Return the text of a script of `.ci/` that installs nothing, and in which these lines replace its functions."""
+    installs = "take_copy get_programs environment plain_environment full_environment conda_environment"
+    lines = [f"{name}() {{ :; }}" for name in installs.split()]
+    text = (ROOT / ".ci" / script).read_text().replace("${BASH_SOURCE[0]}", f".ci/{script}")
+    return text.replace("\ntake_copy\n", "\n".join(["", *lines, fakes, "take_copy", ""]))
+
+
+def test_a_failed_release_check_hides_no_later_job(run, tmp_path):
     fakes = f"""
         checkout='{tmp_path}' bin=$tools
         ln -s /bin/true "$bin/python"
         take_copy() {{ cd "$checkout"; }}
-        environment() {{ :; }}
-        get_programs() {{ :; }}
+        on_newest_python() {{ :; }}
+        project_trial() {{ :; }}
         llama() {{ :; }}
         matrix() {{ false; }}
     """
-    script = (ROOT / ".ci/release").read_text().replace("${BASH_SOURCE[0]}", ".ci/release")
-    status, results, _ = run(script=script.replace("select_jobs", f"{fakes}select_jobs"))
+    status, results, _ = run(script=with_fakes("release", fakes))
     assert status == 1
     assert results.pop("matrix").startswith("FAILED")
     assert results == {job: "ok" for job in jobs_of("release") if job != "matrix"}
+
+
+EACH_KIND_OF_CASE = """
+import pytest
+
+@pytest.mark.parametrize("cost", ["cheap", "middling", "costly", "new"])
+@pytest.mark.parametrize("python", ["any", pytest.param("system", marks=pytest.mark.system_python)])
+@pytest.mark.parametrize("promise", ["none", pytest.param("kept", marks=pytest.mark.promise("It holds"))])
+@pytest.mark.seeds(quick=[1], slow=[2], release=[3], soak=[4])
+def test_seeded(seed, promise, python, cost): ...
+
+@pytest.mark.soak
+def test_long(): ...
+"""
+COSTS_S = {"cheap": 0.0, "middling": 2.0, "costly": 100.0}
+
+
+@pytest.mark.slow
+@pytest.mark.promise("Each case runs in the gate or in the release checks")
+def test_each_case_runs_once_in_the_gate_or_the_release_checks_unless_the_search_replaces_it(run, tmp_path):
+    """The scripts' own selections are collected from a suite that has each kind of case in each of our folders."""
+    suite = tmp_path / "suite"
+    folders = {"tests", *(f"tests/{file.relative_to(ROOT).parts[1]}" for file in ROOT.glob("tests/*/**/test_*.py"))}
+    for folder in folders:
+        (suite / folder).mkdir(parents=True, exist_ok=True)
+        (suite / folder / "test_all.py").write_text(EACH_KIND_OF_CASE)
+    (suite / "pytest.ini").write_text("[pytest]\naddopts = --import-mode=importlib\nmarkers =\n slow\n soak\n")
+    fakes = f"""
+        checkout='{tmp_path}'
+        take_copy() {{ cd '{suite}'; }}
+        marked() {{
+            PYTHONPATH='{ROOT}' PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 '{sys.executable}' -P -m pytest \\
+                -p xdist.plugin -p tests.conftest --collect-only --quiet -m "$@"
+        }}
+    """
+
+    def collected(script, *jobs, more=""):
+        status, _, output = run(*jobs, script=with_fakes(script, fakes + more))
+        assert status == 0, output
+        return re.findall(r"^tests/\S+::\S+", output, re.MULTILINE)
+
+    cases = collected("run", "slow", more='job_slow() { marked "(soak or not soak) and not search"; }')
+    seconds = {case: cpu_s for case in cases for cost, cpu_s in COSTS_S.items() if cost in case}
+    record_durations(suite, seconds)
+    gate = collected("run", "readme", "quick", "slow", more="job_readme() { marked sample; }")
+    release = collected(
+        "release", *re.findall(r"^job_(\w+).*beyond_the_gate", (ROOT / ".ci/release").read_text(), re.M)
+    )
+    assert sorted(gate + release) == sorted(cases)
+    assert 0 < len(gate) < len(cases)
 
 
 def test_each_search_has_fresh_seeds_and_spends_its_budget_despite_a_failure(tmp_path, monkeypatch):

@@ -20,12 +20,9 @@ jobs:
       matrix:
         command:
           - run readme static quick
-          - run simulations
-          - run processes
-          - run frameworks system manual promise
-          - run seeds newest lab
+          - run slow manual promise lab
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 35
     container: &container
       image: python:3.11-bookworm # the scripts take programs from Debian's packages, as root
       options: --init --shm-size=1g
@@ -51,7 +48,7 @@ jobs:
       matrix:
         command:
           - release llama matrix promise upgrades frameworks projects processes
-          - release simulations without_bugs
+          - release newest web_trial simulations without_bugs
           - release cold_starts seeds large_seeds
           - search 120
           - latest
