@@ -142,7 +142,7 @@ _LAZY = {
 
 _PUBLIC_MODULES = ("errors", "locks", "matrix", "sinks")
 
-__version__ = "0.8.0.dev0"
+__version__ = "0.9.0.dev0"
 
 __all__ = [
     "LAN",

@@ -70,6 +70,11 @@ RELEASES = {
         digest="a5333e94c2f8b16077c60a428a7a07a7c889d4e4b660ed3079c58ca4dfef58c8",
         mesh_version=6,
     ),
+    "0.8.0": Release(
+        commit="f99ac629f66298c597bda977ad42336bf2870e43",
+        digest="ec74f058dd608f14e643daeabcb1ac00309e8f746067e45e65599e75f947839f",
+        mesh_version=6,
+    ),
 }
 LATEST = list(RELEASES)[-1]
 

@@ -30,7 +30,9 @@ RELEASE_0_6 = HERE / "release-0.6.0"
 """What that release added within format 5, and its whole surface. Its agent imports no other."""
 RELEASE_0_7 = HERE / "release-0.7.0"
 """The same for that release and format 6."""
-RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7)
+RELEASE_0_8 = HERE / "release-0.8.0"
+"""What that release added within format 6, and to the surface of 0.7.0. Its agent needs the three frameworks."""
+RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8)
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400

@@ -14,7 +14,7 @@ import re
 import typing
 from unittest import mock
 
-from tests.release.rig import HERE, Rig
+from tests.release.rig import HERE, RELEASE_0_7, RELEASE_0_8, Rig
 
 import actonce
 
@@ -37,6 +37,10 @@ SPECIAL_METHODS = {
 }
 HANDED_OUT = {f"actonce.{name}" for name in ("Child", "Context", "Handle", "SourceContext", "Spend", "SyncContext")}
 """Only Actonce calls their constructors."""
+UNNAMED_RESULTS = {"actonce.testing.explore"}
+"""Functions whose result has a class that no public name leads to."""
+ADDS_TO = {RELEASE_0_8: RELEASE_0_7}
+"""The folders whose `surface.json` holds only what is new or wider than in another folder's."""
 PAGES = (
     "healthz",
     "readyz",
@@ -119,6 +123,18 @@ USER_REQUESTS = [
 ]
 
 
+def released(folder):
+    """Return the whole surface of the release or format whose fixtures are in this folder."""
+    recorded = json.loads((folder / "surface.json").read_text())
+    if folder not in ADDS_TO:
+        return recorded
+    earlier = released(ADDS_TO[folder])
+    return {
+        part: earlier[part] | added if isinstance(added, dict) else earlier[part] + added
+        for part, added in recorded.items()
+    }
+
+
 def resolve(name):
     """The object with this dotted name. `ctx.memory` and `ctx.memory.set()` stand for the types of their values."""
     if not name.startswith("ctx.memory"):
@@ -185,6 +201,8 @@ def names(roots):
             found[f"{name} in __all__"] = ""
         if ours and isinstance(value, type):
             found |= class_members(name, value)
+        if name in UNNAMED_RESULTS:
+            found |= class_members(f"{name}()", typing.get_type_hints(value)["return"])
     return found
 
 

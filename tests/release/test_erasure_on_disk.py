@@ -12,7 +12,7 @@ from tests.release.rig import HERE, NAMES, Rig
 from actonce import SyncClient
 from actonce_crdt import VERSION
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.system_python]
 MARKER = "passport-X7741"
 
 
@@ -58,6 +58,7 @@ def archive_first_turn(rig):
         rig.outcome(f"filler/{number}")
 
 
+@pytest.mark.promise("An erasure leaves no trace on disk")
 @pytest.mark.parametrize("first_release", [pytest.param("0.2.0", marks=pytest.mark.soak), "current"])
 def test_no_route_and_no_file_holds_the_marker(first_release, tmp_path):
     pytest.importorskip("langgraph")

@@ -36,6 +36,7 @@ def actions(report, seed):
     return [f"{task}: {line}" for task in tasks for line in report["actions"][task]]
 
 
+@pytest.mark.promise("Programs keep working")
 @pytest.mark.seeds(slow=range(40), soak=range(40, 240))
 @pytest.mark.parametrize("release", releases_from("0.1.0"))
 def test_a_program_acts_as_on_its_release(release, seeds, tmp_path):

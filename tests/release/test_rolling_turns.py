@@ -119,6 +119,7 @@ def ran_on_both_releases(actions):
     return len({version for _, token, version in actions if token}) == 2
 
 
+@pytest.mark.promise("A rolling upgrade loses and doubles no action")
 @pytest.mark.parametrize(
     ("release", "is_guarded"),
     [

@@ -75,6 +75,7 @@ def continue_work(rig, at, *, drawing_users=()):
     return found | {"memory": memory(rig, at), "ran": sorted(rig.trace())}
 
 
+@pytest.mark.promise("Stored data stays readable")
 @pytest.mark.parametrize(("source", "replicas"), [("mesh", "ab"), ("witness", "b")])
 def test_the_folders_continue_with_their_witness_on_the_same_day(rig, source, replicas):
     rig.unpack_data()

@@ -1,6 +1,5 @@
 """Everything that was public in a release is still there. Additions are allowed; whatever breaks a caller fails."""
 
-import json
 import re
 from dataclasses import dataclass, field
 
@@ -12,7 +11,7 @@ from tests.release.rig import FORMATS, RELEASE_FOLDERS, Rig
 
 @pytest.fixture(params=[*FORMATS, *RELEASE_FOLDERS], ids=lambda folder: folder.name)
 def released(request):
-    return json.loads((request.param / "surface.json").read_text())
+    return surface.released(request.param)
 
 
 @pytest.fixture(scope="module")

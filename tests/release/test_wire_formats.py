@@ -1,7 +1,7 @@
 """The bytes of each wire version stay readable, and a version 1 peer gets exactly what release 0.1.0 would send.
 
-`wire/version-N.json` has the bytes of mesh version N, and `wire/release-0.6.0.json` what that release added within
-version 5. They are frozen. For a new message or entry type, add a sample here and its bytes to `wire/unreleased.json`.
+`wire/version-N.json` has the bytes of mesh version N, and `wire/release-X.json` what that release added within its
+version. They are frozen. For a new message or entry type, add a sample here and its bytes to `wire/unreleased.json`.
 """
 
 import json
@@ -97,7 +97,7 @@ def name_of(sample):
 
 def recorded(version, name):
     """The bytes in this version, or in the later one that added the type."""
-    stems = [*(f"version-{one}" for one in RELEASED if one >= version), "release-0.6.0", "unreleased"]
+    stems = [*(f"version-{one}" for one in RELEASED if one >= version), "release-0.6.0", "release-0.8.0", "unreleased"]
     files = (json.loads((Path(__file__).parent / "wire" / f"{stem}.json").read_text()) for stem in stems)
     return bytes.fromhex(ChainMap(*files)[name])
 

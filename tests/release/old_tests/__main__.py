@@ -30,8 +30,8 @@ def assemble(release, folder):
         shutil.rmtree(folder / root / package, ignore_errors=True)
         shutil.copytree(ROOT / root / package, folder / root / package)
     shutil.copy(HERE / "plugin.py", folder / "old_tests_plugin.py")
-    shutil.copy(ROOT / "tests" / "app_digest.py", folder)
-    shutil.copy(ROOT / "tests" / "harness_start.py", folder)
+    shutil.copy(ROOT / "tests" / "plugins" / "app_digest.py", folder)
+    shutil.copy(ROOT / "tests" / "plugins" / "harness_start.py", folder)
     shutil.copy(HERE / "differences.toml", folder)
 
 
@@ -55,7 +55,7 @@ def check(release, *, is_short=False):
         except ReleaseUnavailable as error:
             sys.exit(f"The tests of {release} are not available: {error}. Set {SOURCE_VARIABLE}.")
         selected = DIFFERENCES["releases"][release]["selected"]
-        outcomes = run(folder, ["--first-cases", *selected] if is_short else selected)
+        outcomes = run(folder, [f"--edited-in={ROOT}", *selected] if is_short else selected)
     verdict = judge(release, outcomes)
     for label, errors in (("excused", verdict.excused), ("FAILED", verdict.failed)):
         for test, error in errors.items():
@@ -73,7 +73,7 @@ def main(arguments=None):
     known = list(DIFFERENCES["releases"])
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("releases", nargs="*", metavar="RELEASE", help=f"default: {' '.join(known)}")
-    parser.add_argument("--short", action="store_true", help=f"only {LATEST}: its guides, and one case of each test")
+    parser.add_argument("--short", action="store_true", help=f"only {LATEST}: its guides, and the tests edited since")
     options = parser.parse_args(arguments)
     releases = options.releases or ([LATEST] if options.short else known)
     if unknown := [release for release in releases if release not in known]:

@@ -1,6 +1,7 @@
 """Runs inside the release's pytest: lets its tests import modules that have moved, and writes down each outcome."""
 
 import importlib
+import inspect
 import json
 import sys
 import tomllib
@@ -33,19 +34,27 @@ sys.meta_path.insert(0, MovedModules())
 
 
 def pytest_addoption(parser):
-    parser.addoption("--first-cases", action="store_true", help="outside tests/docs, run one case of each test")
+    parser.addoption(
+        "--edited-in", type=Path, metavar="CHECKOUT", help="outside tests/docs, run only the tests that it has edited"
+    )
+
+
+def is_unedited(item, checkout):
+    """Whether the checkout has the same file with the same text of this test, and so runs it among its own tests."""
+    file = checkout / item.nodeid.partition("::")[0]
+    return file.exists() and inspect.getsource(item.function) in file.read_text()
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
-    """Leave out the further cases of `--first-cases`. Their outcome is None."""
-    if not config.option.first_cases:
+    """With `--edited-in`, leave out the unedited tests. Their outcome is None."""
+    checkout = config.option.edited_in
+    if checkout is None:
         return
-    seen = set()
     for item in items:
-        if item.function in seen and not item.nodeid.startswith("tests/docs/"):
+        reads_the_manual = item.nodeid.startswith("tests/docs/")  # its examples are the release's, whatever its text
+        if not reads_the_manual and is_unedited(item, checkout):
             outcomes[item.nodeid] = None
-        seen.add(item.function)
     items[:] = [item for item in items if item.nodeid not in outcomes]
 
 

@@ -1,10 +1,10 @@
 """Judges the outcomes of a release's tests by `differences.toml`."""
 
-import json
 import tomllib
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.release import surface
 from tests.release.rig import HERE
 
 DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
@@ -24,7 +24,7 @@ class Verdict:
 
 
 def public_modules(release):
-    roots = json.loads((HERE / f"release-{release}" / "surface.json").read_text())["roots"]
+    roots = surface.released(HERE / f"release-{release}")["roots"]
     return {root.rpartition(".")[0] for root in roots}
 
 
