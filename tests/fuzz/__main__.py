@@ -1,6 +1,14 @@
 """`python -m tests.fuzz --inputs 1000000`: all targets, each in a process of its own. Exit status 1 on any finding.
 
 A process of its own gives each target a peak memory of its own, and survives a crash or hang in native code.
+
+Each target in `targets/` has valid seed inputs. Most mutations change one node of the decoded input, so they get past
+the syntax. The parsers inside libraries, such as OpenSSL and the NATS client, are not targets. The findings are:
+
+    crash   An exception that the parser does not promise, even one that was only logged; or a dead process.
+    hang    One input took 5 s of CPU time.
+    memory  One input raised the process's peak by 64 MiB.
+    leak    In a run's second half, more than one allocation for every fourth input outlived its batch of 500.
 """
 
 import argparse

@@ -4,6 +4,18 @@
 
 Prints what happens, at the end one line of JSON. Exit status: 0, 1 for any violation, 75 where this machine does not
 let us make network namespaces: then nothing was tested, and a line says so.
+
+The lab needs root, or user namespaces and access to `/dev/net/tun`, but not `ip`, `nft` or `tc`. The feed is always
+reachable, keeps duplicates, and has no lookup. Each replica reports a different host, so no process table can prove a
+death. One clock is an hour ahead.
+
+The faults are kills, a one-way cut, delay with frame loss, a freeze and a partition. A takeover after a kill and the
+report of a minority must each come within 3 s, and digests must be equal within 2 s of healing.
+
+Half of the tasks have no guard, and half use `majority`; `GUARDS` in `verdict.py` lists them. Every message must be
+answered or reported as in doubt. An unguarded task may be answered twice only during the partition, once on each side.
+A `majority` task is never answered twice. `ACTONCE_LAB_PLANT=greedy` or `unguarded` plants a bug of `agent.py`, which
+the lab must find.
 """
 
 import argparse

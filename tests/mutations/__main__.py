@@ -1,4 +1,19 @@
-"""Measures how many one-line mutations of the protocol the tests catch. Exits with 1 if any survives."""
+"""Measures how many one-line mutations of the protocol the tests catch. Exits with 1 if any survives.
+
+    python -m tests.mutations [--seed 1]                                # about six minutes of CPU time
+    python -m tests.mutations 91cbad4 --tests tests/simulation/history  # one mutation, by its printed name
+
+The command draws 12 mutations from each area of `areas.py`, and adds four chosen ones. A mutation makes a condition
+constant, drops a statement, or swaps an operator, such as `<` for `<=` or `all` for `any`. It exists only in a forked
+process, so no file changes, and replicas in other processes do not have it.
+
+The quick tests listed in `areas.py` first run on the intact code, which notes where each mutation would make a
+difference. Only those tests then run against it, until one fails or hangs. For a survivor, add a test, delete the
+needless code, or give the reason in `EQUIVALENT`.
+
+With seed 1, five mutations are equivalent, and the tests catch all of the other 59. But 18 of those have tests that
+were written for them, so expect survivors with another seed.
+"""
 
 import argparse
 import sys

@@ -3,6 +3,10 @@
     python -m tests.integrations.deploys [edits] [installs] [--policy default|adapt] [--exact] [--only TEXT]
 
 It tries the Actonce that this Python imports. Exit status: 1 if a run is WRONG, or if unchanged code harms a task.
+
+`edits` deploys each of 40 model-written edits while tasks wait, and counts the users who are unharmed, asked again or
+stopped. Of those edits, 33 leave every user unharmed or asked again by default, and 36 with `"adapt"`. With `--exact`
+and `"adapt"`, 34 do. `installs` runs each app from a folder, a wheel and a zip, with a restart at every wait.
 """
 
 import argparse

@@ -1,4 +1,17 @@
-"""Runs concurrent programs of all four loops under faults, and counts the right, stopped and silently wrong trials."""
+"""Runs concurrent programs of all four loops under faults, and counts the right, stopped and silently wrong trials.
+
+    python -m tests.integrations.parallel                     # every row: about 20 CPU minutes
+    python -m tests.integrations.parallel langgraph-retry -v  # some rows, with each trial that is not right
+    python -m tests.integrations.parallel loop-semaphore --only "rerun before effect refund#2"
+
+A row is a small program of `actonce.loop` or a framework, whose agents refund people. Call ids are random, and each
+rerun of the handler reverses the latencies. In a `fresh` row, each run's input also holds the time, and its `deps` or
+`thread_id` a new id. In a `steady` row they are the same in each rerun.
+
+Each row meets an error in each model call, and up to 19 faults of `explore`, which `--seed` draws; `--all` tries every
+fault. A trial is *wrong* if the bank refunds somebody twice, or if the answer lacks a person's own receipt. Otherwise
+it is *stopped* if its task fails. `test_table.py` lists the rows that may stop, with the reason.
+"""
 
 import argparse
 import logging

@@ -1,4 +1,4 @@
-"""Concurrent agents of all four loops act once under faults. tests/README.md describes the table."""
+"""Concurrent agents of all four loops act once under faults. `__main__.py` describes the table."""
 
 import gc
 

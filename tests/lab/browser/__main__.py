@@ -4,6 +4,16 @@
 
 Exit status: 1 if a page showed an error or doubled text, or an order was doubled or lost; 75 if a program is missing.
 The pauses are reported, and never judged.
+
+A React page with `useChat` and the browser module runs behind nginx with the manual's configuration. The model never
+says the same twice, and tokens last 15 s. A second tab only watches. Each answer orders something, or asks first, and
+meets one fault: the replica that sends it, or the one that runs its turn, is killed or frozen until the answer has
+ended; or all three are restarted, one after another.
+
+Every rendering of both tabs is judged. None may show an error, lose the user's message, or mix two runs, and the last
+must be the agent's answer. The shop keeps duplicates, and must hold each order once. In the table of pauses, the victim
+`both` had both roles, and `any` was hit as the message was sent. `--plant doubles|gives-up|reorders` plants a bug in
+the module.
 """
 
 import argparse

@@ -1,6 +1,16 @@
 """Runs the guide for two machines and a witness as it is written, on real processes in namespaces.
 
 Exit status: 0, 1 for any violation, or 75 if this machine cannot make the namespaces.
+
+    python -m tests.lab.machines [--size 10] [--python VENV/bin/python] [--folder DIR]
+
+Each machine has its own network and process table, the witness has no `bot.py`, and nobody can dial the laptop. The
+faults are sleep, cuts, lost disks and a power failure. The relay keeps duplicates. It must see each reply and digest
+once, all notes in the last digest, and never more than the rate limit, which the server must reach while the laptop
+sleeps.
+
+The trial takes about seven minutes. It needs what the fault lab needs, and `unshare`, `mount` and `openssl`. `--size`
+multiplies the messages, and `--python` chooses another installation of Actonce.
 """
 
 import argparse

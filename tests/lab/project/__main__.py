@@ -4,6 +4,18 @@
 
 Exit status: 1 if anything was doubled or lost, a chat disagrees with the shop, or a page showed an error; 75 if a
 program is missing, or this machine does not let us make network namespaces. The pauses are reported, and never judged.
+
+The replicas run with the commands of the project's `compose.yaml`, and share one process table. Seven guests buy,
+decline, set reminders and click Stop, in waves. The faults are cuts of 5 s and 60 s, one-way cuts, flapping, kills of a
+replica and of the shop, a deploy, and the loss of two replicas. The project's `deploy.sh` deploys and ends that outage,
+through a stand-in for `docker`.
+
+In the end, and after a reload, each chat must hold every answer and reminder, and confirm exactly the orders that the
+shop has. The page must call the assistant unavailable while two replicas are down, and in the full run at no other
+time.
+
+The full run takes about five minutes. `--short` has four faults and four guests. `--unguarded` takes the guard out of
+`bot.py`, and must find a doubled reminder; the shop itself stores no key twice.
 """
 
 import argparse
