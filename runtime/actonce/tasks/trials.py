@@ -35,10 +35,11 @@ SHORT_TURN_S = 0.01
 """The same after `LONG_TURNS`, for the less likely leads."""
 TURNS_S_MAX = 10.0
 """After turns of this length in all, the remaining leads start together."""
-STARTING_S_MAX = 0.5
-"""A turn ends this long after the claim if the handler has not started, as when it waits for its guard."""
 LAGGING_S_MAX = 2.0
-"""It ends this long after its claim in any case, even if the handler loop lags or it is still being replayed."""
+"""A turn ends this long after its claim, even if the lead still waits for its guard or is still being replayed.
+
+It outlasts the time for which a restarted voter grants nothing, since a poison task makes the voters restart.
+"""
 PROBES = 4
 """Round trips to the handler loop before `TURN_S` counts. A starting handler makes a few to the engine itself."""
 TIMER_SLACK_S = 0.001
@@ -79,6 +80,8 @@ class Trials:
         self._probes = 0
         """Calls to the handler loop that have not returned. Until then the lead may not have had its time."""
         self._running_leads: set[Run] = set()
+        self._unstarted_leads: set[str] = set()
+        """The leads that were claimed in their turn, and have not started yet. A guarded one waits for its votes."""
 
         self.waiting: dict[str, int] = {}
         """Ready tasks that start apart -> their deaths."""
@@ -144,8 +147,9 @@ class Trials:
             self._next_at = self._world.now() + _apart_s(deaths) / (1 + len(self.leads))
         self._turns += 1
         self._lead = task
+        self._unstarted_leads.add(task)
         self._lead_claimed_at = self._world.now()
-        self._end_turn_in(STARTING_S_MAX)
+        self._end_turn_in(LAGGING_S_MAX)
 
     def handler_began(self, run: Run) -> None:
         """Count a lead's turn from when the handler loop has done all that it was given until now."""
@@ -209,14 +213,20 @@ class Trials:
         """The run is about to start, or goes on after a wait."""
         if run.task == self._released:
             self._released = ""
-        # A guarded lead starts only after the vote. If another process has died meanwhile, it is no lead for that
-        # death, and must not keep the new leads from their trials.
-        is_turn_since_last_death = self._turns > 0
-        if run.task == self._lead and is_turn_since_last_death:
+        if self._starts_as_lead(run.task):
             self._running_leads.add(run)
+        self._unstarted_leads.discard(run.task)
         if deaths := self._ledger.task(run.task).deaths:
             self._by_deaths.setdefault(deaths, {})[run] = None
         self._review()
+
+    def _starts_as_lead(self, task: str) -> bool:
+        """Whether a task that starts now is a suspect, beside which no other lead can be on trial."""
+        if task != self._lead:
+            # Its votes have come after its turn. It may kill the process in the turn of an innocent task.
+            return task in self._unstarted_leads
+        # If another process has died since its turn began, it is no lead for that death.
+        return self._turns > 0
 
     def slot_released(self, run: Run) -> None:
         """The run has ended, or waits."""
@@ -233,6 +243,7 @@ class Trials:
         """Record who is on trial, if that has changed."""
         if not self._lead and not self.leads:
             self._running_leads.clear()
+            self._unstarted_leads.clear()
         run = self._only_suspect()
         before = self._on_trial
         if run is before:

@@ -8,7 +8,7 @@ import anyio
 import pytest
 from tests.agents import new_agent
 from tests.marks import others_soak
-from tests.runtime.harness import Lab, broken, run
+from tests.runtime.harness import Lab, broken, dice, run
 
 from actonce.core.ownership import is_first
 from actonce.core.settings import LAN, Settings
@@ -24,13 +24,19 @@ from actonce_crdt import Note, Passed, read_note, unpack_value
 RESUMED_S = 0.5
 KILLS_MAX = 4
 """Of a task that kills at its start or after a step."""
+SLOW_RESTART_S = (1.0, 3.0)
+"""As long as a real process takes, so that two of three replicas are often down together."""
 
 
 class Chats(Lab):
     """Replicas that run chats and poison tasks. With `restarts`, a process that a task has killed comes back."""
 
+    restart_s = (0.3, 0.3)
+    """The range of the time after which it comes back."""
+
     def __init__(self, names="abc", seed=1, *, restarts=False, guard=None, slots=64):
         self.restarts = restarts
+        self.restart_dice = dice(seed, "restarts")
         self.guard = guard
         self.kills = 0
         self.outages = 0
@@ -56,7 +62,7 @@ class Chats(Lab):
             world.kill()
             self.outages += not self.live()
             if self.restarts:
-                self.loop.call_later(0.3, lambda: self.start(world.name))
+                self.loop.call_later(self.restart_dice.uniform(*self.restart_s), lambda: self.start(world.name))
             await world.alive()
 
         async def model(task, seconds):
@@ -363,9 +369,10 @@ def test_a_poison_task_kills_at_most_four_processes(seed, names, kind, payload, 
     run(scenario)
 
 
-async def among_busy_chats(seed, names, kind, count):
+async def among_busy_chats(seed, names, kind, count, restart_s=Chats.restart_s):
     """Returns the number of processes that a poison task kills. With an even seed, the first may leave no trace."""
     lab = Chats(names, seed, restarts=True, slots="auto")
+    lab.restart_s = restart_s
     await lab.form()
     for number in range(count):
         lab.submit("a", "busy", 1.4 + number % 60 / 100, str(number))
@@ -380,6 +387,29 @@ async def among_busy_chats(seed, names, kind, count):
 @pytest.mark.seeds(slow=[0], soak=range(1, 20))
 def test_a_poison_task_is_found_among_ten_times_as_many_chats_that_finish_steps(seed, names, kind):
     assert run(among_busy_chats, seed, names, kind, 120) <= KILLS_MAX
+
+
+@pytest.mark.seeds(slow=[1], soak=range(2, 20))
+def test_a_poison_task_is_found_as_soon_if_restarts_are_so_slow_that_the_majority_is_lost(seed):
+    assert run(among_busy_chats, seed, "abc", "after_step", 40, SLOW_RESTART_S) <= KILLS_MAX
+
+
+def with_turns_shorter_than_the_votes(seed, monkeypatch):
+    """Raises unless each chat succeeds. The votes of a mesh with long leases take longer than any turn."""
+    monkeypatch.setattr(trials, "LAGGING_S_MAX", 0.5)
+    run(among_busy_chats, seed, "abc", "after_step", 40, SLOW_RESTART_S)
+
+
+@pytest.mark.seeds(slow=[1], soak=range(100, 120))
+def test_no_chat_is_quarantined_for_a_poison_task_that_starts_after_its_turn(seed, monkeypatch):
+    with_turns_shorter_than_the_votes(seed, monkeypatch)
+
+
+@pytest.mark.slow
+def test_a_late_lead_that_is_no_suspect_is_caught(bug_patch, monkeypatch):
+    bug_patch.setattr(trials.Trials, "_starts_as_lead", lambda self, task: task == self._lead)
+    with pytest.raises(AssertionError, match="busy/"):
+        with_turns_shorter_than_the_votes(1, monkeypatch)
 
 
 @pytest.mark.slow
