@@ -42,13 +42,12 @@ keep_results() {
 
 # A job that is interrupted leaves no result. Never call this in a condition: bash would then ignore `set -e` in the job.
 run_job() (
-    local result_file=$results/$1.result current_step="its start"
-    SECONDS=0
+    local result_file=$results/$1.result current_step="its start" began=$SECONDS
     set -eE
-    trap 'echo "$SECONDS FAILED in: $current_step (status $?)" >"$result_file"' ERR
+    trap 'echo "$((SECONDS - began)) FAILED in: $current_step (status $?)" >"$result_file"' ERR
     trap 'rm --force "$result_file" && exit 130' HUP INT TERM
     "job_$1"
-    echo "$SECONDS ok" >"$result_file"
+    echo "$((SECONDS - began)) ok" >"$result_file"
 )
 
 # run_jobs [NAME...]: runs these jobs, or all in the order of the script, also after a failure. Fails unless all pass.
@@ -81,5 +80,5 @@ run_jobs() {
     else
         printf '\n!! FAILED after %d s.\n' "$SECONDS"
     fi
-    exit "$status"
+    return "$status"
 }
