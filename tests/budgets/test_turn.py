@@ -25,6 +25,7 @@ def budgeted(found, prefix):
     return {name: found[name.removeprefix(prefix)] for name in BUDGETS if name.startswith(prefix)}
 
 
+@pytest.mark.promise("No feature slows every turn")
 @pytest.mark.slow
 def test_a_turn_stays_within_its_budgets():
     check_turn()

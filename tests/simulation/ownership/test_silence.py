@@ -26,7 +26,8 @@ def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     assert StoppedAtTheGate.refused >= 1, mesh.story()
     assert not mesh.twice(), mesh.story()
     assert [post.replica for post in mesh.feed.posts] != ["b"], mesh.story()
-    assert len(mesh.started) == 2, mesh.story()
+    attempts = {(start.replica, start.attempt) for start in mesh.started}  # a task that has paused is replayed
+    assert len(attempts) == 2, mesh.story()
 
 
 @pytest.mark.seeds(quick=[0], soak=range(1, 8))
