@@ -27,7 +27,9 @@ run_jobs "$@"
 
 
 @pytest.fixture
-def run(tmp_path):
+def run(tmp_path, monkeypatch):
+    monkeypatch.delenv("RECORD_DURATIONS", raising=False)  # the script that runs these tests may have it
+
     def run(*jobs, script=SCRIPT):
         """Return the exit status, the result of each job, and the whole output."""
         (tmp_path / "script").write_text(script)

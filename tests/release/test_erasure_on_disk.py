@@ -5,6 +5,7 @@ import shutil
 from urllib.parse import quote
 
 import pytest
+from tests.marks import require
 from tests.release.old_release import old_release
 from tests.release.program import CURRENT
 from tests.release.rig import HERE, NAMES, Rig
@@ -12,7 +13,7 @@ from tests.release.rig import HERE, NAMES, Rig
 from actonce import SyncClient
 from actonce_crdt import VERSION
 
-pytestmark = [pytest.mark.slow, pytest.mark.system_python]
+pytestmark = pytest.mark.slow
 MARKER = "passport-X7741"
 
 
@@ -61,7 +62,7 @@ def archive_first_turn(rig):
 @pytest.mark.promise("An erasure leaves no trace on disk")
 @pytest.mark.parametrize("first_release", [pytest.param("0.2.0", marks=pytest.mark.soak), "current"])
 def test_no_route_and_no_file_holds_the_marker(first_release, tmp_path):
-    pytest.importorskip("langgraph")
+    require("langgraph")
     with Rig(fixtures=HERE / "erasure", folder=tmp_path) as rig, SyncClient(f"127.0.0.1:{rig.ports['a']}") as client:
         at = f"--at=127.0.0.1:{rig.ports['b']}"
         start(rig, program=CURRENT if first_release == "current" else old_release(first_release))
