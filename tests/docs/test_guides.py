@@ -82,7 +82,15 @@ async def submit(guide: str, agent: Agent) -> Any:
         return await handle.result(WAIT_S)
 
 
-@pytest.mark.parametrize("guide", sorted({page.stem for page in GUIDES.glob("*.md")} - NEEDS_EXTRA))
+def slow_if_it_opens_with_openai(guide: str) -> Any:
+    """The quick tests run without that package."""
+    opening = blocks(GUIDES / f"{guide}.md")[0][1]
+    return pytest.param(guide, marks=pytest.mark.slow if "from openai import" in opening else ())
+
+
+@pytest.mark.parametrize(
+    "guide", list(map(slow_if_it_opens_with_openai, sorted({page.stem for page in GUIDES.glob("*.md")} - NEEDS_EXTRA)))
+)
 def test_the_opening_example_declares_a_valid_agent(guide: str) -> None:
     language, _ = blocks(GUIDES / f"{guide}.md")[0]
     if language != "python":

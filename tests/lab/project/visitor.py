@@ -112,4 +112,7 @@ class Visitor:
 
     def _see(self, fields):
         self.frames.append(Frame(**fields))
-        self.note(verdict.frame_faults(self.shown, self.requests))
+        faults = verdict.frame_faults(self.shown, self.requests)
+        if faults and not self.faults:  # the next rendering may be right again, and leave no trace of this one
+            print(f"The first wrong rendering: {self.shown}")
+        self.note(faults)
