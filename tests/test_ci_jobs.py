@@ -21,7 +21,11 @@ job_killed() { kill -KILL "$BASHPID"; }
 job_good() { once setup install; may_skip "a check" sh -c "exit 75"; }
 job_also_bad() { once "bad setup" breaks; echo "went on"; }
 job_other() { once setup install; }
-job_interrupted() { echo "last words"; [[ -z ${INTERRUPT:-} ]] || sh -c 'trap "exit 2" INT; kill -INT 0'; }
+interrupt() {
+    until grep --quiet --no-messages "last words" "$results/interrupted.log"; do :; done
+    sh -c 'trap "exit 2" INT; kill -INT 0' # as pytest answers Ctrl-C
+}
+job_interrupted() { echo "last words"; [[ -z ${INTERRUPT:-} ]] || interrupt; }
 run_jobs "$@"
 """
 
