@@ -50,6 +50,11 @@ async def refund(ctx, question):
     return await ctx.wait_for("approval")
 
 
+@agent.task("quote")
+async def quote(ctx, payload):
+    return await ctx.wait_for("price", returns=int)
+
+
 async def transfer(text):
     if is_first_try("transfer"):
         raise SinkUnknown(text)
@@ -105,6 +110,9 @@ async def assistant(ctx, message):
             ctx.emit({"type": "approval", "question": question})
             answers.append(await ctx.wait_for("approval"))
         return f"You answered {answers}"
+    if text.startswith("tip"):
+        ctx.emit({"type": "approval", "question": "How much?"})
+        return f"You tipped {await ctx.wait_for('approval', returns=int)}"
     history = ctx.conversation.list("history")
     history.append({"role": "user", "content": text})
     answer = await ctx.step("model", write, ctx, [{"role": "system", "content": "Be brief. " * 110}, *history])

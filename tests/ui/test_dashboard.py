@@ -277,6 +277,35 @@ def test_a_held_task_needs_an_operator_who_can_run_it_anyway(page, expect, repli
     assert page.problems == []
 
 
+def test_a_wait_that_takes_no_boolean_asks_for_a_value_on_every_page(page, expect, replicas):
+    def enter(text):
+        expect(button(page, "Enter a value…")).to_be_visible()
+        for name in ("Approve", "Reject"):
+            expect(button(page, name)).to_have_count(0)
+        button(page, "Enter a value…").click()
+        page.get_by_label("Value, as JSON").fill(text)
+        button(page.get_by_role("dialog"), "Send").click()
+
+    replicas.start("a")
+    listed = replicas.submit("quote", "1")
+    page.goto(f"{replicas.dashboards['a']}#/attention")
+    enter("40")
+    assert replicas.result(listed) == 40
+
+    opened = replicas.submit("quote", "2")
+    page.goto(f"{replicas.dashboards['a']}#/tasks/{opened}")
+    expect(page.get_by_role("heading", level=1)).to_have_text(opened)
+    enter(str(SNOWFLAKE))
+    assert replicas.result(opened) == SNOWFLAKE
+
+    open_section(page, "Chat")
+    page.get_by_role("textbox", name="Message").fill("tip")
+    page.keyboard.press("Enter")
+    enter("3")
+    expect(page.get_by_role("log")).to_contain_text("You tipped 3")
+    assert page.problems == []
+
+
 def test_an_operator_creates_pauses_and_deletes_a_schedule(page, expect, replicas):
     replicas.start("a")
     page.goto(f"{replicas.dashboards['a']}#/schedules")

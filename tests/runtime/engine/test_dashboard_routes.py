@@ -1,5 +1,7 @@
 """The routes that the dashboard added: search, timelines, activity, and its static files."""
 
+import asyncio
+import json
 import re
 from posixpath import dirname, normpath
 
@@ -161,6 +163,35 @@ def test_a_claim_after_an_unloaded_wait_is_no_takeover_and_large_values_come_sin
         short = await get(engine, "/timeline/asks/one")
         assert [one["type"] for one in short["events"]] == ["submit", "outcome"]
         assert short["omitted"] >= len(events) - 2
+
+    run(scenario)
+
+
+def test_every_replica_says_which_open_waits_need_a_value():
+    async def scenario():
+        agent = make_agent()
+
+        @agent.task("asks")
+        async def asks(ctx, payload):
+            await ctx.wait_for("price", returns=int)
+            await ctx.wait_for("price", returns=bool)
+            await asyncio.gather(ctx.wait_for("note:long", returns=str), ctx.wait_for("note"))
+
+        async def needs_value(name):
+            await lab.lapse(12)  # long enough to unload the handler
+            return (await get(lab.engine(name), "/timeline/asks/one")).get("needs_value")
+
+        async def answer(value):
+            body = json.dumps({"task": "asks/one", "name": "price", "value": value}).encode()
+            await ask(lab.engine("a"), "/signal", "POST", body)
+
+        lab = await ready(agent, names="ab")
+        lab.submit("a", "asks", None, "one")
+        assert [await needs_value(name) for name in "ab"] == [["price"], ["price"]]
+        await answer(40)
+        assert await needs_value("a") is None
+        await answer(True)
+        assert await needs_value("b") == ["note:long"]
 
     run(scenario)
 

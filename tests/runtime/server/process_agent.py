@@ -188,6 +188,11 @@ async def skips(ctx, payload):
     return [answer, ctx.patched("new")]
 
 
+@both("bargains")
+async def bargains(ctx, payload):
+    return await asyncio.gather(ctx.wait_for("price", returns=Price), ctx.wait_for("approval", returns=bool))
+
+
 @both("digests")
 def digests(ctx, payload):
     """Of a step that is given the contexts and their methods, and of a branch that is a wait."""

@@ -11,6 +11,7 @@ from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
 
+import httpx
 import pytest
 from tests.agents import OLDER_MODES, new_agent
 from tests.release.program import CURRENT
@@ -94,6 +95,17 @@ async def test_the_whole_context_behaves_as_it_does_inline(tmp_path):
             assert await anext(aiter(turn.stream())) == "listening"
         await replica.submit("chat", Price(Decimal(2)))
         assert await turn.result(WAIT_S) == ["one", repr(Price(Decimal(2)))]
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+async def test_a_worker_tells_which_of_its_waits_need_a_value(tmp_path):
+    async with start(tmp_path) as replica, asyncio.timeout(WAIT_S):
+        handle = await replica.submit("bargains", None)
+        async with httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False) as client:
+            while len((await client.get(f"/explain/{handle.id}")).json()["waiting_for"]) < 2:
+                pass
+            assert (await client.get(f"/timeline/{handle.id}")).json()["needs_value"] == ["price"]
 
 
 @pytest.mark.slow

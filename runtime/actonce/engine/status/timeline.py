@@ -13,6 +13,7 @@ from actonce.engine.status.diagnostics import Diagnoses, Diagnosis
 from actonce.engine.status.reporting import describe_record, task_state
 from actonce.engine.status.states import outcome_state
 from actonce.engine.status.steps import Steps, slices
+from actonce.engine.status.waits import signals_that_need_values
 from actonce.features.chats.questions import Question
 from actonce.features.conversations.api import NEXT_MESSAGE
 from actonce.features.conversations.taking import TAKE
@@ -92,6 +93,7 @@ class Timeline(TypedDict):
     after: list[str]
     events: list[TimelineEvent]
     omitted: int
+    needs_value: NotRequired[list[str]]
 
 
 def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool = False) -> Steps[Timeline | None]:
@@ -106,6 +108,7 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
     if state.task is None:
         return None
     state_name = task_state(engine, task, state)
+    needs_value = signals_that_need_values(engine, task, state)
     records = [one for one in engine.ledger.view_of(task).history(task) if not is_bookkeeping(one)]
     diagnoses = Diagnoses()
     for some in slices(records):
@@ -125,7 +128,7 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
         if record in explained:
             _add_diagnosis(events[-1], explained[record], whole=whole or only is not None)
         yield
-    return Timeline(
+    answer = Timeline(
         task=task,
         kind=state.task.kind,
         state=state_name,
@@ -135,6 +138,9 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
         events=events,
         omitted=omitted,
     )
+    if needs_value:
+        answer["needs_value"] = needs_value
+    return answer
 
 
 def _classify(records: list[Record]) -> Iterator[tuple[Record, str, str | None]]:

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from actonce.core.times import LATEST_S
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import WaitRow
+from actonce.features.waits.beginnings import needs_value
 from actonce.features.waits.service import SLEEP
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.outages import AWAITS_OUTAGE
@@ -41,6 +42,12 @@ def rows(engine: Engine, state: TaskState) -> list[WaitRow]:
         )
         for one in conditions(engine, state)
     ]
+
+
+def signals_that_need_values(engine: Engine, task: str, state: TaskState) -> list[str]:
+    """The names of the signals that a task waits for with a `returns=` that is no boolean."""
+    signal_waits = [wait for wait in conditions(engine, state) if wait.source == SIGNAL]
+    return [wait.name for wait in signal_waits if needs_value(wait, engine.ledger.view_of(task).steps_of(task))]
 
 
 def reason(engine: Engine, state: TaskState) -> str | None:

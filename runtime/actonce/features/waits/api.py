@@ -27,6 +27,7 @@ from actonce.features.replay.recorded import IN_BRANCH
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin
 from actonce.features.steps.options import Step, keyed_name
+from actonce.features.waits.beginnings import NEEDS_VALUE, is_value_type
 from actonce.features.waits.service import SLEEP, OpenWait, Outcome, Waits
 from actonce.features.waits.signals import SIGNAL, Signals, check_label
 from actonce.tasks.values import Values
@@ -70,6 +71,8 @@ class WaitSpec:
     call: str
     """The public method, such as "ctx.sleep". With `name`, it names the steps."""
     timeout: Until | None
+    needs_value: bool = False
+    """It waits for a signal whose `returns=` is no boolean."""
     expand: Callable[[Json], Awaitable[Any]] | None = None
     """Turns `Wakeup.value` into the value to record. `is_taken` then recognises it only until it is recorded."""
     resolve: Callable[[Json], Coroutine[Any, Any, Any]] | None = None
@@ -111,7 +114,14 @@ class WaitRunner:
         """The wait behind `Context.wait_for`."""
         name = check_label("the name of a signal", name)
         resolve = partial(self._load_signal, name, returns)
-        return WaitSpec(source=SIGNAL, name=name, call="ctx.wait_for", timeout=timeout, resolve=resolve)
+        return WaitSpec(
+            source=SIGNAL,
+            name=name,
+            call="ctx.wait_for",
+            timeout=timeout,
+            needs_value=is_value_type(returns),
+            resolve=resolve,
+        )
 
     async def _load_signal(self, name: str, returns: Any, key: Json) -> Any:
         services = self._services
@@ -239,6 +249,8 @@ class WaitRunner:
 
         async def enter() -> Any:
             start: int = await services.ask(lambda reply: reply(services.waits.enter(self.run, spec.source, spec.call)))
+            if spec.needs_value:
+                start = NEEDS_VALUE
             entered.append(inside.get() or "")
             since_ms = int(services.world.wall() * 1000)
             if spec.before_begin is not None:  # other replicas tell the questions of one name apart by this time

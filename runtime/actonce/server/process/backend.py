@@ -38,6 +38,7 @@ from actonce.features.steps.inputs import arguments, capture
 from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.steps.threads import uses_thread
 from actonce.features.waits.api import Until
+from actonce.features.waits.beginnings import is_value_type
 from actonce.model.run import Run
 from actonce.server.process.link import Callback, Callbacks, Link
 from actonce.server.process.memory import WorkerMemory
@@ -300,9 +301,10 @@ class WorkerBackend:
         link = self._link
         convert = partial(_restore, annotation=returns, what=f"the value of signal {name!r}")
         check = Callback(fn=convert, pack=lambda value: pack_payload("the result", None))
+        about_type = {"is_typed": returns is not None, "needs_value": is_value_type(returns)}  # the type stays here
         return _Wait(
             link,
-            lambda scope: link.declare("wait_for", scope, name, timeout, is_typed=returns is not None),
+            lambda scope: link.declare("wait_for", scope, name, timeout, **about_type),
             callbacks={Function.CHECK: check},
             convert=convert,
         )

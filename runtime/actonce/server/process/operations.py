@@ -114,7 +114,7 @@ class Operations:
 
     # Typed waits
 
-    def wait_for(self, name: str, timeout: Until | None, *, is_typed: bool) -> WaitSpec:
+    def wait_for(self, name: str, timeout: Until | None, *, is_typed: bool, needs_value: bool) -> WaitSpec:
         spec = self._calls.wait_for(name, timeout, Packed)
 
         async def resolve(key: Json) -> Any:
@@ -124,7 +124,7 @@ class Operations:
                 await self._invoker.invoke(Function.CHECK, value)
             return value
 
-        return replace(spec, resolve=resolve)
+        return replace(spec, resolve=resolve, needs_value=needs_value)
 
     def next_message(self, timeout: Until | None, *, is_packed: bool = True) -> WaitSpec:
         spec = self._calls.next_message(timeout)

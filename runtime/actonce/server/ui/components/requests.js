@@ -32,8 +32,9 @@ function block({ key, title, details, values, actions }) {
 /**
  * One block for each signal that a row of `/tasks` waits for. `context` has [label, event] pairs that explain it.
  * A question among `events` is answered with the chat's key for it, so that only one answer counts.
+ * `needs_value` is that of the task's timeline.
  */
-export function signalRequests(row, { context = [], events }) {
+export function signalRequests(row, { context = [], events, needs_value = [] }) {
   return row.waiting_for
     .filter((wait) => wait.type === "signal")
     .map((wait) => {
@@ -44,7 +45,7 @@ export function signalRequests(row, { context = [], events }) {
         title: [taskName(row), badge(wait.name, "wait")],
         details: ["Asked ", time(wait.since), wait.until && [" · times out ", time(wait.until)]],
         values: asked ? [["Question", valueView(asked.question)], ...values] : values,
-        actions: signalButtons(row.task, wait, asked?.signal_key),
+        actions: signalButtons(row.task, wait, { needsValue: needs_value.includes(wait.name), key: asked?.signal_key }),
       });
     });
 }

@@ -69,7 +69,7 @@ export function heldButton(task) {
 }
 
 /** `wait` is an item of `waiting_for`. The key is that of this wait, so a second answer cannot reach a later one. */
-export function signalButtons(task, wait, key = `dashboard ${wait.since}`) {
+export function signalButtons(task, wait, { needsValue, key = `dashboard ${wait.since}` }) {
   const common = { subject: `${task} ${wait.name}`, scope: "submit" };
   async function send(value, message) {
     const answer = await post("signal", { task, name: wait.name, value, key });
@@ -82,10 +82,12 @@ export function signalButtons(task, wait, key = `dashboard ${wait.since}`) {
     confirm: "Send",
     body: field("Value, as JSON", input()),
   });
+  const asksForValue = { ...common, dialog, run: ({ value }) => send(parseJson(value), "Signalled") };
+  if (needsValue) return [action({ ...asksForValue, label: "Enter a value…", tone: "primary" })];
   return [
     action({ ...common, label: "Approve", tone: "primary", run: () => send(true, "Approved") }),
     action({ ...common, label: "Reject", run: () => send(false, "Rejected") }),
-    action({ ...common, label: "Other value…", dialog, run: ({ value }) => send(parseJson(value), "Signalled") }),
+    action({ ...asksForValue, label: "Other value…" }),
   ];
 }
 

@@ -4,6 +4,7 @@ import { post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { href } from "../lib/router.js";
 import { action } from "./action.js";
+import { signalButtons } from "./task-actions.js";
 import { valueView } from "./value.js";
 import { badge } from "./widgets.js";
 
@@ -61,18 +62,21 @@ function toolCall(event) {
   );
 }
 
-function approval(task, { signal, key, question, tool, arguments: given }) {
+function approval(task, { signal, key, question, tool, arguments: given, needsValue }) {
   function button(label, value, tone) {
     async function run() {
       await post("signal", { task, name: signal, value, key });
     }
     return action({ label, tone, run, subject: `${task} ${signal}`, scope: "submit" });
   }
+  const buttons = needsValue
+    ? signalButtons(task, { name: signal }, { needsValue, key })
+    : [button("Approve", true, "primary"), button("Reject", false)];
   return h(
     "article",
     { class: "request", key },
     h("strong", null, question),
     tool && !question.includes(given || tool) && valueView(`${tool} ${given}`),
-    h("div", { class: "actions" }, button("Approve", true, "primary"), button("Reject", false)),
+    h("div", { class: "actions" }, buttons),
   );
 }

@@ -44,14 +44,14 @@ function waitKey(row) {
 /** The events with the payload and with the last post, which is usually the question. */
 async function context(task) {
   const path = pathOf("timeline", task);
-  const { events } = await get(path);
+  const { events, needs_value } = await get(path);
   const chosen = [
     ["Last post", events.findLast((event) => event.type === "post")],
     ["Payload", events.find((event) => event.type === "submit")],
   ];
   const present = chosen.filter(([, event]) => event);
   const pairs = present.map(async ([label, event]) => [label, await withValue(path, event)]);
-  return { context: await Promise.all(pairs), events: events.filter((event) => event.signal_key) };
+  return { context: await Promise.all(pairs), events: events.filter((event) => event.signal_key), needs_value };
 }
 
 /** An event whose value is very large, or cannot be read now, stays without it, and gets a button that fetches it. */

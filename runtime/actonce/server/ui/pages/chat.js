@@ -25,6 +25,7 @@ export async function load({ id, params }) {
   if (id.includes("/")) {
     const page = await get(chatPath(id), { limit: PAGE_TURNS, cursor: params.cursor });
     await Promise.all(page.turns.filter((turn) => turn.state === "failed" && turn.error).map(explainFailure));
+    await Promise.all(page.turns.filter((turn) => turn.approvals.length > 0).map(markValueQuestions));
     if (currentTask(page.turns)) await explainDelays(id, page.turns);
     lastOpened.set(id);
     return { kinds, ...page };
@@ -40,6 +41,12 @@ export async function load({ id, params }) {
 async function explainFailure(turn) {
   const outcome = await get(pathOf("result", turn.task)).catch(() => null);
   if (outcome?.ok === false && typeof outcome.result === "string") turn.error = outcome.result;
+}
+
+/** The chat routes call every question an approval, even if its wait takes no boolean. */
+async function markValueQuestions(turn) {
+  const { needs_value = [] } = await get(pathOf("timeline", turn.task)).catch(() => ({}));
+  for (const approval of turn.approvals) approval.needsValue = needs_value.includes(approval.signal);
 }
 
 /** The chat routes call a turn running while it waits an outage out or has an action in doubt, which may take hours. */
