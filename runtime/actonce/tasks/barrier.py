@@ -30,8 +30,6 @@ class Barrier(Protocol):
 
     def when_open(self, run: Run, reply: Callable[[], None]) -> None: ...
 
-    def when_durable(self, run: Run, reply: Callable[[], None]) -> None: ...
-
     def when_safe_nearby(self, run: Run, reply: Callable[[], None]) -> None: ...
 
     def when_all_read(self, run: Run, reply: Callable[[], None]) -> None: ...
@@ -74,10 +72,6 @@ class ReplicationBarrier:
             return
         self._at_gate.append((run, reply))
         self._pump_few()
-
-    def when_durable(self, run: Run, reply: Callable[[], None]) -> None:
-        """Reply once all that we wrote is on disk, and so on its way to the peers."""
-        self._ledger.when_durable(reply)
 
     def when_safe(self, run: Run, reply: Callable[[], None]) -> None:
         """Reply once all that we wrote is on disk and read by every member in play, or the run is revoked.

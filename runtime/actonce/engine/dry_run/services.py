@@ -77,7 +77,7 @@ class _OpenBarrier(Barrier):
     def when_open(self, run: Run, reply: Callable[[], None]) -> None:
         reply()
 
-    when_durable = when_safe_nearby = when_all_read = when_open
+    when_safe_nearby = when_all_read = when_open
 
 
 class _FrozenSteps:

@@ -182,15 +182,9 @@ class Steps:
             memory = self._memories[run.task] = self._load(run)
         return memory
 
-    def finish(
-        self, run: Run, name: str, before: str, result: bytes, reply: Callable[[], None], *, is_effect: bool = False
-    ) -> None:
+    def finish(self, run: Run, name: str, before: str, result: bytes, reply: Callable[[], None]) -> None:
         """Remember that the step labelled `name` returned `result`; `reply` comes when it is finished, or the run was
         revoked.
-
-        Args:
-            is_effect: the step only marks the end of an effect. A guarded, pausing run then waits for no peer, as after
-                a post. A successor that lacks the receipt settles the doubt, and inherits nothing that follows it.
 
         Raises:
             GateClosed: the run is over, or another replica has the task.
@@ -206,10 +200,7 @@ class Steps:
         self._write_errors(memory, name)
         memory.results[name] = self._record(memory, name, before, result)
         self.recorded.emit(run, memory.results[name])
-        if is_effect and run.spec.guard == "majority" and run.spec.pauses:
-            self._barrier.when_durable(run, reply)
-        else:
-            self._barrier.when_safe_nearby(run, reply)
+        self._barrier.when_safe_nearby(run, reply)
 
     def raised(self, run: Run, label: str, before: str, error: bytes) -> None:
         """The call raised this error, or `RELEASED` for one that must not be replayed. It is not written yet."""
