@@ -245,7 +245,8 @@ class Claims:
             self._unqueue(task)
             self._merge_holds.drop(task)
         if wait is not None:
-            self._ready.hold(task, wait)
+            assert state.task is not None
+            self._ready.hold(task, wait, submitted=state.task.stamp)
         if ours:
             self._delegated.pop(task, None)
         elif delegated:

@@ -1,7 +1,8 @@
 """Which open tasks may start, and in which order. Pure except for the timers that `Readiness` sets.
 
 A task may wait for a time or for other tasks. Times follow the owner's wall clock, so a task starts early or late by
-that clock's error. Priorities order only the tasks of *one* replica and promise nothing across owners.
+that clock's error. Priorities order only the tasks of *one* replica and promise nothing across owners. Tasks whose
+waits end together become ready together, in the order of their submission.
 """
 
 from __future__ import annotations
@@ -145,11 +146,13 @@ class Readiness:
         self._ready: dict[str, int] = {}
         self._count = 0
         self._timers: dict[str, Cancel] = {}
+        self._near: list[tuple[int, int, str]] = []
+        """A heap of the tasks that have a timer: start time, stamp of the submission, and task."""
         self._far: dict[str, int] = {}
         """Task -> start time, for tasks more than `SCAN_S_MAX` away at the last scan of this set."""
         self._far_scan_scheduled = False
-        self._on: dict[str, dict[str, None]] = {}
-        """Task -> those that wait for it."""
+        self._on: dict[str, dict[str, int]] = {}
+        """Task -> those that wait for it, each with the stamp of its submission."""
         self._waiting: dict[str, tuple[str, ...]] = {}
         """Task -> those whose outcome may end its wait."""
 
@@ -188,20 +191,25 @@ class Readiness:
             self._ready[place[2]] = place[1]
             heapq.heappush(self._heap, place)
 
-    def hold(self, task: str, wait: Wait) -> None:
-        """It waits."""
+    def hold(self, task: str, wait: Wait, *, submitted: int = 0) -> None:
+        """It waits. `submitted` is the stamp of its submission, which orders the tasks whose waits end together."""
         if wait.on:
             self._wait_no_more(task)
             self._waiting[task] = (wait.on, *wait.unless_failed)
             for other in self._waiting[task]:
-                self._on.setdefault(other, {})[task] = None
+                self._on.setdefault(other, {})[task] = submitted
         elif task not in self._timers:
             wait_s = max(0.0, wait.until_ms / 1000 - self._world.wall())
             if wait_s > SCAN_S_MAX:
                 self._far[task] = wait.until_ms
                 self._schedule_far_scan()
             else:
-                self._timers[task] = self._world.call_later(wait_s, lambda: self._due(task))
+                heapq.heappush(self._near, (wait.until_ms, submitted, task))
+                self._set_timer(task, wait.until_ms)
+
+    def _set_timer(self, task: str, until_ms: int) -> None:
+        wait_s = min(max(0.0, until_ms / 1000 - self._world.wall()), SCAN_S_MAX)
+        self._timers[task] = self._world.call_later(wait_s, lambda: self._due(task, until_ms))
 
     def _schedule_far_scan(self) -> None:
         """One timer for all tasks that are far from due, however many."""
@@ -218,9 +226,18 @@ class Readiness:
         self._schedule_far_scan()
         self._rescan(near)
 
-    def _due(self, task: str) -> None:
-        del self._timers[task]
-        self._rescan([task])
+    def _due(self, task: str, until_ms: int) -> None:
+        """Rescan all tasks whose time has come, because timers with one deadline fire in any order."""
+        wall_ms = self._world.wall() * 1000
+        if wall_ms < until_ms:  # timers follow the steady clock, which may be ahead of the wall clock
+            self._set_timer(task, until_ms)
+            return
+        due = []
+        while self._near and self._near[0][0] <= wall_ms:
+            _, _, due_task = heapq.heappop(self._near)
+            self._timers.pop(due_task).cancel()
+            due.append(due_task)
+        self._rescan(due)
 
     def is_awaited(self, task: str) -> bool:
         """Whether another task waits for this one."""
@@ -228,7 +245,8 @@ class Readiness:
 
     def ended(self, task: str) -> None:
         """Rescan the tasks that waited for this one, which now has an outcome."""
-        if waiting := list(self._on.get(task, ())):
+        if stamps := self._on.get(task):
+            waiting = sorted(stamps, key=stamps.__getitem__)
             for one in waiting:
                 self._wait_no_more(one)
             self._rescan(waiting)
