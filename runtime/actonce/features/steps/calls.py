@@ -65,6 +65,8 @@ class Call:
     ambiguous: bool = False
     arguments: Arguments | None = None
     is_running: bool = False
+    cancellation: asyncio.CancelledError | None = None
+    """In a replay, the one that it has caught in place of its function."""
     lines: Sequence[Place] = ()
     """For the detector: the app's lines that have made the call."""
     check_variables: Callable[[], None] | None = None

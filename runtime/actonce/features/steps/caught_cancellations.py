@@ -1,0 +1,87 @@
+"""Rule 1 for a step whose function catches its cancellation, and returns or raises something else.
+
+A replay does not call the function, so nothing would catch the cancellation, and the handler would take another path.
+Here the step catches it in the function's place. It must not do that for every recorded outcome: a replay runs at
+another pace, so a cancellation may reach an earlier step of a loop than it did before, and must still end that loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
+from actonce.features.replay.records import Record
+from actonce.features.replay.timers import STEP_S_MIN, ResumedTimers
+from actonce.features.steps.attempt import Replay
+from actonce.features.steps.calls import Call
+from actonce.model.run import Run
+from actonce.tasks.deadline import AttemptDeadline
+from actonce_crdt import Note, pack_value
+
+CAUGHT = "ctx.caught_cancellation "
+"""Precedes the step's label in the subject of a `Note.ENDED`. Release 0.8.0 ignores such a subject."""
+
+_Result = TypeVar("_Result")
+
+
+class CaughtCancellations:
+    """The cancellations that the steps of one attempt catch. Used on the handler loop."""
+
+    def __init__(self, *, run: Run, deadline: AttemptDeadline, replay: Replay, timers: ResumedTimers) -> None:
+        self._run = run
+        self._deadline = deadline
+        self._replay = replay
+        self._timers = timers
+
+    def note(self, step: Call) -> None:
+        """Record that the step's function has ended with an outcome, although its asyncio task was cancelled."""
+        replay = self._replay
+        lasted_s = [replay.now() - step.operation.started_s, replay.now() - replay.started_s]
+        replay.note(Note.ENDED, CAUGHT + step.label, pack_value(lasted_s))
+
+    def is_noted(self, record: Record | None) -> bool:
+        """Whether the recorded outcome follows such a cancellation. A note from before the step ran again is void."""
+        history = self._replay.history
+        if record is None or (noted := history.ended.get(CAUGHT + record.id)) is None:
+            return False
+        return noted > record.ran and record.id in history.recorded.outcomes
+
+    def may_be_noted(self, step: Call) -> bool:
+        """Whether a step that has not found its record yet could take a noted one."""
+        history = self._replay.history
+        subjects = (subject for subject in history.cancelled_after_s if subject.startswith(CAUGHT))
+        records = (history.records.get(subject.removeprefix(CAUGHT)) for subject in subjects)
+        unused = (record for record in records if record in self._replay.matcher.unused)
+        return any(record and record.group == step.operation.group and self.is_noted(record) for record in unused)
+
+    async def catching(self, step: Call, begin: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Await `begin()`, and begin again whenever the handler cancels it. The end of the attempt is not caught."""
+        while True:
+            try:
+                return await begin()
+            except asyncio.CancelledError as error:
+                scope = self._deadline.scope
+                if self._run.revoked or (scope is not None and scope.cancel_called):
+                    raise
+                step.cancellation = error
+
+    async def await_again(self, step: Call) -> None:
+        """Wait for a noted cancellation, which would otherwise hit the code after the step.
+
+        The handler may no longer cancel the step. So this never takes much longer than the step itself has taken.
+        """
+        await self.catching(step, partial(self._wait, step))
+
+    async def _wait(self, step: Call) -> None:
+        if step.cancellation is not None:
+            return
+        replay = self._replay
+        operation = step.operation
+        ended = replay.history.end_of(step.label)
+        lasted_s, _ = replay.history.cancelled_after_s[CAUGHT + step.label]
+        with replay.ticket(operation, ended), self._deadline.waiting():  # later outcomes stay behind this one
+            await self._timers.expire(step.label, operation.task, lasted_s, ended)
+            # Only a time limit can cancel a step that runs alone, and that has now expired.
+            await asyncio.sleep(STEP_S_MIN if operation.is_alone else lasted_s + STEP_S_MIN)
