@@ -18,9 +18,11 @@ from typing import Any
 
 from actonce.core.errors import ConfigError
 from actonce.model.agent import Agent
+from actonce.testing.equal_signals import describe_equal_signals
 from actonce.testing.faults import DEFAULT_KINDS, Fault, check_kinds, list_faults, parse_fault
 from actonce.testing.harness import Harness
 from actonce.testing.progress import without_libraries
+from actonce.testing.repair import RepairStopped
 from actonce.testing.trial import Trial
 from actonce.testing.trial_loop import TrialLoop
 
@@ -41,20 +43,22 @@ class Exploration:
     takeovers: int
     """How often a task has gone on at another replica, in all trials."""
     needed_operator: list[str]
-    """The trials in which a person had to say whether an action had happened."""
+    """The trials in which a person had to say whether an action had happened, or how a retried task goes on."""
     left_out: dict[str, list[str]]
     """By trial, a line for each action that a successful rerun has left out, as it does if a key has changed."""
+    risks: list[str]
+    """A line for each signal that counts only because the scenario sends it when the agent is at rest."""
 
     def __str__(self) -> str:
         needed = f"{len(self.needed_operator)} needed an operator: {', '.join(self.needed_operator)}"
-        summary = (
-            f"{_counted(len(self.trials), 'trial')} passed, with {_counted(self.takeovers, 'takeover')}; "
-            f"{needed if self.needed_operator else 'none needed an operator'}"
-        )
-        if not self.left_out:
-            return summary
-        trial, lines = next(iter(self.left_out.items()))
-        return f'{summary}; {len(self.left_out)} left out an action, as in "{trial}": {lines[0]}'
+        parts = [
+            f"{_counted(len(self.trials), 'trial')} passed, with {_counted(self.takeovers, 'takeover')}",
+            needed if self.needed_operator else "none needed an operator",
+        ]
+        if self.left_out:
+            trial, lines = next(iter(self.left_out.items()))
+            parts.append(f'{len(self.left_out)} left out an action, as in "{trial}": {lines[0]}')
+        return "; ".join([*parts, *self.risks])
 
 
 def explore(
@@ -70,12 +74,13 @@ def explore(
     """Run `scenario(bot)` on three replicas: twice without a fault, and then once for each fault at each point.
 
     Each run gets a new `Harness`, but all runs and replicas share the test's global variables. A pass prints and
-    returns its `trials`, its `takeovers`, the trials that `needed_operator`, and the actions that reruns `left_out`.
+    returns its `trials`, its `takeovers`, the trials that `needed_operator`, the actions that reruns `left_out`, and
+    the `risks` of signals that would be ignored if they came earlier.
 
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
-        faults: the kinds to try: by default "crash", "cut", "offline", "fail" and "rerun". With "cancel", the
-            scenario must accept a cancelled task too.
+        faults: the kinds to try: by default "crash", "cut", "offline", "fail", "rerun" and "repair". With "cancel",
+            the scenario must accept a cancelled task too.
         sample: run only this many trials, drawn by `seed`.
         seed: for the sample, and as in `Harness`.
         only: run just this trial, such as "crash during post room", and keep its log.
@@ -93,6 +98,7 @@ def explore(
     takeovers = 0
     needed_operator = []
     left_out = {}
+    risks: set[str] = set()
     with closing(TrialLoop()) as loop:
         run = partial(_run, agent, scenario, loop, options)
         chosen = _find_faults(run, kinds) if only is None else [parse_fault(only)]
@@ -106,7 +112,8 @@ def explore(
                 needed_operator.append(str(fault))
             if trial.left_out:
                 left_out[str(fault)] = trial.left_out
-    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator, left_out)
+            risks.update(describe_equal_signals(trial.signals))
+    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator, left_out, sorted(risks))
     print(f"explore: {exploration}")
     return exploration
 
@@ -136,11 +143,13 @@ def _find_faults(run: Callable[[Fault | None], Trial], kinds: list[str]) -> list
         raise ConfigError(NOT_REPEATED.format("without a fault, it passed once and then failed")) from error
     if differing := {*first.points.passed, *first.calls.passed} ^ {*second.points.passed, *second.calls.passed}:
         raise ConfigError(NOT_REPEATED.format(f"only one of two runs without a fault came to {min(differing)!r}"))
-    found = list(list_faults(kinds, points=first.points.passed, calls=first.calls.passed))
+    repairs = first.repair_points.chosen(first.ended)
+    found = list(list_faults(kinds, points=first.points.passed, calls=first.calls.passed, repairs=repairs))
     if not found:
-        raise ConfigError(
-            f"the scenario has no point for {' or '.join(kinds)}: submit a task to the harness it is given"
-        )
+        cure = "submit a task to the harness it is given, and let it run"
+        if first.points.passed:
+            cure = "that strikes at none of its operations, so choose other faults"
+        raise ConfigError(f"the scenario has no point for {' or '.join(kinds)}: {cure}")
     return found
 
 
@@ -152,6 +161,8 @@ def _run(
     try:
         with bot:
             returned = scenario(bot)
+    except RepairStopped:
+        return bot.trial
     except Exception as error:
         raise AssertionError(_report(bot.trial, fault, error, options["seed"])) from error
     except BaseException as error:  # as from `pytest.fail`, or Ctrl-C

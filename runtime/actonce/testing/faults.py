@@ -8,7 +8,7 @@ from typing import NamedTuple
 from actonce.core.errors import ConfigError
 from actonce.testing.points import Points
 
-DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "rerun")
+DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "rerun", "repair")
 KINDS = (*DEFAULT_KINDS, "cancel")
 
 
@@ -48,13 +48,18 @@ def parse_fault(text: str) -> Fault:
     kind, _, point = str(text).partition(" ")
     check_kinds([kind])
     Points().add_trap(point)
+    if kind == "repair" and not point.startswith("after"):
+        raise ConfigError(f"{text!r} is no trial: a repair comes after an operation, as in 'repair after post room'")
     return Fault(kind, point)
 
 
-def list_faults(kinds: Iterable[str], *, points: list[str], calls: list[str]) -> Iterator[Fault]:
-    """Yield the faults for a scenario whose calm run has passed these points of records, and these of calls."""
+def list_faults(kinds: Iterable[str], *, points: list[str], calls: list[str], repairs: list[str]) -> Iterator[Fault]:
+    """Yield the faults for a scenario whose calm run has passed these points of records, of calls and of repairs."""
     at_record, at_call = set(points), set(calls)
     for kind in kinds:
+        if kind == "repair":
+            yield from (Fault(kind, point) for point in repairs)
+            continue
         for point in dict.fromkeys([*points, *calls]):
             fault = Fault(kind, point)
             is_passed = point in (at_call if fault.is_at_call else at_record)

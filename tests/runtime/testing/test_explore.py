@@ -8,7 +8,7 @@ import time
 import pytest
 from tests.agents import new_agent
 
-from actonce import CallableSink, ConfigError, Effect, FileSink, Step, TaskFailed
+from actonce import CallableSink, ConfigError, Effect, FileSink, NonRetryable, Step, TaskFailed
 from actonce.lab.sim.function_calls import FunctionCalls
 from actonce.testing import exploration, explore
 
@@ -78,11 +78,11 @@ async def idle(ctx, _):
 @pytest.mark.slow
 def test_a_guarded_order_passes_every_trial(capsys):
     found = Shop().explore()
-    assert len(set(found.trials)) == 3 * 16 + 7 + 6
+    assert len(set(found.trials)) == 3 * 16 + 7 + 6 + 4
     assert found.takeovers >= 48
     assert "crash during effect charge" in found.needed_operator
     assert all(trial.endswith("effect charge") for trial in found.needed_operator)
-    assert capsys.readouterr().out.startswith(f"explore: 61 trials passed, with {found.takeovers} takeovers; 9 needed")
+    assert capsys.readouterr().out.startswith(f"explore: 65 trials passed, with {found.takeovers} takeovers; 9 needed")
 
 
 STORIES = {
@@ -309,3 +309,50 @@ def test_the_step_around_a_substep_may_have_another_key_in_each_trial():
 
     explored = explore(agent, lambda bot: bot.submit("chat").result(), faults=["fail"])
     assert explored.trials == ["fail before step tool"]
+
+
+@pytest.mark.parametrize(
+    ("error", "points"),
+    [(NonRetryable, ["before raise job"]), (ValueError, ["before raise job", "before raise job#2"])],
+)
+def test_a_handler_that_raises_meets_faults_at_its_first_and_last_failure(error, points):
+    async def job(ctx, _):
+        raise error("order at least one")
+
+    def scenario(bot):
+        assert bot.submit("job").state == "failed"
+
+    found = explore(one_task(job, retries=2), scenario, faults=["crash", "cut"])
+    assert found.trials == [f"{kind} {point}" for kind in ("crash", "cut") for point in points]
+    assert found.takeovers == len(found.trials)
+
+
+def test_a_harness_can_crash_before_a_raise_but_does_not_list_that_point(run_agent):
+    runs = []
+
+    async def job(ctx, _):
+        runs.append(ctx.attempt)
+        raise NonRetryable("order at least one")
+
+    bot = run_agent(one_task(job))
+    bot.crash(at="before raise job")
+    assert (bot.submit("job").state, runs, bot.points) == ("failed", [1, 1], [])
+
+
+@pytest.mark.parametrize(
+    ("second", "is_named"), [({"value": "yes"}, True), ({"value": "no"}, False), ({"value": "yes", "key": 2}, False)]
+)
+def test_a_signal_that_would_be_ignored_while_the_handler_works_is_named(second, is_named):
+    async def job(ctx, _):
+        await ctx.wait_for("vote")
+        await ctx.wait_for("vote")
+
+    def scenario(bot):
+        task = bot.submit("job")
+        task.signal("vote", "yes")
+        task.signal("vote", **second)
+        task.result()
+
+    found = explore(one_task(job), scenario, only="crash before return job")
+    assert len(found.risks) == is_named
+    assert ("gets the signal 'vote' twice" in str(found)) == is_named
