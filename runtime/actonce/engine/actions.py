@@ -7,6 +7,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
+import anyio.lowlevel
+
 from actonce.core.errors import ConfigError, KeyReused
 from actonce.core.naming import Key
 from actonce.core.sink import is_stamping
@@ -53,6 +55,8 @@ class Actions:
         """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._payloads: dict[str, bytes] = {}
         """Children with a key -> their payloads."""
+        self._spawned: dict[str, tuple[bytes, str]] = {}
+        """The same children -> the digest of each payload, and the step that made it, until that step runs again."""
         self._searched: set[Group] = set()
         """The groups whose children without records have been looked for."""
 
@@ -83,6 +87,7 @@ class Actions:
         for key in [key for key, where in self._keys.items() if where == step and key not in self._run.doing]:
             del self._keys[key]
         self.raised = {post: key for post, key in self.raised.items() if key in self._keys}
+        self._spawned = {child: made for child, made in self._spawned.items() if made[1] != step}
 
     def skip(self, trace: Trace) -> None:
         """Take over the keys of a finished block's posts."""
@@ -173,9 +178,10 @@ class Actions:
         if is_repeat:
             operation.id = self.raised.pop(post)
         else:
+            self._check_unused(operation.id)  # or a replay would compare it with the record of the first post
             await self._match_post(operation)
-        if operation.id in self._keys and not is_repeat:
-            raise KeyReused(f"effect {operation.id!r} was already posted by this handler: give each post its own key")
+            self._check_unused(operation.id)
+            replay.take_stand_in(operation)
         self._keys[operation.id] = inside.get()
         if replay.approvals is not None:
             replay.approvals.posted(operation)
@@ -203,6 +209,10 @@ class Actions:
         if effect.lacks_receipt and self._run.spec.guard == "majority":
             replay.note(Note.SKIPPED, effect.key, b"")
         return receipt
+
+    def _check_unused(self, key: str) -> None:
+        if key in self._keys:
+            raise KeyReused(f"effect {key!r} was already posted by this handler: give each post its own key")
 
     async def _match_post(self, operation: Operation) -> None:
         replay = self._replay
@@ -239,18 +249,41 @@ class Actions:
 
     async def spawn(self, kind: str, packed: bytes, key: Key | None, terms: Terms, operation: Operation) -> str:
         """See `Context.spawn`. Returns the child's id."""
-        services = self._services
         replay = self._replay
         reserve(self._run, self._run.footprint.used)
         operation.describe_body(packed)
+        if replay.repairs is not None:
+            operation.body = packed
         if replay.reads.is_active and not replay.history.is_empty:
             operation.call = packed
         operation.id = "" if key is None else self._child_id(kind, f"{key}")
+        reused = f"key {f'{key}'!r} names another child of this handler: give each its own key"
+        # Refuse it before it is matched, or a replay would compare it with the record of the first child.
+        if operation.id in self._spawned and self._spawned[operation.id][0] != operation.input:
+            raise KeyReused(reused)
+        if key is not None:
+            self._spawned[operation.id] = (operation.input, operation.group.scope)
+        try:
+            return await self._spawn(kind, packed, key, terms, operation, reused)
+        except Exception:
+            if replay.history.current_key(operation.id) not in self._payloads:  # so its key is still free
+                self._spawned.pop(operation.id, None)
+            raise
+
+    async def _spawn(
+        self, kind: str, packed: bytes, key: Key | None, terms: Terms, operation: Operation, reused: str
+    ) -> str:
+        services = self._services
+        replay = self._replay
         with replay.order.busy():
             is_known = await self._find_earlier_children(operation)
         await replay.match(operation, is_known=is_known)
         operation.id = operation.id or self._child_id(kind, self._number(operation))
+        replay.take_stand_in(operation)
         task = replay.history.current_key(operation.id)
+        if replay.history.stand_ins.get(operation.id) == task:  # it exists, perhaps with another kind and payload
+            await self.carry_out(operation, anyio.lowlevel.checkpoint, ended=BEGINNING)
+            return task
         if operation.record is not None:  # its run may have ended before the submission
             with replay.order.busy():
                 is_known = await self._exists(task)
@@ -271,7 +304,7 @@ class Actions:
 
         def check_key(payload: bytes) -> None:
             if key is not None and not same_value(self._payloads.setdefault(task, payload), payload):
-                raise KeyReused(f"key {f'{key}'!r} names another child of this handler: give each its own key")
+                raise KeyReused(reused)
 
         async def submit() -> None:
             if self.other_slots is not None:

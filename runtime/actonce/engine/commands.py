@@ -21,6 +21,7 @@ from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
 from actonce.features.schedules.changes import Reply, creation, deletion, pausing
 from actonce.features.schedules.definitions import Definition, read_conversation
 from actonce.features.steps.rewinds import Rewind, RewindRequest, plan_rewind, write_rewind
+from actonce.features.steps.stops import Past, past_of
 from actonce.features.streams.readers import Position, Push, Reading
 from actonce.features.tokens.grants import check_chat
 from actonce.features.tokens.service import NewToken
@@ -29,11 +30,13 @@ from actonce.mesh.blobs.pieces import CutValue
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.bootstrap import SeedList
 from actonce.mesh.followers.link_router import LinkRouter
+from actonce.model.agent import TaskSpec
 from actonce.model.conversations import conversation_id
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put, Write
 from actonce.storage.archive_head import ArchiveHead
+from actonce.tasks.cancel_answers import CancelReply
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import Terms
@@ -125,11 +128,11 @@ class Commands:
         """
         return self._engine.blobs.load(ref, reply, patience_s=self._engine.settings.submit_timeout_s if fetch else 0)
 
-    def cancel(self, task: str, reply: Callable[[str], None]) -> None:
-        """Cancel a task. Replies as `Handle.cancel` returns."""
+    def cancel(self, task: str, reply: CancelReply) -> None:
+        """Cancel a task. Replies as `Handle.cancel` returns, or with `EndingUnknown`."""
         self._engine.endings.cancel(task, reply)
 
-    def write_cancellation(self, task: str) -> Callable[[Callable[[str], None]], None]:
+    def write_cancellation(self, task: str) -> Callable[[CancelReply], None]:
         """Cancel a task, and return a function that awaits the reply of `cancel`."""
         return self._engine.endings.write_cancellation(task)
 
@@ -159,7 +162,14 @@ class Commands:
     def plan_rewind(self, task: str, request: RewindRequest) -> Rewind:
         """What `rewind` would do now. It changes nothing."""
         self.check_retry(task)
-        return plan_rewind(self._engine.ledger, task, request)
+        return plan_rewind(self._engine.ledger, task, request, self._spec_of(task))
+
+    def past_of(self, task: str) -> Past:
+        """What a task has sent so far, and the actions over which it has stopped."""
+        return past_of(self._engine.ledger, task, self._spec_of(task))
+
+    def _spec_of(self, task: str) -> TaskSpec | None:
+        return self._engine.agent.tasks.get(task.partition("/")[0])
 
     def rewind(self, task: str, request: RewindRequest, reply: Callable[[Rewind], None]) -> None:
         """Reopen a dead or held task, and have it run again from one of its steps."""
@@ -172,9 +182,9 @@ class Commands:
         self._engine.commands.drop(task, reply)
 
     def resolve_doubt(
-        self, effect: str, answer: str, reply: Callable[[str], None], *, result: bytes | None = None
+        self, effect: str, answer: str, reply: Callable[[str | ActonceError], None], *, result: bytes | None = None
     ) -> None:
-        """Resolve an in-doubt effect with "posted", "resend" or "skip". Replies with the resolution that counts.
+        """Resolve an in-doubt effect with "posted", "resend" or "skip". Replies as `Doubts.resolve` does.
 
         With "posted", `result` is the packed value that the handler gets.
         """
@@ -301,10 +311,10 @@ class Commands:
         """Replace a roster whose majority is lost for good. `lost` must name exactly the unreachable voters."""
         engine = self._engine
         now = engine.world.now()
-        lacks_actions = may_lack_actions(membership=engine.membership, electorate=engine.electorate)
+        lacks_actions = may_lack_actions(electorate=engine.electorate)
         recover(ledger=engine.ledger, membership=engine.membership, electorate=engine.electorate, lost=lost, now=now)
         if lacks_actions:  # in the same update as the roster, so no task starts without it
-            engine.restores.mark(0.0, has_open_tasks=bool(engine.claims.open))
+            engine.restores.mark(0.0)
         engine.note(f"an operator recovered the roster without {', '.join(lost) or 'a predecessor'}")
         engine.inbox.when_kept(engine.ledger.next_clock, lambda: reply(None))
 

@@ -40,11 +40,15 @@ from actonce.features.cells.errands import run_errand
 from actonce.features.conversations.outdated_steps import check_resumption, check_writes
 from actonce.features.effects.resends import NOTICE, is_resend
 from actonce.features.memory.merge_runner import resolve
+from actonce.features.replay.conflicts import Conflict
+from actonce.features.replay.exact import ACCEPT
 from actonce.features.replay.operations import Divergence
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
 from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, traceback_of
 from actonce.features.steps.errors import is_non_retryable, related
+from actonce.features.steps.rewinds import RewindRequest
+from actonce.features.steps.stops import command, record_stop
 from actonce.features.telemetry.api import ObservedAttempt
 from actonce.model.errands import ERRAND
 from actonce.model.outages import GAVE_UP, Outage
@@ -261,11 +265,27 @@ async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) ->
             services.tell(partial(services.steps.write_note, run, Note.PINNED, subject, pack_value(int(pin))))
         run.memory_trial = divergence.trial
         return READ_AGAIN
-    services.tell(partial(services.steps.diverged, run))
+    conflict = divergence.conflict if isinstance(divergence, Divergence) else None
+    if conflict is None or not conflict.follows_retry:  # else the errors that the retry has released stay released
+        services.tell(partial(services.steps.diverged, run))
+    way_on = await _way_on(services, run, str(error), conflict)
     if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
         log.warning("task %s is held, because %s", run.task, storable(str(error)))
-        return Finished(None, str(error), holds=True)
-    return Finished(None, _describe(run, error), final=True, has_diverged=True, exception=error)
+        return Finished(None, str(error) + way_on, holds=True)
+    return Finished(None, _describe(run, error) + way_on, final=True, has_diverged=True, exception=error)
+
+
+async def _way_on(services: HandlerServices, run: Run, why: str, conflict: Conflict | None) -> str:
+    """Return what an exact agent adds to a stopped task's error. It shows users' data, so it stays out of the log."""
+    if conflict is not None:
+        record = partial(record_stop, services.for_sources.ledger, services.steps, run, conflict)
+        lines: str = await services.ask(lambda reply: reply(record()))
+        return f"\n{lines}"
+    if not run.spec.is_exact:
+        return ""
+    if ACCEPT in why:
+        return f"\n`{command(run.task, RewindRequest(accept_differences=True))}` sends nothing again"
+    return "" if "actonce dead retry" in why else f"\n`{command(run.task)}` tries this code, and sends nothing again"
 
 
 async def _store_writes(services: HandlerServices, run: Run) -> None:

@@ -125,11 +125,18 @@ class Task:
         void_answers: bool = False,
         repeat: Sequence[str] = (),
         accept_differences: bool = False,
+        same: Sequence[str] = (),
+        unrelated: Sequence[str] = (),
     ) -> None:
         """Run a failed, cancelled or held task again, as `actonce dead retry` does with the options of these names."""
         __tracebackhide__ = True
         request = RewindRequest(
-            step=from_step, void_answers=void_answers, repeat=repeat, accept_differences=accept_differences
+            step=from_step,
+            void_answers=void_answers,
+            repeat=repeat,
+            accept_differences=accept_differences,
+            same=same,
+            unrelated=unrelated,
         )
         self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply), repeats=False)
         self._replica.run()

@@ -21,9 +21,10 @@ OWED_WAIT_S = 60.0
 MISSING_RUN = (
     "an agent has made {!r} in an earlier run, and would start over and act again. If its thread has gone on since, "
     "drop the task. Otherwise take what varies in its prompt, deps or thread_id from a step, ctx.now or ctx.uuid, "
-    "and let steps decide which runs start and in which order; "
-    "`actonce dead retry --accept-differences` lets it act again"
+    "and let steps decide which runs start and in which order"
 )
+ACT_AGAIN = "`actonce dead retry --accept-differences` lets it act again"
+"""The cure in the older modes. An exact agent asks about the two actions: see `repairs.py`."""
 
 
 class Debts:
@@ -49,7 +50,7 @@ class Debts:
     def _is_binding(self, record: Record) -> bool:
         is_repeated = self._key(record) in self._history.repeated
         is_current = record.ran > self.cleared and record.ran[0] <= self._last_epoch
-        return is_current and not is_repeated
+        return is_current and not (is_repeated or record.is_excused)
 
     def slots(self) -> Iterator[tuple[Slot, bool]]:
         """Yield the slot of each recorded call, and whether it still binds the run."""

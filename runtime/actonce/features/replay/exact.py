@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from actonce.features.replay.conflicts import Situation
 from actonce.features.replay.contents import figures_in
 from actonce.features.replay.history import History
 from actonce.features.replay.matching import Matcher
@@ -16,12 +17,12 @@ from actonce.features.replay.records import ACTIONS, CHILD, EFFECT, POST, STEP, 
 from actonce_crdt import parse_ref, unpack_value, without_notes
 
 ACCEPT = "`actonce dead retry --accept-differences` lets this task go on"
-INPUT_CURE = (
-    "take what varies from a step, ctx.now or ctx.uuid, or use `with ctx.may_differ():`; after a deploy, "
-    f"roll back; {ACCEPT}"
+INPUT_ADVICE = (
+    "take what varies from a step, ctx.now or ctx.uuid, or use `with ctx.may_differ():`; after a deploy, roll back"
 )
+INPUT_CURE = f"{INPUT_ADVICE}; {ACCEPT}"
 ITEM_CURE = f"read the loop's items in a step, or give each call its item's id as a key; {ACCEPT}"
-PATH_CURE = f"let a step decide the path, or give the call a key if a rerun may leave it out; {ACCEPT}"
+PATH_ADVICE = "let a step decide the path, or give the call a key if a rerun may leave it out"
 
 
 class Exactness:
@@ -49,11 +50,11 @@ class Exactness:
             return
         is_made = record.has_acted if record.group.type in ACTIONS else record.has_outcome
         is_apology = record.group.type == POST and record.handles_error and record.is_provisional
-        if not is_made or is_apology or self._was_repeated(record):
+        if not is_made or is_apology or self._history.awaits_repeat(record):
             return
         if _is_for_other_item(operation, record):
             raise Divergence(f"the {operation.group} takes {record.id!r}, which was for another item: {ITEM_CURE}")
-        if record.group.type not in ACTIONS or _has_input(operation, record) or operation.may_differ:
+        if record.group.type not in ACTIONS or operation.has_own_input_of(record) or operation.may_differ:
             return
         if record.group.type != POST or operation.group.scope:
             raise self._other_input(operation, record)
@@ -67,11 +68,6 @@ class Exactness:
         if not (operation.has_key and operation.group.scope):
             return None
         return next((one for one in self._matcher.unused if one.id == operation.id), None)
-
-    def _was_repeated(self, record: Record) -> bool:
-        """Whether an operator has had this effect or child made again. Its record still describes the first call."""
-        keys = (record.id, f"{self._history.task}/{record.id}#0")
-        return record.group.type != POST and not self._history.repeated.isdisjoint(keys)
 
     def _is_reworded(self, post: Operation, record: Record) -> bool:
         """Whether only a deploy has changed a plain text, and has kept its numbers."""
@@ -87,15 +83,17 @@ class Exactness:
         return isinstance(sent, str) and isinstance(current, str) and figures_in([sent]) == figures_in([current])
 
     def _other_input(self, operation: Operation, record: Record) -> Divergence:
-        why = f"the {operation.group} ({record.id!r}) was made with other input than this run gives it: {INPUT_CURE}"
-        return Divergence(why, line=self._line_numbers.get(operation.statement, 0))
+        why = f"the {operation.group} ({record.id!r}) was made with other input than this run gives it: {INPUT_ADVICE}"
+        situation = Situation.REFUSED if self._history.is_refused(record) else Situation.OTHER_INPUT
+        conflict = self._history.conflict(situation, [record], operation)
+        return Divergence(why, line=self._line_numbers.get(operation.statement, 0), conflict=conflict)
 
     def asked(self, shown: Iterable[Operation], *, is_approval: bool) -> list[Operation]:
         """A wait for an answer follows these posts. For an approval, returns the changed ones, and excuses them."""
         changed = []
         for post in shown:
             record = post.record
-            if record is None or not (record.has_acted and self.judges(record)) or _has_input(post, record):
+            if record is None or not (record.has_acted and self.judges(record)) or post.has_own_input_of(record):
                 continue
             if is_approval:
                 self._differing.pop(post, None)
@@ -120,7 +118,7 @@ class Exactness:
         """
         may_be_renamed = record.group.type == STEP and self._matcher.is_deployed(record) and not record.is_provisional
         is_action = record.has_acted and (record.group.type in (EFFECT, CHILD) or may_be_renamed)
-        if not is_action or record.has_key or record.is_skippable or not self.judges(record):
+        if not is_action or record.has_key or record.is_skippable or record.is_excused or not self.judges(record):
             return False
         return not (self._matcher.is_spare(record) and self._matcher.has_used_input_of(record))
 
@@ -144,17 +142,16 @@ class Exactness:
         """The function of the step with this label has returned; for "", the handler."""
         for record in self._matcher.unused:
             if record.group.scope == step and self._is_owed(record):
-                raise left_out(record)
+                raise self.left_out(record)
 
-
-def left_out(record: Record) -> Divergence:
-    """The error for an effect or a child that the run has not come to."""
-    return Divergence(f"an earlier run has made the {record.group} ({record.id!r}), and this one does not: {PATH_CURE}")
-
-
-def _has_input(operation: Operation, record: Record) -> bool:
-    """Without a guard, both sides of a partition may have made it. A run need only agree with its own side."""
-    return operation.has_input_of(record) or operation.input in record.own_inputs
+    def left_out(self, record: Record) -> Divergence:
+        """The error for an effect, a child or a step with an action that the run has not come to."""
+        history = self._history
+        why = f"an earlier run has made the {record.group} ({record.id!r}), and this one does not: {PATH_ADVICE}"
+        actions = [action for action in history.finished_actions() if record in (action, *history.scopes_of(action))]
+        if not actions:
+            return Divergence(f"{why}; {ACCEPT}")
+        return Divergence(why, conflict=history.conflict(Situation.LEFT_OUT, actions))
 
 
 def _is_for_other_item(operation: Operation, record: Record) -> bool:

@@ -43,6 +43,7 @@ class Matcher:
         waived_epoch: float,
         keeps_results: bool,
         adapts: bool,
+        is_exact: bool,
         is_running: Callable[[str], bool],
     ) -> None:
         """
@@ -51,6 +52,7 @@ class Matcher:
             waived_epoch: the policy or an operator lets the run depart from the records up to this epoch.
             keeps_results: it does so without running the steps again.
             adapts: the policy lets new steps run, and recorded ones be left out.
+            is_exact: the agent replays exactly.
             is_running: whether the branch with this digest exists in this run, and has not returned.
         """
         self._history = history
@@ -61,6 +63,7 @@ class Matcher:
         self._waived_epoch = waived_epoch
         self._keeps_results = keeps_results
         self.adapts = adapts
+        self._is_exact = is_exact
         self._is_running = is_running
         self.unused: dict[Record, None] = {}
         """In the order in which they began."""
@@ -162,11 +165,21 @@ class Matcher:
             return is_exact and not self._may_be_retry(record)
         if is_exact and record.input:
             return True
-        if self.belongs_to_sibling(operation, record):
+        if self.belongs_to_sibling(operation, record) or self._is_for_operator(operation, record):
             return False
         if (pin := self._history.pins.get(record.id)) is not None:
             return pin is Pin.STATEMENT and operation.has_statement_of(record)
         return not self.is_other_member(operation, record) if is_exact else self._fits_by_order(operation, record)
+
+    def _is_for_operator(self, operation: Operation, record: Record) -> bool:
+        """Whether only an operator's `--same` may pair the two, since the finished action has served another item.
+
+        Otherwise `--accept-differences` would let one customer's payment stand for that of the next.
+        """
+        history = self._history
+        if not (self._is_exact and history.precedes_retry(record) and history.is_finished(record)):
+            return False
+        return not (record.is_legacy or operation.has_item_of(record) or operation.position == record.position)
 
     def _may_have_moved(self, operation: Operation, record: Record) -> bool:
         """Whether it may be this action before that got a key, a step around it, or another sink."""
@@ -209,12 +222,22 @@ class Matcher:
         """
         mine, theirs = operation.words, record.words
         is_same_call = operation.has_statement_of(record) and not operation.is_step_in_place_of(record)
-        if mine != theirs and self._is_edited(record) and is_same_call:
+        if mine != theirs and self._is_edited(record) and is_same_call and not self._may_be_edited(operation, record):
             constants = hashes_of(self._source.constants)
             is_filler = record.group.type == POST and names_other(theirs, mine, constants)
             if names_other(mine, theirs, constants) and not is_filler:
                 return True
         return mine != theirs and name_different_members(mine, theirs, self._history.collections)
+
+    def _may_be_edited(self, operation: Operation, record: Record) -> bool:
+        """Whether the record is for this call even if an edit has changed a constant in it, since a person decides.
+
+        An approval's question is then asked again, and an operator may have accepted an action as it was made.
+        """
+        wait = record.sealed_by
+        is_question = record.group.type == POST and wait and wait.is_approval and wait.position.after == record.id
+        is_accepted = record.ran < self._history.accepted and self._history.is_finished(record)
+        return bool(is_question or is_accepted) and operation.has_item_of(record)
 
     def _may_be_retry(self, record: Record) -> bool:
         """Whether its input does not tell it from a call that failed, and whose result it may hold."""
@@ -433,7 +456,7 @@ class Matcher:
             is_optional = record.is_skippable or record.group.scope or (record.has_key and record.group.type == STEP)
             is_passed_post = record.group.type == POST and self._is_passed(record, operation)
             is_optional = is_optional or (is_passed_post and not self._is_filtered(record))
-            if record.is_binding and not (is_optional or record.is_provisional):
+            if record.is_binding and not (is_optional or record.is_provisional or record.is_excused):
                 yield record
 
     def _is_filtered(self, record: Record) -> bool:

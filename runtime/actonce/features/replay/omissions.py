@@ -25,7 +25,7 @@ def omissions(history: History, matcher: Matcher, scope: str, skipped: set[str])
     for record in list(matcher.unused):
         if record.group.scope != scope or record.id in made_again or not record.has_acted:
             continue
-        if _is_accounted_for(record, matcher, skipped):
+        if record.is_excused or _is_accounted_for(record, matcher, skipped):
             continue
         if record.group.type in ACTIONS:
             yield record

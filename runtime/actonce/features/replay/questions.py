@@ -16,7 +16,7 @@ from actonce.features.replay.exact import Exactness
 from actonce.features.replay.history import History
 from actonce.features.replay.matching import Matcher
 from actonce.features.replay.operations import ASK_AGAIN, Answer, Divergence, Operation
-from actonce.features.replay.recorded import IN_BRANCH, SIGNALS, is_approval
+from actonce.features.replay.recorded import IN_BRANCH, SIGNALS
 from actonce.features.replay.records import ACTIONS, POST, STEP, WAIT, Record
 from actonce.features.replay.unapproved import Unapproved, Unseen
 
@@ -387,8 +387,7 @@ class Questions:
 
 def is_for_approval(wait: Operation) -> bool:
     """Whether the name of its signal, or an approval event, makes a wait one for an approval."""
-    has_event = bool(wait.event or (wait.record is not None and wait.record.event))
-    return has_event or is_approval(_signal_of(wait))
+    return wait.is_approval or (wait.record is not None and bool(wait.record.event))
 
 
 def _signal_of(wait: Record) -> str:

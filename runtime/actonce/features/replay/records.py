@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgpack
 
 from actonce.core.settings import KEY_BYTES_MAX
-from actonce.features.replay.recorded import NOW, QUESTIONS, Moment
+from actonce.features.replay.recorded import IN_BRANCH, NOW, QUESTIONS, SIGNALS, Moment, is_approval
 from actonce_crdt import value_digest
 
 INPUT_BYTES = 8
@@ -141,6 +141,8 @@ class Record:
     has_outcome: bool = False
     is_provisional: bool = False
     """It followed an outcome that the handler may not get again, such as a released error."""
+    is_excused: bool = False
+    """An operator has ruled on it, or on an action inside it, so the run need not come to it."""
     is_of_other_side: bool = False
     """The other side of a partition has made it, after steps of its own."""
     own_inputs: tuple[bytes, ...] = ()
@@ -164,6 +166,13 @@ class Record:
     def is_question(self) -> bool:
         """Whether it is a wait that somebody answers."""
         return self.group.type == WAIT and self.group.target.startswith(QUESTIONS)
+
+    @property
+    def is_approval(self) -> bool:
+        """Whether it is a wait whose signal's name, or whose approval event, makes it one for an approval."""
+        target = self.group.target
+        is_signal = target.startswith(SIGNALS)
+        return bool(self.event) or (is_signal and is_approval(target.removeprefix(SIGNALS).removesuffix(IN_BRANCH)))
 
     def pack(self) -> bytes:
         """The content of its note."""

@@ -7,10 +7,12 @@ releases follow such a lineage too. Effects belong to no lineage, so none is rep
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
+from typing import Any
 
 from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.features.replay.conflicts import Ruling
 from actonce.features.replay.history import History
 from actonce.features.replay.recorded import (
     BEGINNING,
@@ -25,12 +27,12 @@ from actonce.features.replay.recorded import (
     start_of_wait,
     substep_name,
 )
-from actonce.features.replay.records import CHILD
+from actonce.features.replay.records import CHILD, EFFECT
+from actonce.features.steps.rulings import plan_rulings, some
 from actonce.features.steps.service import last_loose_number, write_loose_note
+from actonce.model.agent import TaskSpec
 from actonce.storage.ledger import Ledger
 from actonce_crdt import NO_BASE, Intent, Note, Signal, Step, lineage, note_fields, pack_value, read_note, step_key
-
-LABELS_SHOWN = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +45,16 @@ class RewindRequest:
     repeat: Sequence[str] = ()
     """Effects and children that are made again."""
     accept_differences: bool = False
-    """An exact agent's task is matched with its records so far as in the default mode."""
+    """An exact agent's finished actions stand, although they had other input or are left out."""
+    same: Sequence[str] = ()
+    unrelated: Sequence[str] = ()
+    """With `same`: keys or names of finished actions. See `rulings.py`."""
+    is_for_many: bool = False
+    """It is one of a bulk action, so its task may lack the actions that `same` and `unrelated` name."""
+
+    def as_body(self) -> dict[str, Any]:
+        """Return the options that are set, as `POST /rewind/TASK` takes them."""
+        return {name: value for name, value in asdict(self).items() if value}
 
 
 @dataclass(slots=True, kw_only=True)
@@ -60,24 +71,58 @@ class Rewind:
     """The effects and children from the step on -> their sinks and kinds."""
     repeated: set[str] = field(default_factory=set)
     accepts_differences: bool = False
+    rulings: list[tuple[str, Ruling]] = field(default_factory=list)
     base: Step | None = None
     """The last record that stays."""
     carried: list[tuple[str, str, bytes]] = field(default_factory=list)
     """Name, fingerprint and content of the records that follow it."""
 
 
-def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
+def history_of(ledger: Ledger, task: str, spec: TaskSpec | None) -> History:
+    """Return what the task's next run would find. `spec` is None if this replica has no handler for it."""
+    view = ledger.view_of(task)
+    steps = view.steps_of(task)
+    reopen = ledger.task(task).reopen
+    return History(
+        task=task,
+        steps=steps,
+        lineage=lineage(steps, NO_BASE),
+        effects=[view.effects[key] for key in view.effects_of(task)],
+        reopened=-1 if reopen is None else reopen.epoch,
+        pauses=spec is not None and spec.pauses,
+    )
+
+
+def plan_rewind(ledger: Ledger, task: str, request: RewindRequest, spec: TaskSpec | None) -> Rewind:
     """
+    Raises:
+        WrongState, PayloadInvalid: as `plan_repeats` and `plan_rulings`; or a ruling is given for an older mode.
+    """
+    history = history_of(ledger, task, spec)
+    is_exact = spec is not None and spec.is_exact
+    rewind = plan_repeats(history, request, is_exact=is_exact, signals=ledger.view_of(task).signals_of(task))
+    if request.same or request.unrelated:
+        if spec is not None and not is_exact:
+            raise WrongState(f'task {task!r} would ignore --same and --unrelated, which need replay="exact"')
+        rewind.rulings = plan_rulings(
+            history, same=request.same, unrelated=request.unrelated, ignores_unknown=request.is_for_many
+        )
+    if both := [key for key, ruling in rewind.rulings if ruling.is_same and key in rewind.repeated]:
+        raise PayloadInvalid(f"{both[0]!r} cannot both stand for the new action and be made again")
+    return rewind
+
+
+def plan_repeats(history: History, request: RewindRequest, *, is_exact: bool, signals: Sequence[Signal] = ()) -> Rewind:
+    """Find the steps, questions and actions that a request runs, asks and makes again.
+
     Raises:
         WrongState: the step has no record, an answer lies behind it, or what is to be repeated does not.
         PayloadInvalid: answers are to be void, but no step is given.
     """
     if request.void_answers and request.step is None:
         raise PayloadInvalid("void_answers needs a step: it voids the answers that lie behind that")
-    view = ledger.view_of(task)
-    records = lineage(view.steps_of(task), NO_BASE)
-    effects = [view.effects[key] for key in view.effects_of(task)]
-    history = History(task=task, steps=view.steps_of(task), lineage=records, effects=effects, reopened=-1)
+    task = history.task
+    records = history.lineage
     rewind = Rewind(task=task, step=request.step, accepts_differences=request.accept_differences)
     in_force, _ = after_restarts(records)
     cut = len(in_force) if request.step is None else _find(in_force, request.step, task)
@@ -93,6 +138,8 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
         )
     since = moment_of(dropped[0]) if dropped else None
     rewind.behind = _behind(history, since, {read_note(step)[1] for step in dropped})
+    if is_exact:
+        rewind.behind |= _own_effects(history, request.repeat)
     for key in request.repeat:
         if key not in rewind.behind:
             raise _not_behind(history, rewind, key)
@@ -101,7 +148,7 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
         index = records.index(dropped[0])
         rewind.base = records[index - 1] if index else None
         rewind.carried = [(one.name, one.before, one.result) for one in dropped if outlasts_outcomes(one)]
-        _void_answers(rewind, history, in_force, cut, view.signals_of(task))
+        _void_answers(rewind, history, in_force, cut, signals)
     return rewind
 
 
@@ -111,7 +158,7 @@ def _find(records: Sequence[Step], label: str, task: str) -> int:
     if not label or label not in labels or start_of_wait(label) or label.startswith(VOID_ANSWER):
         steps = [one for one in dict.fromkeys(labels) if one and not start_of_wait(one)]
         raise WrongState(
-            f"task {task!r} has no finished step {label!r}; it has: {_some(steps)}. A step that has failed runs again "
+            f"task {task!r} has no finished step {label!r}; it has: {some(steps)}. A step that has failed runs again "
             "without --from."
         )
     substeps = substep_name(label)
@@ -121,13 +168,18 @@ def _find(records: Sequence[Step], label: str, task: str) -> int:
 def _not_behind(history: History, rewind: Rewind, key: str) -> WrongState:
     where = "outside its steps" if rewind.step is None else f"from step {rewind.step!r} on"
     is_earlier = key not in history.repeated and (key in history.intents or key in history.records)
-    advice = "give --from with its step, or one before it" if is_earlier else f"it has: {_some(list(rewind.behind))}"
+    advice = "give --from with its step, or one before it" if is_earlier else f"it has: {some(list(rewind.behind))}"
     return WrongState(f"task {rewind.task!r} has made no {key!r} {where}; {advice}")
 
 
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - LABELS_SHOWN} more" if len(names) > LABELS_SHOWN else ""
-    return ", ".join(map(repr, names[:LABELS_SHOWN])) + more if names else "none"
+def _own_effects(history: History, keys: Sequence[str]) -> dict[str, str]:
+    """Those of these effects that the handler makes itself, outside steps and frameworks. Each run comes by them."""
+    found = {}
+    for record in history.finished_actions():
+        is_own = record.group.type == EFFECT and not (record.group.scope or record.is_skippable)
+        if is_own and history.key_of(record) in keys:
+            found[history.key_of(record)] = SINK_PREFIX + record.group.target
+    return found
 
 
 def _behind(history: History, since: Moment | None, labels: set[str]) -> dict[str, str]:
@@ -194,8 +246,9 @@ def write_rewind(ledger: Ledger, rewind: Rewind, epoch: int) -> None:
         for number, record in enumerate([first, *rewind.carried], start=1):
             key = step_key(task, (epoch, ledger.name), number)
             ledger.write(Step(key, ledger.stamp(), ledger.name, task, epoch, number, *continued, *record))
-    notes = [(Note.REPEATED, key) for key in sorted(rewind.repeated)]
+    notes = [(Note.REPEATED, key, b"") for key in sorted(rewind.repeated)]
+    notes += [(Note.RULED, key, pack_value(list(ruling))) for key, ruling in rewind.rulings]
     if rewind.accepts_differences:
-        notes.append((Note.ACCEPTED, ""))
-    for number, (note, subject) in enumerate(notes, start=last_loose_number(ledger, task) + 1):
-        write_loose_note(ledger, task, epoch, number, note, subject, b"")
+        notes.append((Note.ACCEPTED, "", b""))
+    for number, (note, subject, packed) in enumerate(notes, start=last_loose_number(ledger, task) + 1):
+        write_loose_note(ledger, task, epoch, number, note, subject, packed)

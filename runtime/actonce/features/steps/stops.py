@@ -1,0 +1,215 @@
+"""What an operator sees of a task that has stopped over an action: both actions, and the commands that go on.
+
+The run stores its conflict in a note. The task's error, `dead retry --dry-run` and the dashboard are all made from that
+note, and `rewinds.py` ties the operator's answer to it. The rules are in `features/replay/repairs.py`.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from typing import Any, NamedTuple, TypedDict
+
+from actonce.core.errors import WrongState
+from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.features.replay.conflicts import Conflict, Situation, may_stand_for
+from actonce.features.replay.history import History
+from actonce.features.replay.records import CHILD, EFFECT, POST, Group
+from actonce.features.steps.inputs import capture, shrink
+from actonce.features.steps.rewinds import RewindRequest, history_of, plan_repeats
+from actonce.features.steps.rulings import Stop, current_stop
+from actonce.features.steps.service import Steps
+from actonce.model.agent import TaskSpec
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
+from actonce_crdt import Note, pack_value, parse_ref, unpack_value, without_notes
+
+INPUT_BYTES_MAX = 2_000
+"""Of an action's input, as it is stored in a stop and shown in a list."""
+INPUT_BYTES_IN_ERROR = 250
+KEYS_MAX = 200
+"""How many earlier actions a stop stores."""
+KEYS_IN_COMMAND = 3
+"""A command for more actions than this gives their names in place of their keys."""
+
+
+class ShownAction(TypedDict):
+    """A post with its sink, an effect with its name, or a child with its kind.
+
+    `state` is "finished", "in doubt", "refused" or "new". A new action has no id. Long input is shortened.
+    """
+
+    id: str | None
+    type: str
+    target: str
+    state: str
+    input: Any
+
+
+class Choice(TypedDict):
+    """One way to go on. `request` is the body for `POST /rewind/TASK`. With `sends`, an action goes out for it."""
+
+    command: str
+    meaning: str
+    sends: bool
+    request: dict[str, Any]
+
+
+class ShownStop(TypedDict):
+    """Why a task has stopped: "other input", "refused", "left out" or "new action". The safest choice comes first."""
+
+    situation: str
+    earlier: list[ShownAction]
+    new: ShownAction | None
+    choices: list[Choice]
+
+
+class Past(NamedTuple):
+    """What a task has done so far, and the actions over which it has stopped, if any."""
+
+    actions: list[ShownAction]
+    stop: ShownStop | None
+
+
+def _stop_of(conflict: Conflict) -> Stop:
+    """Return the stored form of a run's conflict."""
+    earlier = conflict.earlier[:KEYS_MAX]
+    if (new := conflict.new) is None:
+        return Stop(conflict.situation.value, earlier)
+    return Stop(conflict.situation.value, earlier, new.type, new.target, new.place, _shown_input(new.body))
+
+
+def past_of(ledger: Ledger, task: str, spec: TaskSpec | None) -> Past:
+    """List the actions of a task that is about to be retried."""
+    history = history_of(ledger, task, spec)
+    actions = _actions(ledger, history)
+    stop = current_stop(history)
+    return Past(list(actions.values()), None if stop is None else _show(history, stop, actions))
+
+
+def record_stop(ledger: Ledger, steps: Steps, run: Run, conflict: Conflict) -> str:
+    """Store the conflict over which a run has stopped. Returns the lines that follow the first one of its error."""
+    task = run.task
+    history = history_of(ledger, task, run.spec)
+    stop = _stop_of(conflict)
+    known = current_stop(history)
+    # A held task stops again whenever a replica starts. Its input may hold the time, and is no reason for another note.
+    if known is None or known._replace(new_input=None) != stop._replace(new_input=None):
+        steps.write_note(run, Note.STOPPED, "", pack_value(list(stop)))
+    shown = _show(history, stop, _actions(ledger, history))
+    lines = [_line(action) for action in shown["earlier"][:1]]
+    if len(shown["earlier"]) > 1:
+        lines.append(f"  and {len(shown['earlier']) - 1} more, which `{command(task)} --dry-run` lists")
+    if shown["new"] is not None:
+        lines.append(_line(shown["new"]))
+    lines += [f"`{choice['command']}` {choice['meaning']}" for choice in shown["choices"]]
+    return "\n".join(lines)
+
+
+def command(task: str, request: RewindRequest | None = None) -> str:
+    """Return the shell command for a retry with these options."""
+    words = ["actonce", "dead", "retry", task]
+    if request is not None:
+        if request.step is not None:
+            words += ["--from", request.step]
+        if request.void_answers:
+            words.append("--void-answers")
+        if request.accept_differences:
+            words.append("--accept-differences")
+        for flag, names in (("--repeat", request.repeat), ("--same", request.same), ("--unrelated", request.unrelated)):
+            for name in names:
+                words += [flag, name]
+    return shlex.join(words)
+
+
+def _line(action: ShownAction) -> str:
+    text = json.dumps(shrink(action["input"], INPUT_BYTES_IN_ERROR), ensure_ascii=False, default=repr)
+    return f"  {action['state']}: {Group(action['type'], action['target'], '')}, with {text}"
+
+
+def _shown_input(stored: bytes) -> Any:
+    """Values under names such as "password" are hidden, as in the recorded inputs of steps."""
+    if parse_ref(stored) is not None:
+        return "[a large value]"
+    return shrink(capture(lambda: unpack_value(without_notes(stored))), INPUT_BYTES_MAX)
+
+
+def _actions(ledger: Ledger, history: History) -> dict[str, ShownAction]:
+    """Return all that the task has sent or tried to send, by key, the oldest first."""
+    found: list[tuple[int, str, ShownAction]] = []
+    for key, intent in history.intents.items():
+        state = "in doubt"
+        if key in history.unsent:
+            state = "refused"
+        elif key in history.confirmed:
+            state = "finished"
+        its_type = EFFECT if intent.sink.startswith(SINK_PREFIX) else POST
+        target = intent.sink.removeprefix(SINK_PREFIX)
+        shown = ShownAction(id=key, type=its_type, target=target, state=state, input=_shown_input(intent.body))
+        found.append((intent.stamp, key, shown))
+    for record in history.records.values():
+        if record.group.type != CHILD or record.id in history.stand_ins:
+            continue
+        for key in history.keys_so_far(record.id):
+            child = ledger.task(key).task  # None if it was forgotten, or is in another cell
+            if child is not None or (key == history.key_of(record) and record.has_acted):
+                payload = _shown_input(pack_value("[unknown]") if child is None else child.payload)
+                shown = ShownAction(id=key, type=CHILD, target=record.group.target, state="finished", input=payload)
+                found.append((record.began[1], key, shown))
+    return {key: shown for _, key, shown in sorted(found, key=lambda entry: entry[:2])}
+
+
+def _show(history: History, stop: Stop, actions: dict[str, ShownAction]) -> ShownStop:
+    earlier = [actions[key] for key in stop.earlier if key in actions]
+    new = None
+    if stop.new_type:
+        new = ShownAction(id=None, type=stop.new_type, target=stop.new_target, state="new", input=stop.new_input)
+    choices = [
+        Choice(command=command(history.task, request), meaning=meaning, sends=sends, request=request.as_body())
+        for request, meaning, sends in _choices(history, stop, earlier)
+    ]
+    return ShownStop(situation=stop.situation, earlier=earlier, new=new, choices=choices)
+
+
+def _choices(history: History, stop: Stop, earlier: list[ShownAction]) -> Iterator[tuple[RewindRequest, str, bool]]:
+    """Yield each request that answers the stop, what it does, and whether it sends. One that does not comes first."""
+    closest = stop.earlier[0]
+    accept = RewindRequest(accept_differences=True)
+    match stop.situation:
+        case Situation.LEFT_OUT:
+            yield accept, "goes on without it, and sends nothing again", False
+        case Situation.OTHER_INPUT:
+            yield accept, "lets the finished one stand, and sends nothing again", False
+            for request in _repeating(history, closest):
+                yield request, "makes it a second time, with the new input", True
+        case Situation.REFUSED:
+            for request in _repeating(history, closest):
+                yield request, "sends it with the new input; the refused one has not happened", True
+        case Situation.NEW_ACTION:
+            if earlier and may_stand_for(earlier[0]["type"], stop.new_type):
+                meaning = "if they are one action: the finished one stands, and the new one is not sent"
+                yield RewindRequest(same=[closest]), meaning, False
+            if len(stop.earlier) <= KEYS_IN_COMMAND:
+                yield RewindRequest(unrelated=stop.earlier), "if they are different actions: the new one is sent", True
+            else:
+                names = list(dict.fromkeys(action["target"] for action in earlier))
+                meaning = "if no new action repeats a finished one of these names: the new ones are sent"
+                yield RewindRequest(unrelated=names), meaning, True
+
+
+def _repeating(history: History, key: str) -> Iterator[RewindRequest]:
+    """Yield the least request that is allowed to repeat an action, if any. A finished step around it must run again."""
+    requests = [RewindRequest(repeat=[key])]
+    for record in history.records.values():
+        if history.key_of(record) == key:
+            for around in (record, *history.scopes_of(record)):
+                requests.append(RewindRequest(repeat=[key], step=around.id))
+                requests.append(RewindRequest(repeat=[key], step=around.id, void_answers=True))
+    for request in requests:
+        try:
+            plan_repeats(history, request, is_exact=True)
+        except WrongState:
+            continue
+        yield request
+        return
