@@ -14,7 +14,7 @@ from actonce_crdt import unpack_value
 class Voters(Lab):
     """Runs `handler(ctx, mesh)` as the task "job". The sink "out" keeps duplicates, and has no lookup."""
 
-    def __init__(self, handler, names="abc", settings=LAN, roster=(), guard="majority", hook=None):
+    def __init__(self, handler, names="abc", settings=LAN, roster=(), guard="majority", hook=None, seed=1):
         self.posts = []
         self.runs = []
         """The replica of each run of the handler."""
@@ -22,16 +22,16 @@ class Voters(Lab):
         self._hook = hook
         self._guard = guard
         self._keys = map(str, count())
-        super().__init__(self._agent, names, settings, roster=roster)
+        super().__init__(self._agent, names, settings, seed, roster=roster)
         self.one_host = False
 
-    def _agent(self, world, feed):
-        async def publish(body, key):
-            self.posts.append(body)
-            return "sent"
+    async def publish(self, body, key):
+        self.posts.append(body)
+        return "sent"
 
+    def _agent(self, world, feed):
         agent = new_agent("shop", guard=self._guard, replay="exact", on_doubt="pause")
-        agent.sink("out", CallableSink(publish, publish_timeout_s=1))
+        agent.sink("out", CallableSink(self.publish, publish_timeout_s=1))
 
         @agent.task("job", retries=5)
         async def job(ctx, payload):

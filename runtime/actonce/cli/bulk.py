@@ -48,7 +48,7 @@ def apply_to_selected(
         rows.extend(batch)
         for row in batch:
             if row["state"] == "refused":
-                Failure(cell(row["reason"])).show()
+                Failure(cell(_refusal(row))).show()
             elif row["state"] == DONE[action] and not as_json:
                 click.echo(cell(f"{row['task']} {verb} {row['state']}{_where(row) if options['dry_run'] else ''}"))
         if total > BATCH_MAX:
@@ -73,6 +73,13 @@ def apply_to_selected(
         click.echo("no task passes the filters", err=True)
     if any(row["state"] == "refused" for row in rows):
         raise click.exceptions.Exit(1)
+
+
+def _refusal(row: dict[str, str]) -> str:
+    """Most reasons name their task. That for an unknown ending does not."""
+    if repr(row["task"]) in row["reason"]:
+        return row["reason"]
+    return f"{row['task']}: {row['reason']}"
 
 
 def _where(row: dict[str, str]) -> str:

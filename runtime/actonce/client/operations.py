@@ -147,7 +147,8 @@ class TaskOperations:
         Raises:
             NoSuchTask: this replica does not know the task.
             WrongState: the task is a polled source. Hold it with `replica.control("pause", kind="poll:NAME")`.
-            NotSettled: the command was not stored and replicated within `submit_timeout_s`. Repeat it.
+            NotSettled: the command was not stored and replicated within `submit_timeout_s`, or the ending of a guarded
+                task is not known yet, because its replica is absent. Repeat it.
         """
         return await self._state("POST", "cancel")
 

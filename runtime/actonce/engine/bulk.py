@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple, TypedDict
 
 from actonce.core.cells import SLOT_BY_TEXT
-from actonce.core.errors import NoSuchTask, PayloadInvalid, WrongState
+from actonce.core.errors import ActonceError, NoSuchTask, PayloadInvalid, WrongState
 from actonce.core.filters import DONE
 from actonce.core.world import nothing
 from actonce.engine.commands import Commands
@@ -20,7 +20,7 @@ from actonce.model.errands import ERRAND
 from actonce.model.reclaim import RECLAIM
 from actonce.model.sources import POLLER
 from actonce.storage.slots import slot_of_task
-from actonce.tasks.commands import Reply
+from actonce.tasks.cancel_answers import CancelReply
 from actonce_crdt import TaskState
 
 NAMED_ONLY = ("cancelled", "late")
@@ -60,6 +60,7 @@ class Ref(NamedTuple):
 class BulkRow(TypedDict):
     """What was done to a task: retried, dropped or cancelled; or else skipped or refused, with the reason.
 
+    A cancellation is also listed as refused if it is stored, but its task's ending is not known yet.
     `continued` says of a turn that is to be retried that its chat has gone on since.
     """
 
@@ -80,8 +81,10 @@ class BulkAction:
     dry_run: bool
     skip_continued: bool
     accept_differences: bool
-    _answers: dict[str, Callable[[Reply], None]] = field(default_factory=dict)
+    _answers: dict[str, Callable[[CancelReply], None]] = field(default_factory=dict)
     """For each task that was cancelled, what awaits its final state."""
+    unknown: dict[str, str] = field(default_factory=dict)
+    """After `when_decided`: for each cancelled task whose ending is not known, the reason."""
 
     def apply(self, ref: Ref) -> BulkRow:
         """Check the task and write its command in one step. The caller waits until that is stored.
@@ -112,12 +115,17 @@ class BulkAction:
 
     def when_decided(self, reply: Callable[[set[str]], None]) -> None:
         """Reply with the tasks that have ended in another way before their cancellation reached them."""
-        states: dict[str, str] = {}
+        unanswered = set(self._answers)
+        outrun: set[str] = set()
 
-        def answered(task: str, state: str) -> None:
-            states[task] = state
-            if len(states) == len(self._answers):
-                reply({one for one in states if states[one] != "cancelled"})
+        def answered(task: str, state: str | ActonceError) -> None:
+            if isinstance(state, ActonceError):
+                self.unknown[task] = str(state)
+            elif state != "cancelled":
+                outrun.add(task)
+            unanswered.remove(task)
+            if not unanswered:
+                reply(outrun)
 
         for task, answer in self._answers.items():
             answer(partial(answered, task))

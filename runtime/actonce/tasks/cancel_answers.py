@@ -3,6 +3,9 @@
 A cancellation loses to an outcome that its holder has proposed before reading it. So the answer waits for the outcome,
 or until the holder is known to have read the cancellation and proposed nothing. The outcome may then take any time,
 since it needs a replica with the task's code and a free worker slot.
+
+An absent holder may return with a proposal that only it has. Until it does, or a successor has written the outcome, the
+ending is unknown, and the answer says so.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 
+from actonce.core.errors import ActonceError, NotSettled
 from actonce.core.world import World
 from actonce.guards.voting import holder, released, void_epoch
 from actonce.mesh.membership import Membership
@@ -19,6 +23,23 @@ from actonce.storage.proposals import due_proposals
 from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.inbox import Inbox
 from actonce_crdt import Done
+
+CancelReply = Callable[[str | ActonceError], None]
+"""Receives the state in which the task ends, or `EndingUnknown`."""
+
+WAIT_SHARE = 0.9
+"""An answer waits for this share of `submit_timeout_s`, so that it comes before its request runs out of time."""
+
+
+class EndingUnknown(NotSettled):
+    """A cancellation is stored, but its task may have ended in another way."""
+
+    def __init__(self) -> None:
+        # It does not name the task, so that a bulk action can list all such tasks under one reason.
+        super().__init__(
+            "the cancellation is stored, but the task's ending is not known yet, since it may have finished on a "
+            "replica that does not answer: repeat the command, or wait for its result"
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,12 +52,12 @@ class CancelAnswers:
     inbox: Inbox
     confirmations: Confirmations
 
-    def answer(self, task: str, reply: Callable[[str], None]) -> None:
-        """Reply with the final state of a task whose cancellation is written."""
+    def answer(self, task: str, reply: CancelReply) -> None:
+        """Reply with the final state of a task whose cancellation is on disk, or that it is not known in time."""
         waits = ExitStack()
         is_answered = False
 
-        def finish(state: str) -> None:
+        def finish(state: str | ActonceError) -> None:
             nonlocal is_answered
             if not is_answered:
                 is_answered = True
@@ -44,19 +65,18 @@ class CancelAnswers:
                 reply(state)
 
         def ended(done: Done) -> None:
-            finish("cancelled" if done.how == "dropped" else state_after(done))  # as the child of a stopped turn is
-
-        def unless_decided() -> None:
-            is_proposed = any(staged.outcome for staged in due_proposals(self.ledger.state, task))
-            if not is_proposed and self.ledger.task(task).done is None:
-                finish("cancelled")
+            finish(state_after_cancellation(done))
 
         def all_have_read() -> None:
-            if not self._is_holder_absent(task):
-                unless_decided()
+            is_proposed = any(staged.outcome for staged in due_proposals(self.ledger.state, task))
+            if not is_proposed and self.ledger.task(task).done is None and not self._is_holder_absent(task):
+                finish("cancelled")
 
-        waits.callback(self.confirmations.when_all_known(all_have_read, round_trip=True))
-        waits.callback(self.world.call_later(self.membership.settings.submit_timeout_s / 2, unless_decided).cancel)
+        def give_up() -> None:
+            finish(EndingUnknown())
+
+        waits.callback(self.confirmations.when_rivals_known(all_have_read))
+        waits.callback(self.world.call_later(self.membership.settings.submit_timeout_s * WAIT_SHARE, give_up).cancel)
         waits.callback(self.inbox.result(task, ended))
 
     def _is_holder_absent(self, task: str) -> bool:
@@ -64,6 +84,11 @@ class CancelAnswers:
         grants = (grant for grant in state.grants if grant.epoch > void_epoch(state))
         holders = {holder(grant) for grant in grants if not released(state, holder(grant), grant.epoch)}
         return not holders <= self.membership.in_play()
+
+
+def state_after_cancellation(done: Done) -> str:
+    """Name the state of a task that was open when it was cancelled. The child of a stopped turn is dropped at once."""
+    return "cancelled" if done.how == "dropped" else state_after(done)
 
 
 def state_after(done: Done) -> str:

@@ -16,7 +16,7 @@ from actonce.core.world import nothing
 from actonce.mesh.membership import Membership
 from actonce.model.sources import POLLER
 from actonce.storage.ledger import Ledger
-from actonce.tasks.cancel_answers import CancelAnswers, state_after
+from actonce.tasks.cancel_answers import CancelAnswers, CancelReply, state_after
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.sleepers import is_held
 from actonce_crdt import Cancel, Done, Record, Reopen, TaskState, is_erased, pack_value
@@ -36,7 +36,7 @@ class TaskCommands:
     is_guarded: Callable[[str], bool]
     """Whether tasks of this kind need grants."""
 
-    def cancel(self, task: str, reply: Reply) -> None:
+    def cancel(self, task: str, reply: CancelReply) -> None:
         """No further attempt, no further effect. A task that is over stays as it is.
 
         Raises:
@@ -47,7 +47,7 @@ class TaskCommands:
         if reply is not nothing:
             answer(reply)
 
-    def write_cancellation(self, task: str) -> Callable[[Reply], None]:
+    def write_cancellation(self, task: str) -> Callable[[CancelReply], None]:
         """Write the entry of `cancel`. Returns a function that awaits the answer, for use once that entry counts."""
         state = self._state(task)
         if (done := state.done) is not None:

@@ -10,11 +10,13 @@ import heapq
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
 from functools import partial
 from itertools import count
 from typing import NamedTuple
 
 from actonce.core.errors import ActonceError, NotSettled
+from actonce.core.events import Event
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
@@ -36,6 +38,9 @@ class Confirmations:
         self._numbers = count()
         self._exchanges: dict[Callable[[], None], tuple[Mapping[int, int], float]] = {}
         """Reply -> the clocks that all must have read, and the time after which all must have answered."""
+        self.asking: Event[[str]] = Event()
+        """The named peer must be asked to confirm that our entries are on its disk."""
+        self._asked_clock = 0
         self.command_steps = 0
         """Grows when a command joins any `CommandQueue`, and with each pump of a queue that is not empty."""
 
@@ -77,6 +82,42 @@ class Confirmations:
         """
         self._exchanges[reply] = (dict(self._ledger.state_vector()), self.now() if round_trip else -math.inf)
         return partial(self._exchanges.pop, reply, None)
+
+    def when_rivals_known(self, reply: Callable[[], None]) -> Callable[[], object]:
+        """Reply once all in play have read what is on our disk, and we have read all that they wrote before that.
+
+        A round trip leaves out what is still on its way to a peer's disk. A journal commits in order, so we also wait
+        until our entries are there. Only the peers of a guarded agent confirm that. Returns a function that cancels
+        the wait.
+        """
+        clock = self._ledger.durable_clock
+        waits = ExitStack()
+
+        def ask_peers() -> None:
+            for name in self._yet_to_keep(clock):
+                self.asking.emit(name)
+
+        def after_round_trip() -> None:
+            if self._yet_to_keep(clock):  # a disk is slow, or a link has lost the request
+                ask_peers()
+                waits.callback(self.when_all_known(after_round_trip, round_trip=True))
+            else:
+                reply()
+
+        if clock > self._asked_clock:  # the commands of a batch share one request
+            self._asked_clock = clock
+            ask_peers()
+        waits.callback(self.when_all_known(after_round_trip, round_trip=True))
+        return waits.close
+
+    def _yet_to_keep(self, clock: int) -> list[str]:
+        """Name the members in play that confirm on request, and have not said that this clock is on their disk."""
+        names = []
+        for member in sorted(self._membership.others_in_play()):
+            peer = self._membership.peers.get(member.name)
+            if peer is not None and peer.metadata is not None and peer.metadata.keeps_on_request and peer.kept < clock:
+                names.append(member.name)
+        return names
 
     def _is_known_to_all(self, clocks: Mapping[int, int], since: float) -> bool:
         for member in self._membership.others_in_play():

@@ -1,6 +1,7 @@
 """A cancellation answers with the state in which its task ends, and its hook follows the task's last action."""
 
 import asyncio
+import json
 from dataclasses import replace
 
 import pytest
@@ -8,10 +9,15 @@ from tests.runtime.harness import run
 from tests.simulation.voters import Voters
 
 from actonce import Effect
-from actonce.core.settings import LAN
+from actonce.core.settings import LAN, LAPTOP
 from actonce.engine.bulk import BulkAction, Ref
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
+from actonce.server.http.api import HttpApi, HttpRequest
+
+SEEDS = pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 20))
+LATE_TAKEOVER = replace(LAPTOP, submit_timeout_s=4.0)
+"""A command runs out of time before an absent replica's task is taken over."""
 
 
 async def works_for_long(ctx, mesh):
@@ -23,7 +29,7 @@ async def refund(ctx, failure):
     await ctx.post("out", "refund")
 
 
-async def just_ending():
+async def just_ending(**options):
     """Return a mesh and a task that ends on a before any message can reach it."""
     ending = asyncio.Event()
 
@@ -32,7 +38,7 @@ async def just_ending():
         await asyncio.sleep(0.01)
         return "booked"
 
-    mesh = await Voters(handler).open()
+    mesh = await Voters(handler, **options).open()
     mesh.network.delay_s = (0.02, 0.021)
     task = mesh.begin()
     await ending.wait()
@@ -58,6 +64,96 @@ def test_a_bulk_cancellation_names_the_task_that_has_outrun_it():
         bulk.when_decided(outrun.append)
         await mesh.sure(lambda: outrun)
         assert outrun == [{task}]
+
+    run(scenario)
+
+
+async def post(mesh, path, body=None):
+    headers = {"content-type": "application/json", "host": "localhost"}
+    data = b"" if body is None else json.dumps(body).encode()
+    response = await HttpApi(mesh.engine("b"))(HttpRequest("POST", path, {}, headers, data, True))
+    return response.status, json.loads(response.body)
+
+
+@SEEDS
+@pytest.mark.parametrize(("cut_s", "state"), [(5.5, "done"), (20, "cancelled")])
+def test_the_answer_waits_for_an_absent_holder_or_its_successor(cut_s, state, seed):
+    async def scenario():
+        mesh, task = await just_ending(settings=LAPTOP, seed=seed)
+        mesh.isolate("a")
+        mesh.loop.call_later(cut_s, mesh.heal)
+        assert await post(mesh, f"/cancel/{task}") == (200, {"task": task, "state": state})
+        await mesh.rejoin()
+        assert mesh.state(task).done.ok == (state == "done")
+
+    run(scenario)
+
+
+@SEEDS
+def test_the_answer_waits_for_a_proposal_on_a_slow_disk(seed):
+    async def scenario():
+        mesh, task = await just_ending(settings=LAPTOP, seed=seed)
+        mesh.nodes["a"].disk.sync_s = (0.9, 0.9)
+        assert (await mesh.cancel(task, "b"), await mesh.result(task)) == ("done", "booked")
+
+    run(scenario)
+
+
+@SEEDS
+def test_an_ending_that_is_not_known_in_time_is_an_error(seed):
+    async def scenario():
+        mesh, task = await just_ending(settings=LATE_TAKEOVER, seed=seed)
+        mesh.isolate("a")
+        status, answer = await post(mesh, f"/cancel/{task}")
+        assert (status, "ending is not known yet" in answer["error"]) == (503, True)
+        mesh.heal()
+        assert await post(mesh, f"/cancel/{task}") == (200, {"task": task, "state": "done"})
+
+    run(scenario)
+
+
+def test_a_bulk_cancellation_names_the_task_whose_ending_is_unknown():
+    """The only other replica with the code has no free worker slot, so it cannot take the task over."""
+
+    async def scenario():
+        mesh = Voters(works_for_long, settings=replace(LAN, slots=1), roster=tuple("abc"))
+        mesh.nodes["c"].witness = True
+        await mesh.open()
+        task = mesh.begin()
+        await mesh.sure(lambda: mesh.runs == ["a"])
+        mesh.submit("b", "job", None, "other")
+        await mesh.sure(lambda: mesh.runs == ["a", "b"])
+        mesh.isolate("a")
+        mesh.submit("b", "job", None, "queued")
+        await mesh.sure(lambda: mesh.engine("b").ledger.task("job/queued").task)
+        refs = [Ref.of(mesh.state(name, "b"), "").encode() for name in (task, "job/queued")]
+        _, rows = await post(mesh, "/bulk/cancel", {"refs": refs})
+        assert [row["state"] for row in rows] == ["refused", "cancelled"]
+        assert "ending is not known yet" in rows[0]["reason"]
+
+    run(scenario)
+
+
+def test_a_handler_waits_for_the_ending_without_its_worker_slot():
+    """It has the only slot in which the outcome can be written."""
+    victims = []
+
+    async def handler(ctx, mesh):
+        if not victims:
+            return await ctx.step("plan", asyncio.sleep, 60)
+        mesh.isolate("a")
+        answer = await ctx.cancel(victims[0])
+        return [answer, mesh.state(victims[0], "b").done is not None]
+
+    async def scenario():
+        mesh = Voters(handler, settings=replace(LAN, slots=1, submit_timeout_s=3.0), roster=tuple("abc"))
+        mesh.nodes["c"].witness = True
+        await mesh.open()
+        victim = mesh.begin()
+        await mesh.sure(lambda: mesh.runs)
+        victims.append(victim)
+        assert await mesh.outcome("job", key="other", name="b") == (True, ["cancelled", True])
+        assert mesh.runs == ["a", "b"]
 
     run(scenario)
 

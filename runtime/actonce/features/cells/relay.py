@@ -17,6 +17,7 @@ from actonce.core.world import nothing
 from actonce.features.cells.contact import LACKS
 from actonce.features.sources.services import SourceServices
 from actonce.model.run import Run
+from actonce.tasks.cancel_answers import EndingUnknown
 
 log = logging.getLogger("actonce.cells")
 
@@ -57,7 +58,9 @@ class Relayed(Generic[_Request, _Answer]):
                 answer: _Answer = msgpack.decode(await call(is_patient=not services.gives_up_on), type=self.answer_type)
                 return answer
             except TEMPORARY as error:
-                if layout is not None and isinstance(error, services.gives_up_on):
+                # The caller's worker slot may be needed to end the task, even in our own cell.
+                is_long_wait = layout is not None or isinstance(error, EndingUnknown)
+                if is_long_wait and isinstance(error, services.gives_up_on):
                     raise
                 if anyio.current_time() > warned_at + WARN_EVERY_S:
                     warned_at = anyio.current_time()

@@ -135,7 +135,10 @@ async def read_outcome(services: SourceServices, task: str) -> Outcome | bool:
 async def cancel_task(services: SourceServices, task: str) -> str:
     """As `Context.cancel`."""
     state = await _state(services, task)
-    return "" if state.task is None else await services.ask(partial(services.cancel, task))
+    if state.task is None:
+        return ""
+    answer: str | ActonceError = await services.ask(partial(services.cancel, task))
+    return raise_if_error(answer)  # while the ending is unknown, the call is repeated
 
 
 async def locate(services: SourceServices, name: str, *, is_digest: bool = False) -> Location | None:

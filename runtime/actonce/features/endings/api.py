@@ -11,12 +11,12 @@ from typing import Any
 
 import anyio
 
-from actonce.core.errors import NoSuchTask, PayloadInvalid
+from actonce.core.errors import ActonceError, NoSuchTask, PayloadInvalid, raise_if_error
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import unpack_typed
 from actonce.core.world import nothing
 from actonce.features.cells import tasks as cells
-from actonce.features.cells.relay import for_handler
+from actonce.features.cells.relay import for_handler, parked
 from actonce.features.conversations.api import message_kind
 from actonce.features.conversations.failure_log import Failed
 from actonce.features.conversations.taking_api import BATCH_BYTES_MAX
@@ -30,11 +30,11 @@ from actonce.features.steps.entropy import recorded
 from actonce.model.agent import Agent
 from actonce.model.failures import HOOK, Failure
 from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.cancel_answers import CancelReply, EndingUnknown, state_after_cancellation
 from actonce.tasks.children import check_run, child_key
-from actonce.tasks.commands import Reply
 from actonce.tasks.commits import Commits
 from actonce.tasks.executor import Executor
-from actonce_crdt import Note, pack_value, read_note, unpack_value
+from actonce_crdt import Done, Note, pack_value, read_note, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
@@ -57,12 +57,21 @@ class EndingServices(ThreadBridge):
 def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
     """See `Context.cancel`. It is recorded, or a rerun would cancel a task that an operator has retried since."""
 
-    def write(reply: Callable[[str], None]) -> None:
+    def write(reply: CancelReply) -> None:
         check_run(steps.run)
-        answers: list[Callable[[Reply], None]] = []
+        answers: list[Callable[[CancelReply], None]] = []
         services.commits.commit(
             steps.run, lambda: answers.append(services.endings.write_cancellation(task)), lambda: answers[0](reply)
         )
+
+    async def in_this_mesh() -> str:
+        answer: str | ActonceError = await services.ask(write)
+        if not isinstance(answer, EndingUnknown):
+            return raise_if_error(answer)
+        # A handler can wait as long as it takes. The task's successor may need its worker slot to write the outcome.
+        async with parked(sources, steps.run):
+            done: Done = await services.ask_unless(partial(services.endings.outcome, task))
+        return state_after_cancellation(done)
 
     async def in_its_cell(sources: SourceServices) -> str:
         found = await cells.locate(sources, task)
@@ -75,7 +84,7 @@ def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner,
         await services.wait(partial(services.barrier.when_open, steps.run))
         if not sources.ledger.slots.cell:
             with steps.deadline.waiting():
-                return await services.ask(write)
+                return await in_this_mesh()
         with steps.deadline.waiting():
             if steps.run.spec.guard == "majority":  # another cell cannot take part in a proposal
                 await services.wait(partial(services.barrier.when_committed, steps.run))

@@ -17,8 +17,9 @@ from actonce.features.replay.recorded import MESSAGES, start_of_wait
 from actonce.model.agent import Agent
 from actonce.model.failures import HOOK, Cause
 from actonce.storage.ledger import Ledger
+from actonce.tasks.cancel_answers import CancelReply
 from actonce.tasks.children import child_key
-from actonce.tasks.commands import Reply, TaskCommands
+from actonce.tasks.commands import TaskCommands
 from actonce.tasks.executor import Finished
 from actonce.tasks.inbox import Inbox, task_id
 from actonce.tasks.readiness import Terms
@@ -48,13 +49,17 @@ class Endings:
         self._memory = memory
         self._conversations = conversations
 
-    def cancel(self, task: str, reply: Callable[[str], None]) -> None:
+    def cancel(self, task: str, reply: CancelReply) -> None:
         """As `TaskCommands.cancel`. A message that a turn has taken is cancelled by cancelling that turn."""
         self._commands.cancel(taker_of(self._ledger, task) or task, reply)
 
-    def write_cancellation(self, task: str) -> Callable[[Reply], None]:
+    def write_cancellation(self, task: str) -> Callable[[CancelReply], None]:
         """The same for `TaskCommands.write_cancellation`."""
         return self._commands.write_cancellation(taker_of(self._ledger, task) or task)
+
+    def outcome(self, task: str, reply: Callable[[Done], None]) -> Callable[[], None]:
+        """Reply with the outcome of the task that `cancel` would cancel. Returns a function that ends the wait."""
+        return self._inbox.result(taker_of(self._ledger, task) or task, reply)
 
     def _failure(self, done: Done, how: Finished) -> Failed | None:
         if done.ok or self._ledger.mesh_version < POLICY_VERSION or is_resend(done.key):

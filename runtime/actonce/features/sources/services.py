@@ -57,7 +57,7 @@ class SourceServices(ThreadBridge):
     barrier: ReplicationBarrier
     contact: Contact
     tokens: Tokens
-    cancel: Callable[[str, Callable[[str], None]], None]
+    cancel: Callable[[str, Callable[[str | ActonceError], None]], None]
     new_id: Callable[[], str]
     is_copying: Callable[[], bool]
     """Whether rows of a peer's archive are still to come."""

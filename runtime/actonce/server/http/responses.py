@@ -14,6 +14,7 @@ from actonce.core.http_protocol import ERROR_HEADER, JSON
 from actonce.core.values.typed import json_default
 from actonce.features.memory.service import MemoryValueTooLarge
 from actonce.tasks.admission import Limit
+from actonce.tasks.cancel_answers import EndingUnknown
 from actonce.tasks.minority import CutOff
 from actonce_transports import HttpResponse
 
@@ -33,6 +34,7 @@ STATUS = {
     errors.ValueUnavailable: 503,
     errors.Draining: 503,
     errors.NotSettled: 503,
+    EndingUnknown: 503,
     errors.NotInCell: 503,
     errors.Unreachable: 503,
 }

@@ -38,6 +38,7 @@ from actonce.server.http.chats.origins import find_origins
 from actonce.server.http.reach import check_owner
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
+from actonce.tasks.cancel_answers import EndingUnknown
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.minority import CutOff
 from actonce.tasks.readiness import Terms
@@ -251,6 +252,11 @@ class Conversation:
         """Wait until the replicas that the chat's guard lets act have all the turns that this one has."""
         async with self.confirming():
             pass
+
+    async def cancel(self, task: str) -> None:
+        """Cancel a turn. Its ending may stay unknown: the user sees that in the chat."""
+        with suppress(EndingUnknown):
+            await self.call.command(partial(self.call.commands.cancel, task))
 
     def task_key(self, key: object) -> str:
         """The key of the task for a message's key, which counts only within the conversation. A new one for None."""

@@ -230,7 +230,7 @@ async def stop_turns(chat: Conversation, tasks: Sequence[str]) -> None:
     if unfinished:
         async with chat.confirming():
             for task in unfinished:  # the latest first, or it would start
-                await chat.call.command(partial(chat.call.commands.cancel, task))
+                await chat.cancel(task)
             for task in unfinished:
                 await chat.call.command(partial(chat.call.commands.result, task), cancellable=True)
 
@@ -244,7 +244,7 @@ async def _stop_withdrawn_turn(chat: Conversation, said: Utterance) -> None:
         return
     if as_typed(await chat.text_of(current) or "") not in (one.text for one in said.history if one.role == "user"):
         async with chat.confirming():
-            await chat.call.command(partial(chat.call.commands.cancel, current.task))
+            await chat.cancel(current.task)
 
 
 # The agent keeps the history

@@ -131,7 +131,7 @@ async def stop_ui_message(call: Call, kind: ChatKind, conversation: Conversation
         turns = await _turns_up_to(chat, call.query.get(SEEN.name))
         tasks = [turn.task for turn in turns if turn.done is None and turn.payload is not None]
         for task in tasks:  # the latest first, or it would start
-            await call.command(partial(call.commands.cancel, task))
+            await chat.cancel(task)
     return Stopped(tasks=tasks)
 
 

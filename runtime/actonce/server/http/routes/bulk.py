@@ -257,7 +257,12 @@ async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
         await call.command(call.commands.when_stored)
         outrun: set[str] = await call.command(bulk.when_decided)
     _check_served(call, refs)  # the last copy of a split may have missed the commands
-    return [row | {"state": "skipped", "reason": "changed"} if row["task"] in outrun else row for row in rows]
+    for row in rows:
+        if row["task"] in outrun:
+            row.update({"state": "skipped", "reason": "changed"})
+        elif row["task"] in bulk.unknown:  # existing callers would take a new state for a success
+            row.update({"state": "refused", "reason": bulk.unknown[row["task"]]})
+    return rows
 
 
 def _check_served(call: Call, refs: Sequence[Ref]) -> None:
