@@ -91,9 +91,9 @@ def resolve(
 ) -> None:
     """Record what happened to an in-doubt or skipped effect.
 
-    Any replica takes the answer for EFFECT. If two answers conflict, the one that sends nothing wins. An answer
-    covers one send: if that also ends in doubt, you are asked again. A skipped effect is resent with its recorded body
-    and key, also after its task has finished.
+    Any replica takes the answer for EFFECT. If two answers conflict, the one that sends nothing wins, unless the resend
+    has begun. The other command fails. An answer covers one send: if that also ends in doubt, you are asked again. A
+    skipped effect is resent with its recorded body and key, also after its task has finished.
 
     A result that does not fit the effect's type is an error. If a task has failed because --posted lacked the right
     result, run the command again with --result, and then `actonce dead retry`.

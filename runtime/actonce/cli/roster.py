@@ -81,6 +81,7 @@ def _risk(lost: list[str]) -> list[str]:
         f"This gives up the votes of {', '.join(lost)} without the consent of a majority.",
         "If they are only cut off, both sides act: tasks can run twice, and quotas can be exceeded.",
         "Work that only they had recorded is forgotten, and its effects may be sent again.",
+        'Known tasks look their next effects up first. With on_doubt="pause", they may wait in `actonce doubts list`.',
     ]
 
 

@@ -42,6 +42,7 @@ from actonce.features.conversations.purge import Purge
 from actonce.features.conversations.service import Conversations
 from actonce.features.conversations.taking import Taking
 from actonce.features.effects.api import EffectServices
+from actonce.features.effects.contrary_answers import ContraryAnswers
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPools
 from actonce.features.effects.leftovers import Leftovers
@@ -95,6 +96,7 @@ from actonce.guards.guard import Available, Guards
 from actonce.guards.keepers import Keepers
 from actonce.guards.majority import Majority
 from actonce.guards.quorums import Quorums
+from actonce.guards.recovery import is_recovery
 from actonce.guards.voting import Voting
 from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.blobs.service import Blobs
@@ -620,6 +622,13 @@ class Parts:
             executor=self.executor,
             resends=Resends(
                 name=self.me.name, sinks=self.agent.sinks, ledger=self.ledger, inbox=self.inbox, commands=self.commands
+            ),
+            contrary=ContraryAnswers(
+                world=self.world,
+                ledger=self.ledger,
+                inbox=self.inbox,
+                confirmations=self.confirmations,
+                commands=self.commands,
             ),
         )
         self.memory = Memory(
@@ -1155,6 +1164,7 @@ class Parts:
             self.gossip.archive_needed.subscribe(self.late_edits.archive_needed)
         self.membership.unanswered.subscribe(self.availability.unanswered)
         self.keepers.asking.subscribe(self.gossip.ask_kept)
+        self.confirmations.asking.subscribe(self.gossip.ask_kept)
         self.fenced.granted.subscribe(self.claims.granted)
         self.fenced.lock_lost.subscribe(lambda task: self.claims.changed([task]))
 
@@ -1234,7 +1244,10 @@ class Parts:
         if not self.ledger.state.controls.keys().isdisjoint(keys):
             self.control.changed()
         if not self.ledger.state.rosters.keys().isdisjoint(keys):
+            roster = self.electorate.version
             self.electorate.changed()
+            if is_recovery(roster, self.electorate.version):
+                self.doubts.roster_recovered()
         self.voting.changed(keys)
         self.claims.changed(keys)
         self.dormancy.changed(keys)

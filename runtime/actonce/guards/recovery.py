@@ -27,12 +27,18 @@ def lost_voters(electorate: Electorate) -> list[str]:
     return sorted({voter[0] for voter in (*voters, *awaited) if not electorate.hears(voter)})
 
 
-def may_lack_actions(*, membership: Membership, electorate: Electorate) -> bool:
-    """Whether all surviving voters may lag, so that the lost ones could act without their knowing."""
-    voters = electorate.version.voters if electorate.version is not None else ()
-    peers = [electorate.peer(voter) for voter in voters if electorate.hears(voter)]
-    lags = [membership.settings.may_lag if peer is None else peer.may_lag for peer in peers]
-    return bool(lags) and all(lags)
+def may_lack_actions(*, electorate: Electorate) -> bool:
+    """Whether the lost voters may have acted without the survivors' knowing.
+
+    They may have given the survivors up long before they were lost, and no survivor can tell. Only in a mesh that has
+    never had a roster has no guarded task run.
+    """
+    return electorate.version is not None
+
+
+def is_recovery(before: Version | None, after: Version | None) -> bool:
+    """Whether an operator has recovered the roster between these two versions."""
+    return before is not None and after is not None and after.number - before.number >= VERSIONS_SKIPPED
 
 
 def recover(

@@ -163,14 +163,15 @@ async def order_across_a_recovery(lagging):
     return shop.payments, len(list(shop.engine("c").doubts.open()))
 
 
-@pytest.mark.parametrize(("lagging", "doubts"), [("", 0), ("b", 0), ("c", 1), ("abc", 1)])
-def test_a_recovery_from_two_lost_disks_repeats_no_action(lagging, doubts):
-    assert run(order_across_a_recovery, lagging) == ([40, 5], doubts)
+@pytest.mark.parametrize(("lagging", "paid"), [("", [5]), ("b", [5]), ("c", [40, 5]), ("abc", [40, 5])])
+def test_a_recovery_from_two_lost_disks_repeats_no_action(lagging, paid):
+    """The first order is paid only if it need not wait for c, which cannot know that and asks in any case."""
+    assert run(order_across_a_recovery, lagging) == (paid, 1)
 
 
 def test_an_action_that_waits_for_no_member_is_caught(bug_patch):
     bug_patch.setattr(Membership, "others_awaited", lambda self: frozenset())
-    assert run(order_across_a_recovery, "") == ([40, 40, 5], 0)
+    assert run(order_across_a_recovery, "") == ([40, 5], 1)
 
 
 def test_a_recovery_that_holds_nothing_back_is_caught(bug_patch):

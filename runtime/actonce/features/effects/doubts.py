@@ -2,8 +2,9 @@
 
 With `on_doubt="ask"` a handler waits for the answer as it does for children: it holds no worker slot, its timeout is
 paused, and if its replica dies the new owner waits instead. Question and answer are entries, so an answer given at any
-replica reaches the waiter, at once or after a partition. Of two answers, the one that sends nothing wins. An answer
-covers one send: if that ends in doubt too, the question is asked again.
+replica reaches the waiter, at once or after a partition. Of two answers, the one that sends nothing wins, unless a
+run has already acted on the other; `contrary_answers` tells the loser. An answer covers one send: if that ends in doubt
+too, the question is asked again.
 
 Effects that were in doubt when their task failed or was cancelled are also listed, although no handler waits. Their
 answer applies if the task is retried. Where no handler will come to an effect again, because it was skipped or its task
@@ -18,6 +19,7 @@ from functools import partial
 
 from actonce.core.errors import NoSuchTask, PayloadTooLarge, WrongState
 from actonce.core.world import nothing
+from actonce.features.effects.contrary_answers import ContraryAnswers, Reply
 from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on, round_of
 from actonce.features.effects.resends import Resends
 from actonce.features.effects.rounds import fenced_round
@@ -68,7 +70,9 @@ class Doubts:
         *,
         resends: Resends,
         steps: Steps,
+        contrary: ContraryAnswers,
     ) -> None:
+        self._contrary = contrary
         self._steps = steps
         self.resends = resends
         self._name = name
@@ -110,6 +114,27 @@ class Doubts:
                 else:
                     self._executor.unpark(run, reply)
 
+    def roster_recovered(self) -> None:
+        """Put in doubt what a guarded run was about to send when it lost its majority, which may have sent it since.
+
+        The run may hold a plan to publish already, so it is stopped. The task's next run then settles the doubt.
+        """
+        state = self._ledger.state
+        senders: dict[str, None] = {}
+        for key in state.disputes.unanswered:
+            effect = state.effects[key]
+            assert effect.intent is not None
+            task = effect.intent.task
+            run = self._executor.running.get(task) or self._executor.active_run(task)
+            is_under_way = effect.doubt is None or effect.doubt.settled == "sending"
+            if is_under_way and run is not None and run.spec.guard == "majority":
+                # Both keep the run from recording, as it stops, that the effect never left.
+                self._outbox.leaving(run, key)
+                self._outbox.reopen(run, key, "open")
+                senders[task] = None
+        for task in senders:
+            self._executor.revoke(task)
+
     def of(self, task: str) -> list[str]:
         """The effects for which this task awaits an operator: from its local run, or else from the entries."""
         run = self._executor.running.get(task) or self._executor.active_run(task)
@@ -141,8 +166,10 @@ class Doubts:
             return "person"
         return "person" if over and resolution in SENT else ""
 
-    def resolve(self, key: str, answer: str, reply: Callable[[str], None], result: bytes | None = None) -> None:
-        """Record an operator's answer: posted, resend once, or skip. Reply with it, as `TaskCommands` does.
+    def resolve(self, key: str, answer: str, reply: Reply, result: bytes | None = None) -> None:
+        """Record an operator's answer: posted, resend once, or skip.
+
+        Replies once all members in play have read it: with the resolution, or with `WrongState` if another one counts.
 
         Args:
             result: with "posted", the packed receipt that the handler gets.
@@ -158,7 +185,8 @@ class Doubts:
         if effect is None or effect.intent is None:
             raise NoSuchTask(f"no effect {key!r} is known here: see `actonce doubts list`")
         resolution = ANSWERS[answer]
-        confirm = partial(reply, resolution)
+        given = self._contrary.expect(key, effect, resolution, result)
+        confirm = partial(self._contrary.confirm, given, reply)
         if result is not None:
             self._check_result(key, effect, answer, result)
             if is_confirmed(effect):

@@ -2,7 +2,7 @@
 
 The replica that founds a mesh on an imported journal writes a mark into memory, so that all replicas have it. It covers
 the tasks from before it, and their children, whose keys are the same as in the history that was lost. So does a
-replica that recovers the roster, if the lost voters did not have to wait for any survivor.
+replica that recovers the roster, since the lost voters may have gone on without the survivors.
 """
 
 from __future__ import annotations
@@ -42,16 +42,14 @@ class Restores:
         """Write the mark, if this replica has founded its mesh on a backup with open tasks."""
         backup_s = self._backup_s
         self._backup_s = None
-        if backup_s is not None:
-            self.mark(backup_s, has_open_tasks=has_open_tasks)
+        if backup_s is not None and (has_open_tasks or any(self._ledger.dormant.entries())):
+            self.mark(backup_s)
 
-    def mark(self, backup_s: float, *, has_open_tasks: bool) -> None:
-        """Record that the open tasks may have acted since this unix time."""
-        ledger = self._ledger
-        if has_open_tasks or any(ledger.dormant.entries()):
-            value = pack_value([*map(list, self._read()), [ledger.stamp(), backup_s]])
-            seen = self._memory.store.cell(_KEY, partial=True).context()
-            self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")
+    def mark(self, backup_s: float) -> None:
+        """Record that the known tasks may have acted since this unix time. A failed one may have been retried."""
+        value = pack_value([*map(list, self._read()), [self._ledger.stamp(), backup_s]])
+        seen = self._memory.store.cell(_KEY, partial=True).context()
+        self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")
 
     def of(self, task: str) -> Restore | None:
         """Return the span in which this task may have acted unrecorded, if there is one."""

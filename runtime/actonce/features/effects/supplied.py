@@ -45,6 +45,16 @@ def late_results(ledger: Ledger, task: str) -> list[str]:
     return [key for key in confirmed if takes_late_result(ledger, task, key)]
 
 
+def rejection_of(ledger: Ledger, key: str, effect: EffectState) -> str | None:
+    """Return why an effect is in doubt again, if that is because its handler has rejected a result."""
+    if effect.intent is None or not is_open(effect):
+        return None
+    error = note_on(ledger, effect.intent.task, Note.DOUBTED, key)
+    if error and (text := str(unpack_value(error))).startswith(NOT_TAKEN):
+        return text
+    return None
+
+
 def is_unchecked(ledger: Ledger, key: str) -> bool:
     """Whether a handler has yet to check the result that was just given for this effect.
 
@@ -55,8 +65,7 @@ def is_unchecked(ledger: Ledger, key: str) -> bool:
     if effect is None or effect.intent is None or not effect.intent.sink.startswith(SINK_PREFIX):
         return False
     task = effect.intent.task
-    error = note_on(ledger, task, Note.DOUBTED, key) if is_open(effect) else None
-    if error and (text := str(unpack_value(error))).startswith(NOT_TAKEN):
-        raise PayloadInvalid(f"effect {key!r} is still in doubt, since {text}")
+    if rejection := rejection_of(ledger, key, effect):
+        raise PayloadInvalid(f"effect {key!r} is still in doubt, since {rejection}")
     is_taken = note_on(ledger, task, Note.DOUBTED, round_of(key, effect)) is not None
     return is_confirmed(effect) and not is_taken and ledger.task(task).done is None

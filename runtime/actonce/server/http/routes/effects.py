@@ -86,7 +86,9 @@ async def _of_effect(call: Call, effect: str, **_: object) -> None:
     scope=Scope.ADMIN,
     guard=lambda call, effect, body: guard_of_task(call, effect),
     place=_of_effect,
-    answer="The resolution is stored.",
+    answer="The resolution is stored, and counts.",
+    timed_out="this answer was not confirmed by all replicas",
+    on_timeout="see in `actonce doubts list --all` whether it counts",
     body_types=(JSON,),
 )
 async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Resolved:
