@@ -178,6 +178,27 @@ def test_an_event_that_comes_to_two_replicas_runs_once() -> None:
     assert {body["task"] for body in bodies} == {"order//shop|A-1"}
 
 
+@pytest.mark.parametrize("size", [1, 300_000], ids=["small", "large"])
+@pytest.mark.parametrize("headers", [[], ["X-Retry"]], ids=["plain", "with headers"])
+def test_other_content_under_a_known_id_is_logged_without_that_content(headers, size, caplog) -> None:
+    async def scenario() -> list[tuple[int, int]]:
+        agent = make_agent()
+        agent.webhook("invoices", kind="order", id_field="id", headers=headers)
+        lab = Lab(agent)
+        await lab.form()
+        first = {"id": "1", "iban": "first" * size}
+        seen = []
+        for retry, event in enumerate([first, dict(reversed(first.items())), first | {"iban": "other" * size}]):
+            status, _ = await Api(lab).ask("POST", "/hook/invoices", event, headers={**JSON, "x-retry": str(retry)})
+            seen.append((status, caplog.text.count("webhook 'invoices' has dropped an event")))
+        return seen
+
+    assert run(scenario) == [(202, 0), (200, 0), (200, 1)]
+    assert "'order/invoices:1'" in caplog.text
+    assert "otherother" not in caplog.text
+    assert "iban" not in caplog.text
+
+
 async def _with_a_secret() -> list[int]:
     lab = Lab(make_agent(), "a")
     await lab.form()

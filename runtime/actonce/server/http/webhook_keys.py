@@ -14,12 +14,14 @@ Release 0.1.0 looks up bare keys only. While it may be in the mesh, an id that i
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 
+from actonce.core.errors import ArchiveDamaged, ValueUnavailable
 from actonce.engine.queries import Queries
 from actonce.model.webhooks import Webhook
 from actonce.server.http.webhooks import bounded_key
 from actonce.server.large_values import LargeValues
-from actonce_crdt import FIRST_VERSION, Json
+from actonce_crdt import FIRST_VERSION, Json, is_erased, same_value
 
 
 async def choose_key(queries: Queries, values: LargeValues, hook: Webhook, event_id: str, event: Json) -> str:
@@ -38,6 +40,23 @@ async def choose_key(queries: Queries, values: LargeValues, hook: Webhook, event
         return event_id if queries.mesh_version() == FIRST_VERSION else usual
     earlier = await values.read(stored)
     return other if _is_same_event(earlier, event) else usual
+
+
+async def has_other_content(
+    queries: Queries, values: LargeValues, hook: Webhook, task: str, payload: bytes, event: Json
+) -> bool:
+    """Whether this task was made from another event. False if nothing is left to compare it with."""
+    try:
+        state = queries.task_state(task)
+        if state.task is None or is_erased(state):
+            return False
+        stored = state.task.payload
+        if await values.run(len(payload), partial(same_value, stored, payload)):
+            return False
+        # The chosen headers may differ between deliveries of one event, as a count of retries does.
+        return not hook.headers or not _is_same_event(await values.read(stored), event)
+    except (ArchiveDamaged, ValueUnavailable):
+        return False
 
 
 def shares_ids(hook: Webhook, hooks: Iterable[Webhook]) -> bool:

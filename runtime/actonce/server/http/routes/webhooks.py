@@ -1,5 +1,6 @@
 """The routes of the webhooks that the agent declares."""
 
+import logging
 from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any
@@ -16,10 +17,12 @@ from actonce.server.http.places import by_handler, this_cell
 from actonce.server.http.responses import Refused, json_response
 from actonce.server.http.route import NO_TOKEN, WEBHOOK, Answer, Exempt, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED, TRACE_CONTEXT, Submitted
-from actonce.server.http.webhook_keys import choose_key, shares_ids
+from actonce.server.http.webhook_keys import choose_key, has_other_content, shares_ids
 from actonce.server.http.webhooks import FORM, STRUCTURED, UrlChallenge, payload_of, read_event
 from actonce.tasks.readiness import Terms
 from actonce_transports import HttpResponse
+
+log = logging.getLogger("actonce.webhooks")
 
 HookPath = Annotated[str, Meta(description="The path of a webhook that the agent declares.", examples=["github"])]
 
@@ -59,6 +62,13 @@ async def deliver_webhook(call: Call, path: HookPath, body: bytes) -> HttpRespon
     call.visit.enter_submission(hook.kind, key, terms.conversation)
     send = partial(call.commands.submit, kind=hook.kind, payload=payload, key=key, terms=terms, first_counts=True)
     submitted = await call.command(send)  # the answer waits until the task is safe, so the sender need not repeat it
+    # A refusal would only make the sender repeat the event. The content may be private, so the log leaves it out.
+    if not submitted.new and await has_other_content(call.queries, call.values, hook, submitted.task, payload, event):
+        log.warning(
+            "webhook %r has dropped an event that differs from the first with its id: task %r keeps the first",
+            hook.path,
+            submitted.task,
+        )
     if hook.verifier is not None and hook.verifier.scheme is Scheme.SLACK:
         return HttpResponse(200)  # Slack wants exactly this for a command, and shows any body to its user
     private = {"cache-control": "private"} if "access_token" in call.query else {}
