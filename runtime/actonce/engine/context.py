@@ -40,7 +40,7 @@ from actonce.features.steps.diagnostics import Began, Observation
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import differing, may_be_skipped, naming_work, run_from_thread
 from actonce.features.steps.inputs import capture
-from actonce.features.steps.numbering import Numbering
+from actonce.features.steps.numbering import Numbering, host_time_s
 from actonce.features.steps.options import Step, check_step_name, keyed_name
 from actonce.features.steps.run_state import RunState
 from actonce.features.steps.substeps import note_action, perform_substep
@@ -63,6 +63,7 @@ class Context:
         self._backend = backend
         self._run = backend.run
         self._sync: SyncContext | None = None
+        self._started_host_s = host_time_s()
 
     @property
     def task(self) -> str:
@@ -289,6 +290,7 @@ class Context:
             now=backend.loop_time,
             pause=lambda pause_s: backend.ask(Calls.await_branches, pause_s),
             stop=lambda why: backend.call(Calls.diverge, why),
+            started_host_s=self._started_host_s,
         )
         first: Numbering = vars(self).setdefault("_numbering", made)  # several threads may get here at once
         return first

@@ -42,7 +42,7 @@ from actonce.features.steps.blocks import Block, unpack_trace, unpack_write
 from actonce.features.steps.diagnostics import Began, Ended
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import skippable
-from actonce.features.steps.numbering import Past
+from actonce.features.steps.numbering import Past, abandoned_runs
 from actonce.features.steps.options import Step, check_step_name
 from actonce.features.steps.timeouts import has_timed_out
 from actonce.features.streams.api import Emitter
@@ -152,7 +152,10 @@ class Calls:
     def past(self) -> Past:
         replay = self.steps.replay
         debts = replay.debts
-        return Past(list(debts.slots()), debts.unnumbered(), not replay.history.is_empty, debts.cleared > BEGINNING)
+        run = self.steps.run
+        history = replay.history
+        abandoned = abandoned_runs(history.records.values(), attempt=run.attempt, reopened_epoch=run.reopened_epoch)
+        return Past(list(debts.slots()), debts.unnumbered(), not history.is_empty, debts.cleared > BEGINNING, abandoned)
 
     async def await_branches(self, pause_s: float) -> None:
         await self.steps.replay.pause(pause_s)

@@ -159,9 +159,16 @@ def make_effect(
     function: Callable[..., Any],
     args: tuple[Any, ...],
     kwargs: dict[str, Any],
+    claim: Any = None,
 ) -> Any:
-    """Call `context.effect`. An input that holds a framework's run context may differ, as its ids do in each run."""
-    with context.may_differ() if any(map(_is_run_context, (*args, *kwargs.values()))) else nullcontext():
+    """Call `context.effect`.
+
+    An input that holds a framework's run context may differ, as its ids do in each run. So may one in which the call's
+    `claim` has found no other change than the current time.
+    """
+    has_run_context = any(map(_is_run_context, (*args, *kwargs.values())))
+    has_later_time = claim is not None and claim.has_later_time()
+    with context.may_differ() if has_run_context or has_later_time else nullcontext():
         return context.effect(options, function, *args, **kwargs)
 
 
@@ -285,8 +292,8 @@ class _Marked:
         options = _options_of_claim(self.options, claim, returns)
         with context._repeat_guard.effect(options):
             if isinstance(context, SyncContext):
-                return _result(options, make_effect(context, options, function, args, kwargs))
-            return _result(options, run_blocking(lambda ctx: make_effect(ctx, options, function, args, kwargs)))
+                return _result(options, make_effect(context, options, function, args, kwargs, claim))
+            return _result(options, run_blocking(lambda ctx: make_effect(ctx, options, function, args, kwargs, claim)))
 
     async def call_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         context = current_context()
@@ -302,7 +309,8 @@ class _Marked:
             await run_async(lambda _: claim.wait())
         options = _options_of_claim(self.options, claim, returns)
         with context._repeat_guard.effect(options):
-            return _result(options, await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs)))
+            receipt = await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs, claim))
+            return _result(options, receipt)
 
     def _prepare(self, context: Context | SyncContext) -> tuple[Callable[..., Any], Any]:
         """Return the function to call, and for a tool that pauses, a type that admits whatever settles its doubt."""

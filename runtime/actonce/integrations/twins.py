@@ -82,19 +82,23 @@ async def _recorded(traits: list[str]) -> list[str]:
 
 def traits_of(*given: object) -> list[str]:
     """A short hash of each plain value in these objects, together with its place."""
-    traits = []
+    return [blake2b(text.encode(errors="replace"), digest_size=3).hexdigest() for text in plain_values(*given)]
+
+
+def plain_values(*given: object) -> list[str]:
+    """Each plain value in these objects as a text, together with its place."""
+    texts = []
     pending = deque[tuple[str, object]]([("", given)])
     room = VALUES_MAX
     while pending:
         place, value = pending.popleft()
         if isinstance(value, (int, *_SCALARS)):
-            text = f"{place}={hex(value) if isinstance(value, int) else value!s}"
-            traits.append(blake2b(text.encode(errors="replace"), digest_size=3).hexdigest())
+            texts.append(f"{place}={hex(value) if isinstance(value, int) else value!s}")
         else:
             parts = list(islice(_parts(value), room))
             room -= len(parts)
             pending.extend((f"{place}/{name}", part) for name, part in parts)
-    return traits
+    return texts
 
 
 def state_of(given: object, function: Any) -> object:

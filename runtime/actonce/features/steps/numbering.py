@@ -3,6 +3,8 @@
 Frameworks number effects, subgraphs and tasks as they arrive. Here each number is recorded with digests of its call's
 input, as a `Slot`, and a rerun's call takes the free slot that is closest to it. A call without an equal slot first
 gives the other branches time to take theirs. All this lives in the handler's process, and any thread may use it.
+
+If the input holds the current time, the slot also has a mark: see `replay/clock_readings.py`.
 """
 
 from __future__ import annotations
@@ -10,8 +12,9 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
+import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Literal, NamedTuple
@@ -19,25 +22,35 @@ from weakref import WeakKeyDictionary
 
 from actonce.features.replay import identity
 from actonce.features.replay.branches import GRACE_S, JITTER_S, SLOWDOWN_MAX, Branches, siblings_of
+from actonce.features.replay.clock_readings import TimedInput
 from actonce.features.replay.debts import OWED_WAIT_S
 from actonce.features.replay.exact import ACCEPT, INPUT_CURE
-from actonce.features.replay.records import MAIN, Debt, Slot
+from actonce.features.replay.records import MAIN, WAIT, Debt, Record, Slot
 from actonce.features.steps.calls import current_task
 from actonce.features.steps.functions import may_differ
 from actonce.model.agent import TaskSpec
 
-EQUAL, SIMILAR, BY_ORDER = range(3)
-"""How close two calls are: the first position at which their digests agree."""
+EQUAL, SIMILAR, LATER, LATER_IN_OTHER_SURROUNDINGS, BY_ORDER, UNRELATED = range(6)
+"""How close a call is to a slot. A later call differs only in its readings of the clock."""
+_CLOSENESS_OF_DIGESTS = (EQUAL, SIMILAR, BY_ORDER)
+_MARK = len(_CLOSENESS_OF_DIGESTS)
+"""The position of the mark among a slot's digests. Release 0.8.0 compares only those before it."""
 POLL_S = 0.02
 UNSEEN_WAIT_S = 1.0
 """How long a call waits for a branch of which there is no sign. The program may have a timeout around it."""
 ORDER_CURE = f"take what varies in their input from a step, or start them in a fixed order; {ACCEPT}"
 _MAIN_RUNS = "runs"
+_TIMED_RUNS = "timed runs"
+_TIMED_BRANCHES = "timed branches"
 _NAMELESS = ("task", identity.THREAD_BRANCH.digest)
 """The digests of branches that have no plain arguments."""
 
 _attempts: WeakKeyDictionary[asyncio.Task[Any], Branches] = WeakKeyDictionary()
 """Tells the attempt of each asyncio task that has made a call. Those of a failed attempt may live on."""
+
+
+host_time_s = time.time
+"""The clock that a program reads. It is not the `World`'s, which is virtual in a test, and may be outvoted."""
 
 
 class Past(NamedTuple):
@@ -47,6 +60,24 @@ class Past(NamedTuple):
     unnumbered: set[str]
     is_rerun: bool
     is_cleared: bool
+    abandoned: frozenset[Slot] = frozenset()
+    """See `abandoned_runs`."""
+
+
+def abandoned_runs(records: Collection[Record], *, attempt: int, reopened_epoch: int) -> frozenset[Slot]:
+    """Return the slots of the runs known by their input, after which a failed attempt has neither acted nor waited.
+
+    Nothing depends on such a run. If its prompt holds the time, a retry asks the model anew, and may need just that.
+    """
+    abandoned = set[Slot]()
+    for run in records:
+        slots = [slot for slot in run.debt.slots if slot.place == _TIMED_RUNS] if run.debt else []
+        has_failed = run.attempt != attempt or run.ran[0] <= reopened_epoch
+        if slots and has_failed:
+            later = (record for record in records if record.attempt == run.attempt and record.began > run.began)
+            if not any(record.has_acted or record.group.type == WAIT for record in later):
+                abandoned.update(slots)
+    return frozenset(abandoned)
 
 
 class Caller(NamedTuple):
@@ -72,10 +103,11 @@ class Try:
     """The branch of each caller's first slot. Its own digest may change, as that of a node does with its config."""
     failed: list[Claim] = field(default_factory=list)
     """The effects that have raised, and that the next try of a tool makes anew."""
+    started_host_s: float = field(default_factory=host_time_s)
 
     def fresh(self, failed: Iterable[Claim] = ()) -> Try:
         """Return a try with the same start, in which only the numbers of these calls are taken."""
-        made = Try(self.started_s, self.outsiders, failed=list(failed))
+        made = Try(self.started_s, self.outsiders, failed=list(failed), started_host_s=self.started_host_s)
         for claim in made.failed:
             made.taken[claim.place][claim.slot.number] = claim
         return made
@@ -95,6 +127,7 @@ class Numbering:
         now: Callable[[], float],
         pause: Callable[[float], Awaitable[None]],
         stop: Callable[[str], None],
+        started_host_s: float,
     ) -> None:
         self.past = past
         self.is_active = spec.is_exact and spec.pauses
@@ -107,9 +140,12 @@ class Numbering:
         self.excused = {slot for slot, is_binding in past.slots if not is_binding}
         self._branches = Branches(is_rerun=False, now_s=0)
         self._ordered: dict[int, Slot] = {}
-        self.handler = Try(now(), None)
+        self.handler = Try(now(), None, started_host_s=started_host_s)
+        self.new_marks: set[bytes] = set()
+        """Those that this attempt has made. Their rerun begins with a node or a tool, and not with the handler."""
+        self._closures: dict[Callable[..., Any], bytes] = {}
         for slot, _ in past.slots:
-            self.slots[slot.place][slot.number] = slot
+            self.slots[slot.place][slot.number] = slot._replace(digests=()) if slot in past.abandoned else slot
 
     def restore(self, place: str, number: int, *fields: Any) -> None:
         """Add a slot that an adapter has stored itself."""
@@ -154,6 +190,32 @@ class Numbering:
         digests = (bytes.fromhex(name), identity.of_input(input)[1], b"")
         return await self.claim("agent run", place, digests, kind="work", within=self.handler).wait()
 
+    async def name_timed_run(
+        self, name: str, input: object, caller: Caller, *, is_found_by_branch: bool = False
+    ) -> tuple[str, Debt | None]:
+        """Return the name under which a parallel run goes on, and the mark for its first step.
+
+        Args:
+            name: a hexadecimal digest of its input. If only the time in that has changed, the run keeps its old name.
+            is_found_by_branch: the adapter finds the run under any name, as long as its branch is the same.
+        """
+        timed = TimedInput(identity.text_of(input), called_s=host_time_s())
+        digests = self._with_mark((bytes.fromhex(name),) * _MARK, timed)  # no run takes another's slot by order
+        options = {"caller": caller, "kind": "work", "within": self.handler, "timed": timed}
+        place = _TIMED_BRANCHES if is_found_by_branch else _TIMED_RUNS
+        claim = self.claim("agent run", place, digests, **options)
+        if not claim.take_equal():
+            own = (slot for slot, _ in self.past.slots if (slot.place, slot.branch) == (place, caller.branch))
+            has_reading = len(digests) > _MARK
+            if not has_reading or (is_found_by_branch and any(map(claim.repeats, own))):
+                return name, None
+        slot = await claim.wait()
+        return slot.digests[EQUAL].hex(), Debt(slots=(slot,))
+
+    def _with_mark(self, digests: tuple[bytes, ...], timed: TimedInput) -> tuple[bytes, ...]:
+        mark = timed.mark(since_s=self.handler.started_host_s)
+        return (*digests, mark) if mark else digests
+
     def ordered(self, number: int, input: object) -> Debt:
         """Return the mark of an agent run that is matched by order. Stops if another run was given its records."""
         slot = self._ordered[number] = Slot(_MAIN_RUNS, number, (identity.of_value(input),), MAIN, 0)
@@ -167,7 +229,13 @@ class Numbering:
         """As `claim`. Only its arguments must be equal, but its closure and their attributes tell equal calls apart."""
         call = identity.of_call(function, (given,), {}, packs=True)
         digests = (identity.of_value((call.digest, call.surrounding_words)), identity.of_value(given), b"")
-        return self.claim(f"effect {name!r}", place, digests, kind="effect", **options)
+        timed = TimedInput(identity.text_of(given, function), called_s=host_time_s())
+        if timed.has_stamps:
+            # As of its first call: a function that fills a list of its closure must not reorder its own calls.
+            closure = identity.of_call(function, (), {}).surrounding_words
+            timed.surroundings = self._closures.setdefault(function, closure)
+        digests_and_mark = self._with_mark(digests, timed)
+        return self.claim(f"effect {name!r}", place, digests_and_mark, kind="effect", timed=timed, **options)
 
 
 @dataclass(eq=False, slots=True)
@@ -188,6 +256,7 @@ class Claim:
     """Whether a call without a slot has this number. It is matched by order."""
     cure: str = INPUT_CURE
     is_retry: bool = False
+    timed: TimedInput | None = None
     closeness: int = EQUAL
     is_decided: bool = False
     is_new: bool = False
@@ -214,7 +283,7 @@ class Claim:
             for slot in fitting:
                 if slot.branch not in siblings:
                     return self._is_due(slot) and self._take(slot)
-                if self._compare(slot) == SIMILAR and self._has_time(GRACE_S):  # workers may have swapped their items
+                if self._resembles(slot) and self._has_time(GRACE_S):  # workers may have swapped their items
                     return False
             self._check_not_mistaken(BY_ORDER)
             return (self.kind != "effect" or self._may_act(free, siblings)) and self._take(self._new_slot())
@@ -244,6 +313,18 @@ class Claim:
         branches = {slot.branch for slot in self.numbering.slots[self.place].values()}
         return self.closeness == EQUAL or (self.slot.branch == self.caller.branch and len(branches) > 1)
 
+    def repeats(self, slot: Slot) -> bool:
+        """Return whether it is the slot's call, with the time of this rerun."""
+        if self.timed is None or len(slot.digests) <= _MARK:
+            return False
+        mark = slot.digests[_MARK]
+        rerun = self.within if mark in self.numbering.new_marks else self.numbering.handler
+        return self.timed.repeats(mark, since_s=rerun.started_host_s)
+
+    def has_later_time(self) -> bool:
+        """Return whether its input differs from that of its slot, but only in readings of the clock."""
+        return self.closeness != EQUAL and self.repeats(self.slot)
+
     @property
     def _branch(self) -> str:
         return self.within.branches.get(self.caller, self.caller.branch)
@@ -253,13 +334,20 @@ class Claim:
         return [slots[number] for number in slots.keys() - self.within.taken[self.place] if slots[number].digests]
 
     def _compare(self, slot: Slot) -> int:
-        pairs = enumerate(zip(self.digests, slot.digests, strict=False))
-        return next((closeness for closeness, (mine, theirs) in pairs if mine == theirs), BY_ORDER + 1)
+        pairs = zip(_CLOSENESS_OF_DIGESTS, self.digests, slot.digests, strict=False)
+        closeness = next((closeness for closeness, mine, theirs in pairs if mine == theirs), UNRELATED)
+        if closeness <= SIMILAR or self.timed is None or not self.repeats(slot):
+            return closeness
+        return LATER if self.timed.has_surroundings_of(slot.digests[_MARK]) else LATER_IN_OTHER_SURROUNDINGS
+
+    def _resembles(self, slot: Slot) -> bool:
+        return EQUAL < self._compare(slot) < BY_ORDER
 
     def _fits(self, slot: Slot) -> bool:
         is_exempt = self.may_differ or slot in self.numbering.excused
         takes_order = self.kind == "work" or is_exempt
-        return self._compare(slot) <= (BY_ORDER if takes_order else SIMILAR)
+        closeness = self._compare(slot)
+        return closeness < BY_ORDER or (closeness == BY_ORDER and takes_order)
 
     def _rank(self, slot: Slot) -> tuple[int, bool, int]:
         return self._compare(slot), slot.branch != self._branch, slot.number
@@ -279,13 +367,20 @@ class Claim:
         rivals = (one for one in self.within.waiting if one.place == self.place and one._fits(slot))
         if any(one._rank(slot) < self._rank(slot) for one in rivals):
             return False
-        if self._has_branch_of(slot) and (self.kind == "effect" or self._compare(slot) == SIMILAR):
+        if self.repeats(slot) and any(rival._rank(slot) == self._rank(slot) for rival in self._earlier_calls()):
+            return False  # calls that differ only in the time take their slots in the order in which they have come
+        if self._has_branch_of(slot) and (self.kind == "effect" or self._resembles(slot)):
             return True
         now_s = self.numbering.now()
         self.within.first_wait_s = min(self.within.first_wait_s, now_s)
         has_twin = slot.branch in self.numbering.siblings(self.caller, without=self.within.outsiders or ())
         allowed_s = min(GRACE_S if has_twin else UNSEEN_WAIT_S, JITTER_S + SLOWDOWN_MAX * slot.delay_ms / 1000)
         return now_s >= self.within.first_wait_s + allowed_s or not self._has_time(GRACE_S)
+
+    def _earlier_calls(self) -> list[Claim]:
+        """Return the calls at its place that have been waiting for longer."""
+        waiting = self.within.waiting
+        return [claim for claim in waiting[: waiting.index(self)] if claim.place == self.place]
 
     def _has_time(self, limit_s: float) -> bool:
         """Return whether it may wait on. That is of no use once all asyncio tasks of its try are waiting here."""
@@ -327,6 +422,8 @@ class Claim:
         if self.caller.task is not None:
             self.within.branches.setdefault(self.caller, slot.branch)
         self.is_new = slot.number not in self.numbering.slots[self.place]
+        if self.is_new:
+            self.numbering.new_marks.update(slot.digests[_MARK:])
         self.slot = self.numbering.slots[self.place][slot.number] = slot
         self.within.taken[self.place][slot.number] = self
         return True

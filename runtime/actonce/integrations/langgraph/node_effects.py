@@ -54,10 +54,10 @@ async def perform_effect(effect: EffectCall, context: Context) -> Any:
     if claim is not None:
         debt = debt._replace(within=(*enclosing_work(), call.key), slots=(claim.slot, *await admit_tools()))
     with run.effect_under_way(), call.acting() if claim else nullcontext():
-        return await _perform(effect, context, run, call, debt)
+        return await _perform(effect, context, run, call, debt, claim)
 
 
-async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall, debt: Any) -> Any:
+async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall, debt: Any, claim: Any) -> Any:
     await call.enter()
     options = options_of_call(effect.options, key=f"{call.key}.{call.pauses}", returns=Any)
     options._debt = debt
@@ -68,7 +68,8 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
         if is_unguarded:
             run.awaited_by[label] = tasks_in(call.config["configurable"]["checkpoint_ns"])[-1]
         try:
-            outcome = await make_effect(context, options, envelope.around(effect.function), effect.args, effect.kwargs)
+            function = envelope.around(effect.function)
+            outcome = await make_effect(context, options, function, effect.args, effect.kwargs, claim)
         except Exception:
             for changes in run.notes.recovered(call.key)[-1:]:
                 envelope.restore(changes)

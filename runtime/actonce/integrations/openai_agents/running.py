@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 from agents import Runner
 from agents.exceptions import ModelRefusalError
 
-from actonce import ConfigError, Context, Effect, SyncContext, current_context
+from actonce import ConfigError, Context, Effect, Step, SyncContext, current_context
 from actonce.integrations.approvals import Approver
 from actonce.integrations.events import check_tool_details, emit
 from actonce.integrations.handler_loop import run_async, run_blocking
@@ -25,7 +25,7 @@ from actonce.integrations.openai_agents.seams import connect
 from actonce.integrations.openai_agents.session import open_log
 from actonce.integrations.past_calls import CallLog
 from actonce.integrations.refusals import note_refusal
-from actonce.integrations.twins import Twins, traits_of
+from actonce.integrations.twins import Twins, plain_values, traits_of
 from actonce.integrations.warning import warn_once
 
 
@@ -201,11 +201,14 @@ async def _name_run(context: Context, attempt: _Attempt, request: _Request) -> s
     if request.key is not None:
         return numbered(digest(str(request.key)), attempt.runs)
     agent = request.agent
-    proposed = numbered(digest(agent.name, request.input), attempt.inputs).replace(".", "-")
-    name: str = await context.step("agent run", _record_name, proposed)
+    surroundings = (agent.instructions, getattr(agent.model, "model", agent.model), request.options.get("context"))
+    first_step = Step("agent run")
+    input_digest, first_step._debt = await _digest_of_input(context, request, surroundings)
+    proposed = numbered(input_digest, attempt.inputs).replace(".", "-")
+    name: str = await context.step(first_step, _record_name, proposed)
     if context.in_main_flow:
         return numbered(name, attempt.runs)
-    traits = traits_of(agent.instructions, getattr(agent.model, "model", agent.model), request.options.get("context"))
+    traits = traits_of(*surroundings)
     name, debt = name.partition("-")[0], None
     numbering = context._numbering
     if numbering.is_active and (outer := current_scope()) is not None:  # the step may be that of another tool call
@@ -214,6 +217,20 @@ async def _name_run(context: Context, attempt: _Attempt, request: _Request) -> s
         slot = await numbering.name_run(outer.keys.key, own, [agent.name, request.input])
         name, debt = slot.digests[0].hex(), numbering.debt()._replace(slots=(slot,))
     return await attempt.twins.name(context, name=f"p{name}", traits=traits, debt=debt)
+
+
+async def _digest_of_input(context: Context, request: _Request, surroundings: tuple[object, ...]) -> tuple[str, Any]:
+    """Return the digest that the run proposes as its name, and the mark for the step that records that.
+
+    The step is found by its branch, whatever its input. But a prompt with the current time may be among the arguments
+    of that branch. Then the run must propose the digest that it had before.
+    """
+    input_digest = digest(request.agent.name, request.input)
+    numbering = context._numbering
+    if not numbering.is_active or context.in_main_flow or current_scope() is not None:
+        return input_digest, None
+    given = [request.agent.name, request.input, plain_values(*surroundings)]
+    return await numbering.name_timed_run(input_digest, given, numbering.caller(), is_found_by_branch=True)
 
 
 async def _record_name(name: str) -> str:

@@ -26,7 +26,7 @@ from pydantic_ai import RunContext
 from actonce import ConfigError, Context, Step, SyncContext, current_context
 from actonce.integrations.past_calls import CallLog
 from actonce.integrations.pydantic_ai.loops import on_handler_loop
-from actonce.integrations.twins import Twins, traits_of
+from actonce.integrations.twins import Twins, plain_values, traits_of
 
 DEPTH_MAX = 6
 
@@ -95,15 +95,21 @@ class Attempt:
 
     async def _find_key(self, context: Context, run: RunContext[Any]) -> str:
         name = _known_by(run)
-        traits = traits_of(getattr(run.model, "model_name", None), run.deps)
+        surroundings = (getattr(run.model, "model_name", None), run.deps)
+        traits = traits_of(*surroundings)
         key = self._streamed_keys.pop(str(run.run_id), None)
         if key is not None:  # release 0.2.0 recorded a streamed run as a parallel one
             marker = Step("streamed run", key=key)
             if not await self._twins.has_record(context, name) or await context.has_step(marker):
                 await context.step(marker, _nothing)
                 return key
-        key = await self._twins.name(context, name=name, traits=traits)
-        if (caller := self._starts.pop(str(run.run_id), None)) is not None:
+        caller = self._starts.pop(str(run.run_id), None)
+        debt = None
+        if caller is not None:
+            given = [outer_call(run), getattr(run.agent, "name", None), run.prompt, _contents_of(run), run.deps]
+            name, debt = await context._numbering.name_timed_run(name, [given, plain_values(*surroundings)], caller)
+        key = await self._twins.name(context, name=name, traits=traits, debt=debt)
+        if caller is not None:
             first_step = context._label_of(Step("parallel run", key=key))
             self._debts[str(run.run_id)] = context._numbering.debt(first_step, caller)
         return key
@@ -192,9 +198,12 @@ def _known_by(run: RunContext[Any]) -> str:
 
 def _input_of(run: RunContext[Any]) -> object:
     """The agent, the prompt, the dependencies and the content of the history, whose times differ in a replay."""
-    contents = [getattr(part, "content", None) for message in run.messages for part in message.parts]
-    given = [tuple(one) if isinstance(one, list) else one for one in (run.prompt, run.deps, *contents)]
+    given = [tuple(one) if isinstance(one, list) else one for one in (run.prompt, run.deps, *_contents_of(run))]
     return [getattr(run.agent, "name", None), [_plain(one, depth=0) for one in given]]
+
+
+def _contents_of(run: RunContext[Any]) -> list[object]:
+    return [getattr(part, "content", None) for message in run.messages for part in message.parts]
 
 
 def _plain(value: Any, depth: int) -> object:

@@ -1,0 +1,91 @@
+"""Recognizes the rerun of an adapter's call whose input holds the current time. Pure.
+
+A *reading* is a time stamp that lies between the start of the code that makes the call, and the call itself. **Two
+inputs are those of one call if they differ only where both hold a reading.** So a deadline, or the time of an event
+that came before the rerun, tells two calls apart as any other data does.
+
+A rerun cannot know what the present was in the first run. So that run stores a *mark*, which lists its readings. The
+digests of the whole input stay as they are: a time from `ctx.now` is a reading only in the first run, and must still
+match.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from datetime import UTC, datetime
+from hashlib import blake2b
+
+import msgpack
+
+READINGS_MAX = 32
+"""An input with more readings gets no mark, which bounds the size of its record."""
+RESOLUTION_S_MIN = 1e-5
+"""Allows for the rounding of floats."""
+
+_STAMP = re.compile(rb"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:?\d\d)?|\b\d{10}\.\d+)")
+"""An ISO time with seconds, or a Unix time with a fraction. A coarser time may well name a subject, such as a slot."""
+_FRACTION = re.compile(r"\.(\d+)")
+
+
+class TimedInput:
+    """The input of one call, split at its time stamps."""
+
+    def __init__(self, text: bytes, *, called_s: float) -> None:
+        """`called_s` is the Unix time of the call, by the clock that the program reads."""
+        parts = _STAMP.split(text)
+        self._between = parts[::2]
+        self._stamps = parts[1::2]
+        self._called_s = called_s
+        self.has_stamps = bool(self._stamps)
+        self.surroundings = b""
+        """What may vary in a rerun, and only serves to tell calls with equal text apart."""
+
+    def mark(self, *, since_s: float) -> bytes:
+        """Return the mark of a call whose code has begun at this Unix time, or b"" if it holds no reading."""
+        readings = {place: stamp for place, stamp in enumerate(self._stamps) if self._is_reading(stamp, since_s)}
+        if not 0 < len(readings) <= READINGS_MAX:
+            return b""
+        digests = [(place, _digest(stamp)) for place, stamp in readings.items()]
+        mark: bytes = msgpack.packb([self._digest_without(readings), _digest(self.surroundings), digests])
+        return mark
+
+    def repeats(self, mark: bytes, *, since_s: float) -> bool:
+        """Return whether this is the call that has left the mark, in a rerun that has begun at this Unix time."""
+        rest, _, digests = msgpack.unpackb(mark)
+        readings = dict(digests)
+        if rest != self._digest_without(readings):
+            return False
+        changed = (self._stamps[place] for place, old in readings.items() if _digest(self._stamps[place]) != old)
+        return all(self._is_reading(stamp, since_s) for stamp in changed)
+
+    def has_surroundings_of(self, mark: bytes) -> bool:
+        """Return whether the call that has left the mark had equal surroundings."""
+        _, surroundings, _ = msgpack.unpackb(mark)
+        return bool(surroundings == _digest(self.surroundings))
+
+    def _digest_without(self, places: Collection[int]) -> bytes:
+        stamps = [b"" if place in places else stamp for place, stamp in enumerate(self._stamps)]
+        return _digest(msgpack.packb([self._between, stamps]))
+
+    def _is_reading(self, stamp: bytes, since_s: float) -> bool:
+        text = stamp.decode()
+        fraction = _FRACTION.search(text)
+        decimals = len(fraction[1]) if fraction else 0
+        resolution_s = max(10.0**-decimals, RESOLUTION_S_MIN)  # the program may have cut or rounded the time
+        return any(since_s - resolution_s < time_s < self._called_s + resolution_s for time_s in _unix_times(text))
+
+
+def _unix_times(stamp: str) -> list[float]:
+    """Return the times that a stamp may stand for. One without a zone may be local time or UTC."""
+    if ":" not in stamp:
+        return [float(stamp)]
+    try:
+        moment = datetime.fromisoformat(stamp)
+        return [moment.timestamp(), moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()]
+    except (ValueError, OverflowError, OSError):
+        return []
+
+
+def _digest(data: bytes) -> bytes:
+    return blake2b(data, digest_size=8).digest()
