@@ -9,6 +9,7 @@ import click
 from actonce.cli.client import Client
 from actonce.cli.options import cell_option, client_options, parse_json
 from actonce.cli.show import print_json
+from actonce.core.errors import ActonceError
 
 
 @click.command(epilog="Example: actonce signal refund/order-7 approval true")
@@ -23,14 +24,34 @@ def signal(task: str, name: str, value: str, key: str | None, at: str, secret_fi
 
     `ctx.wait_for(NAME)` in the task's handler returns VALUE, which is JSON and defaults to null. A signal that comes
     early is kept until the handler waits for it. `actonce tasks --waiting-for signal` lists the tasks that wait.
+    If the task is waiting for another name, a notice on stderr says so.
 
     Without --key, a signal that equals the previous one is a repeat, unless the task is waiting for NAME again.
     """
     parsed = parse_json(value, "VALUE")
-    is_new = Client(at, secret_file).signal(task, name, parsed, key=key)
+    client = Client(at, secret_file)
+    awaited = _awaited_signals(client, task)  # first, because this signal may move the task on to its next wait
+    is_new = client.signal(task, name, parsed, key=key)
     if as_json:
         print_json({"task": task, "name": name, "new": is_new})
     elif is_new:
         click.echo(f"sent {name!r} to {task}")
     else:
         click.echo(f"{task} has this signal already; to send another, give a new --key")
+    if awaited and name not in awaited:
+        names = " and ".join(map(repr, awaited))
+        click.echo(
+            f"notice: {task} is waiting for {names}, not for {name!r}. "
+            f"This signal is kept, and counts only if the handler waits for {name!r} later.",
+            err=True,
+        )
+
+
+def _awaited_signals(client: Client, task: str) -> list[str]:
+    """The names of the signals that the task waits for now, if we can learn them."""
+    try:
+        facts = client.explain(task) or {}
+    except ActonceError:  # a token may be allowed to send signals but not to read, and other errors recur in the send
+        return []
+    waits = facts.get("waiting_for", ())  # release 0.1.0 reports none
+    return list(dict.fromkeys(wait["name"] for wait in waits if wait["type"] == "signal"))

@@ -1,6 +1,7 @@
 """Signals through `Handle`, HTTP and the CLI of a real replica, and the threads of sync handlers."""
 
 import asyncio
+import json
 import threading
 from dataclasses import replace
 
@@ -11,6 +12,7 @@ from tests.agents import OLDER_MODES, new_agent
 
 from actonce import LAN, NoSuchTask, Replica, WrongState
 from actonce.cli.main import commands
+from actonce.core.http_protocol import http_token
 
 pytestmark = pytest.mark.anyio
 
@@ -93,3 +95,34 @@ async def test_cli(replica, unloaded):
         refused = await cli(replica, "signal", task, "approval")
         assert refused.exit_code == 1
         assert error in refused.output
+
+
+async def test_the_cli_gives_a_notice_if_the_task_waits_for_another_name(replica, unloaded):
+    handle = await replica.submit("approve", None, key="1")
+    assert await asyncio.to_thread(unloaded.wait, WAIT_S)
+    misspelled = await cli(replica, "signal", handle.id, "aproval", "true")
+    assert (misspelled.exit_code, misspelled.stdout) == (0, "sent 'aproval' to approve/1\n")
+    assert misspelled.stderr.startswith("notice: approve/1 is waiting for 'approval', not for 'aproval'.")
+    repeated = await cli(replica, "signal", handle.id, "aproval", "true", "--json")
+    assert json.loads(repeated.stdout) == {"task": handle.id, "name": "aproval", "new": False}
+    assert repeated.stderr == misspelled.stderr
+    assert (await cli(replica, "signal", handle.id, "approval", "true")).stderr == ""
+
+
+async def test_a_token_that_may_not_read_still_sends_a_signal(tmp_path):
+    agent = new_agent("desk")
+
+    @agent.task("approve")
+    async def approve(ctx, payload):
+        return await ctx.wait_for("approval")
+
+    secret = b"the secret of this test, which is long enough"
+    async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True, secret=secret) as replica:
+        handle = await replica.submit("approve", None, key="1")
+        admin = {"Authorization": f"Bearer {http_token(secret)}"}
+        async with httpx.AsyncClient(trust_env=False, timeout=WAIT_S, headers=admin) as client:
+            made = await client.post(f"http://{replica.address}/tokens", json={"scopes": ["submit"]})
+        words = ["signal", handle.id, "approval", "true", "--at", replica.address]
+        sent = await asyncio.to_thread(CliRunner().invoke, commands, words, env={"ACTONCE_TOKEN": made.json()["token"]})
+        assert (sent.exit_code, sent.stderr) == (0, "")
+        assert await handle.result(WAIT_S) is True
