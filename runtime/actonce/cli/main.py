@@ -42,7 +42,7 @@ commands.add_section(
     "Inspect",
     ("show.status", "Show replicas, task counts and health warnings."),
     ("show.tasks", "List tasks, newest first."),
-    ("show.explain", "Show the history of a task and why it waits."),
+    ("explain.explain", "Show the history of a task and why it waits."),
     ("show.posts", "List effects, newest first."),
     ("schedules.schedules", "List, create, pause and delete schedules."),
     ("conversations.conversations", "List, read, export, delete and erase conversations."),

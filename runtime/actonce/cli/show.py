@@ -1,8 +1,7 @@
-"""`actonce status`, `tasks`, `posts` and `explain`. Output is a table on a terminal, otherwise plain lines."""
+"""`actonce status`, `tasks` and `posts`. Output is a table on a terminal, otherwise plain lines."""
 
 from __future__ import annotations
 
-import shlex
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -89,48 +88,6 @@ def posts(query: dict[str, str], limit: int, at: str, secret_file: Path | None, 
     """
     rows = all_rows(Client(at, secret_file), "/posts", query, limit=limit)
     print_rows(rows, ("effect", "state", "doubt", "sink", "by", "body", "receipt"), as_json)
-
-
-@click.command(epilog="Example: actonce explain reply/message-1")
-@click.argument("task")
-@cell_option
-@client_options
-def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Show the history of a task and why it waits.
-
-    The history says who accepted the task, who claimed it, when, and why that replica owns it.
-    """
-    facts: Any = Client(at, secret_file).explain(task)
-    if as_json:
-        print_json(facts)
-        return
-    print_lines(
-        [
-            f"{facts['task']} is {facts['state']}",
-            f"payload  {cell(facts['payload'])}",
-            f"result   {cell(facts['result'])}",
-            *([f"rank     {_rank(facts)}"] if facts["rank"] else []),  # a follower knows no rank
-            *([f"held     it {facts['held']}"] if facts["held"] else []),
-            *([f"waits    {facts['waits']}"] if facts["waits"] else []),
-            *map(_result_advice, facts.get("takes_result", ())),  # release 0.7.0 reports none
-            *(f"view     {view}" for view in facts["views"]),
-            *facts["guard"],
-            "",
-            *facts["story"],
-            *([""] if facts["notes"] else []),
-            *(f"{note} (noted here)" for note in facts["notes"]),
-            *(["", *facts["traceback"].splitlines()] if facts.get("traceback") else []),  # release 0.2.0 reports none
-        ]
-    )
-
-
-def _result_advice(effect: str) -> str:
-    command = f"actonce doubts resolve {shlex.quote(effect)} --posted --result JSON"
-    return f"advice   if it has failed for lack of the right result, run `{command}`, and retry it"
-
-
-def _rank(facts: dict[str, Any]) -> str:
-    return f"{' > '.join(facts['rank'])} (the first live replica with a handler owns it; now {facts['owner_now']})"
 
 
 def on_terminal() -> bool:

@@ -52,12 +52,14 @@ from actonce.engine.status.results import (
     RosterStatus,
     ScheduleRow,
     Status,
+    StoryLine,
     TaskRow,
     UpgradeStatus,
     ViewStatus,
 )
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
+from actonce.engine.status.story import story
 from actonce.engine.status.tokens import TokenRow, token_row
 from actonce.engine.status.user_chats import UserChats, has_content, user_chats
 from actonce.features.cells.errands import stored_by_cell
@@ -349,6 +351,10 @@ class Queries:
             ArchiveDamaged: the task's row is damaged.
         """
         return reporting.explain(self._engine, task)
+
+    def story(self, task: str) -> Steps[list[StoryLine]]:
+        """The history of a task in its handler's terms."""
+        return story(self._engine, task)
 
     def timeline(self, task: str, *, only: str | None = None) -> Steps[timeline.Timeline | None]:
         """The events of a task, or `only` the one with this id; None if the task is unknown here."""

@@ -322,6 +322,14 @@ class ScheduleRow(TypedDict):
     kept_by: str | None
 
 
+class StoryLine(TypedDict):
+    """Something that has happened to a task, in words for people. A line that counts omitted ones has no `replica`."""
+
+    at_unix_s: float
+    replica: str | None
+    text: str
+
+
 class Explanation(TypedDict):
     """The history of a task, its owner, and its wait reason."""
 
@@ -341,6 +349,7 @@ class Explanation(TypedDict):
     story: list[str]
     traceback: str | None
     notes: list[str]
+    plain_story: NotRequired[list[StoryLine]]
 
 
 class PoolStatus(TypedDict):

@@ -47,7 +47,7 @@ EVENTS_MAX = 1_000
 """Of a longer history, the first event and the newest ones are given."""
 VALUE_BYTES_MAX = 1_024
 """A larger value is given only with a single event."""
-_RUNTIME_STEPS = "ctx."
+RUNTIME_STEPS = "ctx."
 """Begins the labels of the steps that record a wait, a time or a random seed."""
 
 
@@ -117,7 +117,7 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
         yield
     explained = diagnoses.by_record()
     shown = [one for one in records if not (isinstance(one, Step) and is_diagnostic(one)) or one in explained]
-    found = list(_classify(shown))
+    found = list(classify(shown))
     if only is not None:
         found = [one for one in found if _event_id(one[0]) == only]
     omitted = 0 if whole else max(0, len(found) - EVENTS_MAX)
@@ -143,7 +143,7 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
     return answer
 
 
-def _classify(records: list[Record]) -> Iterator[tuple[Record, str, str | None]]:
+def classify(records: list[Record]) -> Iterator[tuple[Record, str, str | None]]:
     """Each record with its type and name. A claim is a takeover if it outranks one that another process still held."""
     holder: Claim | None = None
     for record in records:
@@ -176,7 +176,7 @@ def _type_and_name(record: Record) -> tuple[str, str | None]:
         case Step() if record.name:
             note, label, _ = read_note(record)
             if note is None:
-                return "note" if label.startswith(_RUNTIME_STEPS) else "step", label
+                return "note" if label.startswith(RUNTIME_STEPS) else "step", label
             if note is Note.CALL_BEGAN:
                 return "call", label
             if note is Note.TRACEBACK:  # compaction keeps only the latest `Try`

@@ -41,6 +41,13 @@ def beginning_of(step: Step) -> Beginning | None:
         return None
 
 
+def call_of(label: str) -> str:
+    """The call and the name in the label of a wait's first step, such as "ctx.wait_for approval"."""
+    ending = re.search(_LABEL_ENDING.pattern + "$", label)
+    assert ending is not None  # it may be empty
+    return label[: ending.start()]
+
+
 def is_value_type(returns: Any) -> bool:
     """Whether a wait with this `returns=` needs a value, because True and False do not both fit the type."""
     return returns is not None and _booleans_in(returns) != {True, False}

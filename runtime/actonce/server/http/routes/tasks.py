@@ -348,12 +348,15 @@ async def list_tasks(call: Call) -> HttpResponse:
     scope=Scope.READ,
     place=of_task,
     answer={200: Answer("The history.", Explanation, WITH_MSGPACK)},
+    parameters=(Parameter("plain", "Add `plain_story`, which a terminal shows.", Annotated[str, one_of("1")]),),
 )
 async def explain(call: Call, task: TaskPath) -> HttpResponse:
     """Get the history of a task, and why it waits."""
     story = call.queries.explain(task)
     if story is None:
         raise Refused(404, f"no task {task!r} is known here" + ("" if "/" in task else ": a task is named KIND/KEY"))
+    if call.query.get("plain") == "1":
+        story["plain_story"] = await paced(call.queries.story(task))
     return await call.report(story)
 
 
