@@ -38,7 +38,7 @@ def check_choice(named: Sequence[str], query: dict[str, str], *, everything: boo
 
 
 def apply_to_selected(
-    client: Client, action: str, query: dict[str, str], *, everything: bool, as_json: bool, **options: bool
+    client: Client, action: str, query: dict[str, str], *, everything: bool, as_json: bool, **options: object
 ) -> None:
     """Print each changed task on stdout, and the progress and what was left out on stderr."""
     rows: bulk.Rows = []

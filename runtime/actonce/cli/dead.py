@@ -10,10 +10,10 @@ import click
 from actonce.cli.all_cells import all_rows
 from actonce.cli.bulk import all_option, apply_to_selected, check_choice, dry_run_option
 from actonce.cli.client import Client, Refused, part
-from actonce.cli.confirmation import confirm
 from actonce.cli.failure import Failure
 from actonce.cli.filters import filter_options, rows_option
 from actonce.cli.options import cell_option, client_options
+from actonce.cli.repairs import rewind, show_dry_runs
 from actonce.cli.show import print_json, print_tasks
 from actonce.engine.status.states import DEAD, OPEN_STATES
 
@@ -81,7 +81,9 @@ def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | No
 @all_option
 @dead_filters
 @click.option("--skip-continued", is_flag=True, help="Skip a turn whose chat has gone on since it failed.")
-@dry_run_option
+@click.option(
+    "--dry-run", is_flag=True, help="List what TASK has done so far, or the tasks that --all or the filters select."
+)
 @click.option("--from", "step", metavar="STEP", help="Run this finished step again, and all that finished after it.")
 @click.option(
     "--void-answers", is_flag=True, help="With --from: ask again the questions behind the step, and void their answers."
@@ -91,6 +93,18 @@ def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | No
     "--accept-differences",
     is_flag=True,
     help="For an exact agent: go on although finished actions had other input, or are left out.",
+)
+@click.option(
+    "--same",
+    multiple=True,
+    metavar="FINISHED",
+    help="For an exact agent: let this finished action stand in place of the new one. Repeatable.",
+)
+@click.option(
+    "--unrelated",
+    multiple=True,
+    metavar="FINISHED",
+    help="For an exact agent: send the new action, which does not repeat this finished one. Repeatable.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @cell_option
@@ -105,6 +119,8 @@ def retry(
     void_answers: bool,
     repeat: tuple[str, ...],
     accept_differences: bool,
+    same: tuple[str, ...],
+    unrelated: tuple[str, ...],
     yes: bool,
     at: str,
     secret_file: Path | None,
@@ -112,47 +128,39 @@ def retry(
 ) -> None:
     """Run dead or held tasks again.
 
-    Each TASK gets all its attempts back. Effects that it posted are not posted again. --all and filters retry the
-    oldest failure first. They skip turns that a user has replaced, held and cancelled tasks, and late ones, which may
-    have run already: name those explicitly.
+    Each TASK gets all its attempts back, and keeps the records of its finished steps and actions. --all and filters
+    retry the oldest failure first. They skip turns that a user has replaced, held and cancelled tasks, and late ones,
+    which may have run already: name those explicitly.
+
+    A task of an exact agent stops before it sends anything that could replace a finished action, and its error gives
+    the commands that go on. In the older modes, changed code may make an action again.
+
+    FINISHED is the id of an action, or the name of a sink, an effect or a kind. An id answers for the new action that
+    the error has shown. A name answers for all finished actions of that name.
 
     --from and --repeat take one TASK. They first list the effects and children that are concerned, and ask.
     """
     if void_answers and step is None:
         raise click.UsageError("--void-answers needs --from")
-    accepting = {"accept_differences": True} if accept_differences else {}
+    # Options that are not set are left out, since a replica of an earlier release refuses those that it does not know.
+    answers = {"accept_differences": accept_differences, "same": list(same), "unrelated": list(unrelated)}
+    body: dict[str, Any] = {name: answer for name, answer in answers.items() if answer}
     is_rewind = step is not None or bool(repeat)
     if is_rewind and (everything or len(tasks) != 1):
         raise click.UsageError("--from and --repeat take exactly one task")
-    options = {"dry_run": dry_run, "skip_continued": skip_continued}
-    check_choice(tasks, query, everything=everything, **options)
+    check_choice(tasks, query, everything=everything, skip_continued=skip_continued)
     client = Client(at, secret_file)
     if is_rewind:
-        body = {"step": step, "void_answers": void_answers, "repeat": list(repeat), **accepting}
-        _rewind(tasks[0], body, client, yes=yes, as_json=as_json)
-    elif tasks:
-        _apply_to_named("rewind" if accepting else "retry", tasks, accepting, client, as_json)
+        body |= {"step": step, "void_answers": void_answers, "repeat": list(repeat)}
+    if not tasks:
+        body |= {"dry_run": dry_run, "skip_continued": skip_continued}
+        apply_to_selected(client, "retry", query, everything=everything, as_json=as_json, **body)
+    elif dry_run:
+        show_dry_runs(tasks, body, client, as_json=as_json)
+    elif is_rewind:
+        rewind(tasks[0], body, client, yes=yes, as_json=as_json)
     else:
-        apply_to_selected(client, "retry", query, everything=everything, as_json=as_json, **options, **accepting)
-
-
-def _rewind(task: str, body: dict[str, Any], client: Client, *, yes: bool, as_json: bool) -> None:
-    path = f"/rewind/{part(task)}"
-    plan = client.post(path, {**body, "dry_run": True}, repeatable=True)
-    lines = [f"step {label!r} runs again" for label in plan["steps"]]
-    lines += [f"{label!r} waits again, and its answer is void" for label in plan["questions"]]
-    for one in plan["behind"]:
-        fate = "is MADE AGAIN" if one["repeats"] else "stays as it was made, even if the steps now give other content"
-        lines.append(f"{one['id']!r} ({one['target']!r}) {fate}")
-    if (plan["behind"] or plan["questions"]) and not yes:
-        confirm(risk=lines, question=f"Run {task!r} again?")
-    else:
-        click.echo("\n".join(lines), err=True)
-    answer = client.post(path, body)
-    if as_json:
-        print_json([answer])
-    else:
-        click.echo(f"{answer['task']} was {answer['state']}")
+        _apply_to_named("rewind" if body else "retry", tasks, body, client, as_json)
 
 
 @dead.command(epilog="Example: actonce dead drop reply/message-1")
@@ -183,7 +191,7 @@ def drop(
         apply_to_selected(client, "drop", query, everything=everything, as_json=as_json, dry_run=dry_run)
 
 
-def _apply_to_named(route: str, tasks: tuple[str, ...], body: dict[str, bool], client: Client, as_json: bool) -> None:
+def _apply_to_named(route: str, tasks: tuple[str, ...], body: dict[str, Any], client: Client, as_json: bool) -> None:
     answers = list[dict[str, str]]()
     refused = False
     try:

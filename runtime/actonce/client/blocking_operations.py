@@ -44,9 +44,13 @@ class BlockingTaskOperations:
         """See `Handle.cancel`."""
         return run_blocking(self._operations.cancel())
 
-    def retry(self, *, accept_differences: bool = False) -> str:
+    def retry(
+        self, *, accept_differences: bool = False, same: Iterable[str] = (), unrelated: Iterable[str] = ()
+    ) -> str:
         """See `Handle.retry`."""
-        return run_blocking(self._operations.retry(accept_differences=accept_differences))
+        return run_blocking(
+            self._operations.retry(accept_differences=accept_differences, same=same, unrelated=unrelated)
+        )
 
     def drop(self) -> str:
         """See `Handle.drop`."""

@@ -63,7 +63,7 @@ async def select_refs(session: Session, action: str, query: Mapping[str, str], *
     return sorted(row["ref"] for row in rows)
 
 
-async def apply(session: Session, action: str, refs: list[str], progress: Progress | None, **options: bool) -> Rows:
+async def apply(session: Session, action: str, refs: list[str], progress: Progress | None, **options: object) -> Rows:
     """Send `POST /bulk/ACTION` with these options for one batch after another."""
     rows: Rows = []
     for start in range(0, len(refs), BATCH_MAX):

@@ -35,7 +35,7 @@ from actonce.core.errors import (
 )
 from actonce.core.filters import Filters
 from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX, ROWS_MAX
-from actonce.core.naming import Key, as_seconds, as_text, key_text
+from actonce.core.naming import Key, as_seconds, as_text, key_text, names
 from actonce.core.user_keys import USER_ERASURE_S, user_prefix
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import Packed
@@ -152,19 +152,26 @@ class TaskOperations:
         """
         return await self._state("POST", "cancel")
 
-    async def retry(self, *, accept_differences: bool = False) -> str:
-        """Run a failed, quarantined, cancelled or dropped task again. Effects that it posted are not posted again.
+    async def retry(
+        self, *, accept_differences: bool = False, same: Iterable[str] = (), unrelated: Iterable[str] = ()
+    ) -> str:
+        """Run a failed, quarantined, cancelled or dropped task again, with the records of its finished work.
+
+        A task of an exact agent stops before it sends anything that could replace a finished action.
 
         Args:
             accept_differences: a task of an exact agent goes on, although finished actions had other input or are
                 left out.
+            same: finished actions that stand in place of the new ones, as with `actonce dead retry --same`.
+            unrelated: finished actions that the new ones do not repeat, as with `--unrelated`.
 
         Raises:
-            WrongState: it did not fail.
+            WrongState: it did not fail, or has no such finished action.
             NoSuchTask, NotSettled: as `cancel`.
         """
-        if accept_differences:
-            return await self._state("POST", "rewind", repeatable=False, fields={"accept_differences": True})
+        options = {"accept_differences": bool(accept_differences), "same": names(same), "unrelated": names(unrelated)}
+        if fields := {name: value for name, value in options.items() if value}:
+            return await self._state("POST", "rewind", repeatable=False, fields=fields)
         return await self._state("POST", "retry", repeatable=False)
 
     async def drop(self) -> str:
@@ -185,7 +192,7 @@ class TaskOperations:
         return await self._state("GET", "explain")
 
     async def _state(
-        self, method: str, route: str, *, repeatable: bool = True, fields: dict[str, bool] | None = None
+        self, method: str, route: str, *, repeatable: bool = True, fields: dict[str, Any] | None = None
     ) -> str:
         path = f"/{route}/{part(self.id)}"
         call = RouteCall(method=method, path=path, subject=self._task, expect=("state",), repeatable=repeatable)

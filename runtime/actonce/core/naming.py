@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import TypeAlias, TypeGuard, overload
 from uuid import UUID
 
@@ -86,3 +87,8 @@ def as_seconds(value: Duration | None, *, name: str) -> float | None:
 def trim_secret(secret: bytes) -> bytes:
     """Strip the trailing line break that `openssl rand -hex` or an editor leaves in a secret file."""
     return secret.rstrip(b"\r\n")
+
+
+def names(given: Iterable[str]) -> list[str]:
+    """Return a list of names. A single text counts as one name, and not as its letters."""
+    return [given] if isinstance(given, str) else list(given)

@@ -80,7 +80,8 @@ class BulkAction:
     action: str
     dry_run: bool
     skip_continued: bool
-    accept_differences: bool
+    repair: RewindRequest
+    """The options of a retry."""
     _answers: dict[str, Callable[[CancelReply], None]] = field(default_factory=dict)
     """For each task that was cancelled, what awaits its final state."""
     unknown: dict[str, str] = field(default_factory=dict)
@@ -109,7 +110,7 @@ class BulkAction:
                 return row | {"state": "skipped", "reason": "continued"}
         try:
             self._write(ref.task)
-        except (NoSuchTask, WrongState) as error:
+        except (NoSuchTask, PayloadInvalid, WrongState) as error:
             return row | {"state": "refused", "reason": str(error)}
         return row
 
@@ -161,7 +162,7 @@ class BulkAction:
             self._answers[task] = self.commands.write_cancellation(task)
         elif self.action == "drop":
             self.commands.drop(task, nothing)
-        elif self.accept_differences:
-            self.commands.rewind(task, RewindRequest(accept_differences=True), nothing)
+        elif self.repair.accept_differences or self.repair.same or self.repair.unrelated:
+            self.commands.rewind(task, self.repair, nothing)
         else:
             self.commands.retry(task, nothing)

@@ -165,7 +165,8 @@ class Commands:
         return plan_rewind(self._engine.ledger, task, request, self._spec_of(task))
 
     def past_of(self, task: str) -> Past:
-        """What a task has sent so far, and the actions over which it has stopped."""
+        """What a task has sent so far, and the actions over which it has stopped. Raises as `retry` would."""
+        self.check_retry(task)
         return past_of(self._engine.ledger, task, self._spec_of(task))
 
     def _spec_of(self, task: str) -> TaskSpec | None:

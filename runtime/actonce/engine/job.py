@@ -285,7 +285,9 @@ async def _way_on(services: HandlerServices, run: Run, why: str, conflict: Confl
         return ""
     if ACCEPT in why:
         return f"\n`{command(run.task, RewindRequest(accept_differences=True))}` sends nothing again"
-    return "" if "actonce dead retry" in why else f"\n`{command(run.task)}` tries this code, and sends nothing again"
+    if "actonce dead retry --" in why:  # it needs the option that it names
+        return ""
+    return f"\n`{command(run.task)}` goes on with this code, and stops before it could send anything twice"
 
 
 async def _store_writes(services: HandlerServices, run: Run) -> None:

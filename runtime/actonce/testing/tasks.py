@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, NoSuchTask, TaskFailed, WrongState
-from actonce.core.naming import Key, parse_duration_s
+from actonce.core.naming import Key, names, parse_duration_s
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.reporting import task_state
 from actonce.engine.status.states import effect_state, outcome_state
@@ -135,8 +135,8 @@ class Task:
             void_answers=void_answers,
             repeat=repeat,
             accept_differences=accept_differences,
-            same=same,
-            unrelated=unrelated,
+            same=names(same),
+            unrelated=names(unrelated),
         )
         self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply), repeats=False)
         self._replica.run()

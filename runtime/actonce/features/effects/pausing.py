@@ -39,7 +39,7 @@ from actonce.tasks.executor import ERROR_CHARS_MAX
 from actonce_crdt import Json, stamp_wall_s
 
 RESTORED = "the mesh was restored from a backup, and the task may have acted since that was made"
-RECOVERED = "the roster was recovered from a replica that may lag, and the task may have acted without its knowing"
+RECOVERED = "the roster was recovered, and the voters that were lost may have acted for the task"
 
 _Result = TypeVar("_Result")
 

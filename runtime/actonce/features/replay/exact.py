@@ -120,6 +120,8 @@ class Exactness:
         is_action = record.has_acted and (record.group.type in (EFFECT, CHILD) or may_be_renamed)
         if not is_action or record.has_key or record.is_skippable or record.is_excused or not self.judges(record):
             return False
+        if self._history.is_refused(record) and self._history.precedes_retry(record):
+            return False  # it has not happened, and `repairs.py` looks after whatever was made in its place
         return not (self._matcher.is_spare(record) and self._matcher.has_used_input_of(record))
 
     def obstacle(self, action: Operation) -> Record | None:

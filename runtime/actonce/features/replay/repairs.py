@@ -111,14 +111,25 @@ class Repairs:
         history = self._history
         if any(not ruling.is_same and ruling.place in ("", place_of(new)) for ruling in history.rulings_on(finished)):
             return True
-        # If an action has the very input of one that stands in for another, the operator may have paired the wrong two.
-        return history.is_standing_in(finished) and not _has_equal_input(new, finished)
+        if not (replaced := history.stands_for(finished)):
+            return False
+        # It counts as reached, except for a further action of its kind. The operator may have paired the wrong two.
+        return not (new.group.target in (finished.group.target, replaced) or _has_equal_input(new, finished))
 
     def stop_before(self, new: Operation, blockers: list[Record]) -> Divergence:
         """Return the error for a new action. It shows the most similar finished action first."""
 
         def differences(finished: Record) -> tuple[bool, ...]:
-            return not _has_equal_input(new, finished), not new.has_item_of(finished), new.group != finished.group
+            is_taken = bool(self._history.stands_for(finished))
+            is_other_item = not new.has_item_of(finished)
+            is_elsewhere = new.position.after != finished.position.after
+            return (
+                not _has_equal_input(new, finished),
+                is_other_item,
+                is_taken,
+                is_elsewhere,
+                new.group != finished.group,
+            )
 
         ordered = sorted(blockers, key=differences)
         closest = ordered[0]
@@ -135,7 +146,7 @@ class Repairs:
             return None
         candidates = []
         for finished in self._unreached(new):
-            is_taken = history.is_standing_in(finished)
+            is_taken = bool(history.stands_for(finished))
             for ruling in history.rulings_on(finished):
                 if not (ruling.is_same and may_stand_for(finished.group.type, new.group.type)):
                     continue

@@ -102,7 +102,7 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest, spec: TaskSpe
     is_exact = spec is not None and spec.is_exact
     rewind = plan_repeats(history, request, is_exact=is_exact, signals=ledger.view_of(task).signals_of(task))
     if request.same or request.unrelated:
-        if spec is not None and not is_exact:
+        if spec is not None and not is_exact and not request.is_for_many:
             raise WrongState(f'task {task!r} would ignore --same and --unrelated, which need replay="exact"')
         rewind.rulings = plan_rulings(
             history, same=request.same, unrelated=request.unrelated, ignores_unknown=request.is_for_many

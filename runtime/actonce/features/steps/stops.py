@@ -30,8 +30,8 @@ INPUT_BYTES_MAX = 2_000
 INPUT_BYTES_IN_ERROR = 250
 KEYS_MAX = 200
 """How many earlier actions a stop stores."""
-KEYS_IN_COMMAND = 3
-"""A command for more actions than this gives their names in place of their keys."""
+ACTIONS_IN_ERROR = 2
+"""How many earlier actions an error shows. A command for more than these gives their names in place of their keys."""
 
 
 class ShownAction(TypedDict):
@@ -98,9 +98,9 @@ def record_stop(ledger: Ledger, steps: Steps, run: Run, conflict: Conflict) -> s
     if known is None or known._replace(new_input=None) != stop._replace(new_input=None):
         steps.write_note(run, Note.STOPPED, "", pack_value(list(stop)))
     shown = _show(history, stop, _actions(ledger, history))
-    lines = [_line(action) for action in shown["earlier"][:1]]
-    if len(shown["earlier"]) > 1:
-        lines.append(f"  and {len(shown['earlier']) - 1} more, which `{command(task)} --dry-run` lists")
+    lines = [_line(action) for action in shown["earlier"][:ACTIONS_IN_ERROR]]
+    if (more := len(shown["earlier"]) - ACTIONS_IN_ERROR) > 0:
+        lines.append(f"  and {more} more, which `{command(task)} --dry-run` lists")
     if shown["new"] is not None:
         lines.append(_line(shown["new"]))
     lines += [f"`{choice['command']}` {choice['meaning']}" for choice in shown["choices"]]
@@ -125,7 +125,8 @@ def command(task: str, request: RewindRequest | None = None) -> str:
 
 def _line(action: ShownAction) -> str:
     text = json.dumps(shrink(action["input"], INPUT_BYTES_IN_ERROR), ensure_ascii=False, default=repr)
-    return f"  {action['state']}: {Group(action['type'], action['target'], '')}, with {text}"
+    key = "" if action["id"] is None else f" ({action['id']})"
+    return f"  {action['state']}: {Group(action['type'], action['target'], '')}{key}, with {text}"
 
 
 def _shown_input(stored: bytes) -> Any:
@@ -188,10 +189,10 @@ def _choices(history: History, stop: Stop, earlier: list[ShownAction]) -> Iterat
                 yield request, "sends it with the new input; the refused one has not happened", True
         case Situation.NEW_ACTION:
             if earlier and may_stand_for(earlier[0]["type"], stop.new_type):
-                meaning = "if they are one action: the finished one stands, and the new one is not sent"
+                meaning = "if the new action is this finished one again: nothing is sent for it"
                 yield RewindRequest(same=[closest]), meaning, False
-            if len(stop.earlier) <= KEYS_IN_COMMAND:
-                yield RewindRequest(unrelated=stop.earlier), "if they are different actions: the new one is sent", True
+            if len(stop.earlier) <= ACTIONS_IN_ERROR:
+                yield RewindRequest(unrelated=stop.earlier), "if the new action is another one: it is sent", True
             else:
                 names = list(dict.fromkeys(action["target"] for action in earlier))
                 meaning = "if no new action repeats a finished one of these names: the new ones are sent"

@@ -17,6 +17,7 @@ from typing import Protocol
 from actonce.core.events import Event
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World, nothing
+from actonce.features.replay.history import is_record_of_child
 from actonce.features.replay.operations import Answer
 from actonce.features.replay.partitions import OtherSide
 from actonce.features.steps.service import Steps
@@ -241,7 +242,9 @@ class Waits:
         if reopen is None or not steps or steps[-1].name != failed or steps[-1].epoch > reopen.epoch:
             return False
         intents = (state.effects[key].intent for key in state.effects_of(run.task))
-        return all(intent is None or intent.stamp < steps[-1].stamp for intent in intents)
+        later = (note for note in state.steps_of(run.task) if note.stamp > steps[-1].stamp)
+        has_spawned = any(map(is_record_of_child, later))
+        return not has_spawned and all(intent is None or intent.stamp < steps[-1].stamp for intent in intents)
 
     def has_wakeup(self, run: Run, wait: OpenWait) -> bool:
         """Whether something would end a wait that is about to begin."""

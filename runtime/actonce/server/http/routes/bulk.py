@@ -21,6 +21,7 @@ from actonce.engine.bulk import BulkAction, BulkRow, Ref
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
 from actonce.engine.status.steps import STEPS_PER_TURN, paced, slices
+from actonce.features.steps.rewinds import RewindRequest
 from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import one_of
 from actonce.server.http.call import Call
@@ -192,13 +193,16 @@ async def group_dead_letters(call: Call) -> ErrorGroups:
 class Batch(Struct, forbid_unknown_fields=True):
     """The refs of selected tasks, sorted as text so that the oldest comes first.
 
-    `skip_continued` and `accept_differences` apply to a retry. The first skips a turn whose chat has gone on.
+    `skip_continued` has a retry skip a turn whose chat has gone on. `accept_differences`, `same` and `unrelated` also
+    apply to a retry, as in `POST /rewind/TASK`. A task need not have the actions that they name.
     """
 
     refs: Annotated[list[str], Meta(max_length=BATCH_MAX)]
     dry_run: bool = False
     skip_continued: bool = False
     accept_differences: bool = False
+    same: list[str] = []
+    unrelated: list[str] = []
 
 
 @Route(
@@ -243,7 +247,9 @@ async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
         action=action,
         dry_run=batch.dry_run,
         skip_continued=batch.skip_continued,
-        accept_differences=batch.accept_differences,
+        repair=RewindRequest(
+            accept_differences=batch.accept_differences, same=batch.same, unrelated=batch.unrelated, is_for_many=True
+        ),
     )
     rows: list[BulkRow] = []
     await call.command(call.commands.when_caught_up)

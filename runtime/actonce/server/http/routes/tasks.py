@@ -23,6 +23,7 @@ from actonce.engine.status.states import DEAD, TASK_STATES, WAIT_TYPES
 from actonce.engine.status.steps import paced
 from actonce.engine.status.timeline import Timeline
 from actonce.features.steps.rewinds import RewindRequest
+from actonce.features.steps.stops import ShownAction, ShownStop
 from actonce.server.http.bodies import Duration, TaskId, Time, one_of, shown_as
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import accepts_msgpack, result_body, with_notes
@@ -415,13 +416,16 @@ async def retry(call: Call, task: TaskPath) -> TaskChanged:
 class Rewind(Struct, forbid_unknown_fields=True):
     """The first step that runs again, whether questions behind it are asked again, and the effects to repeat.
 
-    `accept_differences` lets a task of an exact agent go on although it differs from its records.
+    `accept_differences` lets a task of an exact agent go on although it differs from its records. If it has
+    stopped before a new action, `same` or `unrelated` names the finished one, by its id or by its sink, effect or kind.
     """
 
     step: str | None = None
     void_answers: bool = False
     repeat: list[str] = []
     accept_differences: bool = False
+    same: list[str] = []
+    unrelated: list[str] = []
     dry_run: bool = False
 
 
@@ -434,13 +438,18 @@ class Behind(TypedDict):
 
 
 class RewindResult(TypedDict):
-    """The finished steps that run again, the waits whose answers are void, and what was made from the step on."""
+    """The finished steps that run again, the waits whose answers are void, and what was made from the step on.
+
+    `actions` are all that the task had made before this request, and `stop` those over which it had stopped, if any.
+    """
 
     task: str
     state: str
     steps: list[str]
     questions: list[str]
     behind: list[Behind]
+    actions: list[ShownAction]
+    stop: ShownStop | None
 
 
 @Route(
@@ -454,14 +463,28 @@ class RewindResult(TypedDict):
 async def rewind(call: Call, task: TaskPath, body: Rewind) -> RewindResult:
     """Retry a failed task from one of its steps."""
     asked = RewindRequest(
-        step=body.step, void_answers=body.void_answers, repeat=body.repeat, accept_differences=body.accept_differences
+        step=body.step,
+        void_answers=body.void_answers,
+        repeat=body.repeat,
+        accept_differences=body.accept_differences,
+        same=body.same,
+        unrelated=body.unrelated,
     )
+    past = call.commands.past_of(task)
     if body.dry_run:
         state, plan = "unchanged", call.commands.plan_rewind(task, asked)
     else:
         state, plan = "retried", await call.command(partial(call.commands.rewind, task, asked))
     behind = [Behind(id=key, target=target, repeats=key in plan.repeated) for key, target in plan.behind.items()]
-    return RewindResult(task=plan.task, state=state, steps=plan.steps, questions=plan.questions, behind=behind)
+    return RewindResult(
+        task=plan.task,
+        state=state,
+        steps=plan.steps,
+        questions=plan.questions,
+        behind=behind,
+        actions=past.actions,
+        stop=past.stop,
+    )
 
 
 @Route("POST /drop/{task}", scope=Scope.ADMIN, guard=guard_of_task, place=of_task, answer="The command is stored.")
