@@ -193,6 +193,36 @@ async def bargains(ctx, payload):
     return await asyncio.gather(ctx.wait_for("price", returns=Price), ctx.wait_for("approval", returns=bool))
 
 
+@both("partial")
+async def partial_result(ctx, payload):
+    """Cancels a step that catches that, and one that does not. The second attempt replays both."""
+    began = {"catches": asyncio.Event(), "ends": asyncio.Event()}
+
+    async def work(name):
+        began[name].set()
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            if name == "ends":
+                raise
+        return "partial"
+
+    outcomes = []
+    for name, has_begun in began.items():
+        working = asyncio.create_task(ctx.step(name, work, name))
+        await ctx.step("stop", has_begun.wait)
+        working.cancel()
+        try:
+            outcomes.append(await working)
+        except asyncio.CancelledError:
+            outcomes.append("cancelled")
+    await ctx.step("go on", list)
+    if ctx.attempt == 1:
+        raise ValueError("again")
+    ctx.memory.map("prices")["de"] = 19
+    return [outcomes, dict(ctx.memory.map("prices"))]
+
+
 @both("digests")
 def digests(ctx, payload):
     """Of a step that is given the contexts and their methods, and of a branch that is a wait."""

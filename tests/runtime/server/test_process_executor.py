@@ -135,6 +135,13 @@ async def test_taken_messages_and_failures_arrive_typed(tmp_path, kind):
 
 
 @pytest.mark.anyio
+@pytest.mark.parametrize("kind", ["partial", "partial-inline"])
+async def test_a_replay_gets_the_result_of_a_step_that_caught_its_cancellation(tmp_path, kind):
+    async with start(tmp_path) as replica:
+        assert await result(replica, kind) == [["partial", "cancelled"], {"de": 19}]
+
+
+@pytest.mark.anyio
 async def test_digests_of_a_context_are_those_that_release_0_2_0_recorded(tmp_path):
     async with start(tmp_path) as replica:
         assert await result(replica, "digests") == ["9a8ebea4c041b59602191eec", "0b7b98c0d4100bda56b2a669"]

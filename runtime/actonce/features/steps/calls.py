@@ -171,6 +171,12 @@ def current_task() -> asyncio.Task[Any] | None:
         return None
 
 
+def count_cancel_requests() -> int:
+    """How often the current asyncio task was cancelled. A time limit takes its own request back when its block ends."""
+    task = asyncio.current_task()
+    return 0 if task is None else task.cancelling()
+
+
 def is_on_loop(loop: asyncio.AbstractEventLoop) -> bool:
     """Whether this code runs on that event loop."""
     try:

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar
 
+from actonce.features.replay.operations import Operation
 from actonce.features.replay.records import Record
 from actonce.features.replay.timers import STEP_S_MIN, ResumedTimers
 from actonce.features.steps.attempt import Replay
@@ -35,11 +36,11 @@ class CaughtCancellations:
         self._replay = replay
         self._timers = timers
 
-    def note(self, step: Call) -> None:
+    def note(self, operation: Operation) -> None:
         """Record that the step's function has ended with an outcome, although its asyncio task was cancelled."""
         replay = self._replay
-        lasted_s = [replay.now() - step.operation.started_s, replay.now() - replay.started_s]
-        replay.note(Note.ENDED, CAUGHT + step.label, pack_value(lasted_s))
+        lasted_s = [replay.now() - operation.started_s, replay.now() - replay.started_s]
+        replay.note(Note.ENDED, CAUGHT + operation.id, pack_value(lasted_s))
 
     def is_noted(self, record: Record | None) -> bool:
         """Whether the recorded outcome follows such a cancellation. A note from before the step ran again is void."""
@@ -48,13 +49,15 @@ class CaughtCancellations:
             return False
         return noted > record.ran and record.id in history.recorded.outcomes
 
-    def may_be_noted(self, step: Call) -> bool:
-        """Whether a step that has not found its record yet could take a noted one."""
+    def may_be_noted(self, operation: Operation) -> bool:
+        """Whether a step has a noted record, or has not found its record yet and could take a noted one."""
+        if operation.record is not None:
+            return self.is_noted(operation.record)
         history = self._replay.history
         subjects = (subject for subject in history.cancelled_after_s if subject.startswith(CAUGHT))
         records = (history.records.get(subject.removeprefix(CAUGHT)) for subject in subjects)
         unused = (record for record in records if record in self._replay.matcher.unused)
-        return any(record and record.group == step.operation.group and self.is_noted(record) for record in unused)
+        return any(record.group == operation.group and self.is_noted(record) for record in unused)
 
     async def catching(self, step: Call, begin: Callable[[], Awaitable[_Result]]) -> _Result:
         """Await `begin()`, and begin again whenever the handler cancels it. The end of the attempt is not caught."""
@@ -83,5 +86,6 @@ class CaughtCancellations:
         lasted_s, _ = replay.history.cancelled_after_s[CAUGHT + step.label]
         with replay.ticket(operation, ended), self._deadline.waiting():  # later outcomes stay behind this one
             await self._timers.expire(step.label, operation.task, lasted_s, ended)
-            # Only a time limit can cancel a step that runs alone, and that has now expired.
-            await asyncio.sleep(STEP_S_MIN if operation.is_alone else lasted_s + STEP_S_MIN)
+            # Only a time limit can cancel a step that runs alone. That has now expired, unless a worker process has it.
+            is_imminent = operation.is_alone and step.relayed is None
+            await asyncio.sleep(STEP_S_MIN if is_imminent else lasted_s + STEP_S_MIN)

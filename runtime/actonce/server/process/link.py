@@ -7,7 +7,7 @@ import inspect
 import math
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
@@ -28,7 +28,7 @@ from actonce.features.replay import identity
 from actonce.features.replay.identity import MAIN_BRANCH, THREAD_BRANCH, Branch
 from actonce.features.replay.timers import Timers
 from actonce.features.steps.api import awaited
-from actonce.features.steps.calls import current_task, is_on_loop
+from actonce.features.steps.calls import count_cancel_requests, current_task, is_on_loop
 from actonce.features.steps.diagnostics import traceback_of
 from actonce.features.steps.functions import inside, latest, may_differ, note_call, skippable, within
 from actonce.features.waits.api import HandlerStopped
@@ -207,11 +207,40 @@ class Link:
             self.loop.call_soon_threadsafe(inbox.put_nowait, message)
 
         with self._awaiting(number, put, messages.Start(number)):
-            while isinstance(message := await inbox.get(), Invoke):
+            while isinstance(message := await self._next(number, inbox, may_be_step=bool(callbacks)), Invoke):
                 await self._invoke(message, (callbacks or {})[message.function])
         if self._is_closed:
             raise asyncio.CancelledError
         return self._answer(message)
+
+    async def _next(self, number: int, inbox: asyncio.Queue[Reply | Invoke], *, may_be_step: bool) -> Reply | Invoke:
+        """The next message for a request. A replayed step catches the cancellation that its function has caught."""
+        cancellation: asyncio.CancelledError | None = None
+        while True:
+            try:
+                message = await inbox.get()
+                break
+            except asyncio.CancelledError as error:
+                if not (may_be_step and self._may_catch_cancellation(number)):
+                    raise
+                cancellation = error
+                self._tell(messages.Cancel(number))  # the replica waits for it, and decides
+        if cancellation is not None and not self._is_outcome_of_caught(number, message):
+            raise cancellation
+        return message
+
+    def _may_catch_cancellation(self, number: int) -> bool:
+        try:
+            return bool(self.call("may_catch_cancellation", number))
+        except (GateClosed, HandlerStopped):
+            return False
+
+    def _is_outcome_of_caught(self, number: int, message: Reply | Invoke) -> bool:
+        """The step has found its record by now, which may be another one than the replica has expected."""
+        if isinstance(message, Invoke):
+            return False
+        was_cancelled = message.error is not None and isinstance(self.errors.receive(message.error), GateClosed)
+        return not was_cancelled and self._may_catch_cancellation(number)
 
     def perform_here(self, number: int, callbacks: Callbacks | None = None) -> Any:
         """As `perform`, blocking. Its functions are called in this thread."""
@@ -282,9 +311,21 @@ class Link:
                     value = callback.call(invoke)
                 else:
                     value = await self.in_thread(lambda: self._call_counted(invoke, callback))
-                returned(await value if inspect.isawaitable(value) else value)
+                returned(await self._await_function(invoke, value) if inspect.isawaitable(value) else value)
             finally:
                 del self._scopes[invoke.number]
+
+    async def _await_function(self, invoke: Invoke, running: Awaitable[Any]) -> Any:
+        """Tell the replica if the function ends with an outcome, although its asyncio task was cancelled."""
+        cancel_requests = count_cancel_requests()
+        try:
+            return await running
+        except asyncio.CancelledError:
+            cancel_requests = count_cancel_requests()
+            raise
+        finally:
+            if count_cancel_requests() > cancel_requests and invoke.number not in self._abandoned:
+                self.notify("caught_cancellation", invoke.step)
 
     def _invoke_here(self, invoke: Invoke, callback: Callback) -> None:
         with self._invoking(invoke, callback) as returned:

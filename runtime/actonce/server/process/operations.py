@@ -103,6 +103,14 @@ class Operations:
     def arguments_changed(self, changes: bytes, label: str) -> None:
         self._calls.steps.note_changes(label, changes)
 
+    def caught_cancellation(self, label: str | None) -> None:
+        self._calls.steps.caught_in_worker(label)
+
+    def may_catch_cancellation(self, request: int) -> bool:
+        """Whether this request may be the replay of a step whose function has caught a cancellation."""
+        operation = self.made_by(request)
+        return operation is not None and self._calls.steps.cancellations.may_be_noted(operation)
+
     def recorded_changes(self, request: int) -> tuple[str, bytes, bool]:
         operation = self.made_by(request)
         if operation is None:
