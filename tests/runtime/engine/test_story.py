@@ -10,11 +10,16 @@ from tests.runtime.engine.test_listings import SETTINGS, ask, get
 from tests.runtime.harness import Lab, run
 
 from actonce import LAN, CallableSink, NonRetryable, SinkRefused, SinkUnknown, WaitTimeout
+from actonce_crdt import Waiting
 
 
 def shop():
     agent = new_agent("shop", replay="exact", on_doubt="pause")
-    agent.sink("desk", CallableSink(lambda body, key: None))
+
+    async def publish(body, key):
+        """A sync function would run in a thread, which virtual time does not wait for."""
+
+    agent.sink("desk", CallableSink(publish))
 
     @agent.task("mail")
     async def mail(ctx, payload):
@@ -41,13 +46,13 @@ async def post(lab, path, **body):
     assert response.status in (200, 202), response.body
 
 
-async def archived(lab, task, name="a"):
-    await lab.lapse(2 * SETTINGS.archive_after_s)
+async def compacted(lab, has_happened, name="a"):
     for number in range(100):  # only new entries bring a compaction about
         await lab.outcome("mail", key=str(number), name=name)
-        if task not in lab.engine(name).ledger.state.tasks:
+        await lab.lapse(1)
+        if has_happened():
             return
-    pytest.fail(f"{task} is not archived")
+    pytest.fail("no compaction has had that result")
 
 
 def test_the_manual_shows_a_task_that_pays_fails_is_retried_and_fails_over():
@@ -127,7 +132,7 @@ def test_waits_children_and_caught_errors_are_told_once_also_from_the_archive():
             f"step 'long' returned \"{'x' * 99}...",
             "the task returned null",
         ]
-        await archived(lab, "order/k")
+        await compacted(lab, lambda: "order/k" not in lab.engine("a").ledger.state.tasks)
         assert await texts(lab, "order/k") == fresh
 
     run(scenario)
@@ -228,10 +233,11 @@ def test_a_retry_that_stops_before_a_second_payment_tells_only_the_first():
 def test_a_suspended_task_that_wakes_on_another_replica_has_not_failed_over():
     agent = shop()
 
-    @agent.task("ask")
+    @agent.task("ask", guard="available")  # under a guard, a release would outlast the compaction and end the claim
     async def asks(ctx, payload):
         await ctx.wait_for("go")
-        await ctx.sleep(1)
+        async with asyncio.timeout(3_600):  # it stays in RAM, so compaction copies only its latest entries
+            await ctx.wait_for("more")
 
     async def scenario():
         lab = Lab(agent, "abc", SETTINGS)
@@ -243,11 +249,14 @@ def test_a_suspended_task_that_wakes_on_another_replica_has_not_failed_over():
         lab.kill(owner)
         await lab.lapse(5)
         lab.signal(other, "ask/k", "go", 1)
-        await lab.sure(lambda: lab.state("ask/k", other).done is not None)
+        await lab.lapse(2)
         fresh = await texts(lab, "ask/k", other)
         assert any(text.startswith("the task went to replica") for text in fresh)
         assert not any("failover" in text for text in fresh)
-        await archived(lab, "ask/k", other)
+        view = lab.engine(other).ledger.view_of
+        await compacted(
+            lab, lambda: sum(type(entry) is Waiting for entry in view("ask/k").history("ask/k")) == 1, other
+        )
         assert await texts(lab, "ask/k", other) == fresh
 
     run(scenario)

@@ -1,6 +1,6 @@
 """The history of a task in its handler's terms: steps, waits, actions, failures, retries and failovers. Read-only.
 
-Compaction keeps every step, but only the latest of a task's retries and suspensions, and often of its failed attempts.
+Compaction keeps every step, but may keep only the latest of a task's retries, suspensions and failed attempts.
 So waits are read from their steps, and the story of an old task may lack some of its retries.
 """
 
