@@ -20,7 +20,7 @@ STOPPED = "stopped"
 
 
 def now():
-    return datetime.now(UTC).isoformat()
+    return datetime.now(UTC).isoformat(timespec="microseconds")
 
 
 def turn_of(*values):
