@@ -20,6 +20,7 @@ import re
 import sys
 from collections import defaultdict, deque
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 
 from tests.docs.pages import blocks
@@ -137,9 +138,11 @@ class Session:
                 bot.deploy(self.load())
             case ["dead", "retry", *options]:
                 self.outcomes_shown.discard(self.tasks[0].id)
-                step = options[options.index("--from") + 1] if "--from" in options else None
+                values = {flag: [value] for flag, value in pairwise(options)}
                 self.tasks[0].retry(
-                    from_step=step,
+                    from_step=values.get("--from", [None])[0],
+                    same=values.get("--same", ()),
+                    unrelated=values.get("--unrelated", ()),
                     void_answers="--void-answers" in options,
                     accept_differences="--accept-differences" in options,
                 )

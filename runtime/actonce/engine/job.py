@@ -158,7 +158,10 @@ def _log_failure(scope: LogScope, how: Finished) -> None:
     again = f"`actonce dead list` shows it, `actonce dead retry {scope.task}` tries it again"
     text = "task %s failed for good, at attempt %d: %s. Its error: %s"
     found = None if how.exception is None else exc_info(how.exception)
-    log.error(text, scope.task, scope.attempt, again, storable(how.error), exc_info=found, extra=scope.as_extra())
+    error = how.error
+    if how.has_diverged:  # its further lines show users' data, which no erasure could remove from a log
+        error = error.partition("\n")[0]
+    log.error(text, scope.task, scope.attempt, again, storable(error), exc_info=found, extra=scope.as_extra())
 
 
 def _keep_traceback(services: HandlerServices, run: Run, how: Finished) -> None:

@@ -81,8 +81,8 @@ class Debts:
         """Return whether an earlier effect may have had the arguments of this one."""
         if action.debt is None or not action.debt.slots:
             return True
-        arguments = action.debt.slots[0].digests[1:]
-        return any(debt.slots and debt.slots[0].digests[1:] == arguments for debt in self._acted.values())
+        arguments = action.debt.slots[0].digests[1:2]  # without the mark, which equal calls need not share
+        return any(debt.slots and debt.slots[0].digests[1:2] == arguments for debt in self._acted.values())
 
     def replaced_by(self, action: Operation, run: str) -> Iterator[tuple[Record, Debt]]:
         """Yield the actions of the missing agent runs, if the run of this new action could be one that starts over."""

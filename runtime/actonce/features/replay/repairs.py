@@ -97,7 +97,10 @@ class Repairs:
         def blocks(finished: Record) -> bool:
             if history.precedes_retry(finished):
                 return True  # a person is there, so a needless question is cheap
-            return self._matcher.is_deployed(finished) and _is_changed_call(operation, finished)
+            if not self._matcher.is_deployed(finished):
+                return False
+            is_let_through = self._matcher.is_waived(finished)  # by a policy, which also lets a renamed step run
+            return _is_changed_call(operation, finished) or (is_let_through and _is_in_other_step(operation, finished))
 
         return list(filter(blocks, self.unanswered(operation))) if self._is_repaired else []
 
@@ -197,6 +200,12 @@ def _is_changed_call(new: Operation, finished: Record) -> bool:
         return not finished.has_key  # an unchanged call names other work by another key, as with `key=ctx.attempt`
     is_rewritten = new.version != finished.version
     return is_rewritten and (_has_equal_input(new, finished) or new.group == finished.group)
+
+
+def _is_in_other_step(new: Operation, finished: Record) -> bool:
+    """Whether the two differ only in the step that makes them."""
+    is_same_target = (new.group.type, new.group.target) == (finished.group.type, finished.group.target)
+    return is_same_target and new.group.scope != finished.group.scope and new.input == finished.input
 
 
 def _is_counterpart(new: Operation, finished: Record, ruling: Ruling) -> bool:

@@ -13,7 +13,7 @@ from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.features.replay.conflicts import Ruling, Situation, may_stand_for
 from actonce.features.replay.history import History
 from actonce.features.replay.recorded import moment_of
-from actonce.features.replay.records import Record
+from actonce.features.replay.records import Group
 from actonce_crdt import unpack_value
 
 NAMES_SHOWN = 20
@@ -52,7 +52,9 @@ def plan_rulings(
         WrongState: the task has no such finished action, or that cannot stand for the new one.
         PayloadInvalid: the two flags name the same action.
     """
-    finished = {history.key_of(record): record for record in history.finished_actions()}
+    finished: dict[str, list[Group]] = {}  # by key; one that stands in for another call goes by both their names
+    for record in history.finished_actions():
+        finished.setdefault(history.key_of(record), []).append(record.group)
     for name in () if ignores_unknown else (*same, *unrelated):
         if not _keys_named(finished, [name]):
             raise WrongState(f"task {history.task!r} has no finished action {name!r}; it has: {some([*finished])}")
@@ -66,13 +68,13 @@ def plan_rulings(
         stop = Stop(Situation.NEW_ACTION, earlier=[])
     rulings = []
     for key in unrelated_keys:
-        is_for_pair = key in stop.earlier and finished[key].group.target not in unrelated
+        is_for_pair = key in stop.earlier and not any(group.target in unrelated for group in finished[key])
         rulings.append((key, Ruling(is_same=False, place=stop.new_place if is_for_pair else "")))
     # Only one finished action can stand for the new one that was shown. The others wait for their own counterparts.
     shown = next((key for key in stop.earlier if key in same_keys), None)
-    if shown is not None and not may_stand_for(finished[shown].group.type, stop.new_type):
+    if shown is not None and not may_stand_for(finished[shown][0].type, stop.new_type):
         raise WrongState(
-            f"the {finished[shown].group} cannot stand for a new {stop.new_type}, since they return different things: "
+            f"the {finished[shown][0]} cannot stand for a new {stop.new_type}, since they return different things: "
             "keep the old call for this task with ctx.patched"
         )
     for key in same_keys:
@@ -81,8 +83,10 @@ def plan_rulings(
     return rulings
 
 
-def _keys_named(finished: dict[str, Record], names: Sequence[str]) -> list[str]:
-    return [key for key, record in finished.items() if key in names or record.group.target in names]
+def _keys_named(finished: dict[str, list[Group]], names: Sequence[str]) -> list[str]:
+    """Return the keys that are given themselves, or by their sink, effect or kind."""
+    given = set(names)
+    return [key for key, groups in finished.items() if key in given or any(group.target in given for group in groups)]
 
 
 def some(names: Sequence[str]) -> str:
