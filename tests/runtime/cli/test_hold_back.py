@@ -55,6 +55,8 @@ async def backup(agent):
         with anyio.fail_after(WAIT_S):
             while len(json.loads((await actonce(*asking)).stdout)) < 2:
                 await anyio.lowlevel.checkpoint()
+        # A listing shows a wait before it is on disk, where the backup reads. A command is answered only once it is.
+        await replica.control("pause", kind="work")
         saved = await actonce("journal", "backup", "-", "--data=old", f"--if-ready={replica.address}")
     assert saved.exit_code == 0, saved.stderr
     return saved.stdout_bytes

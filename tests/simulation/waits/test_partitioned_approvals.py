@@ -2,6 +2,7 @@
 
 import itertools
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from tests.agents import OLDER_MODES, new_agent
@@ -29,7 +30,7 @@ class Office:
         self.drafts = itertools.count(100)
         self.agent = new_agent("office", **options)
         for name in ("chat", "audit", "mail"):
-            self.agent.sink(name, CallableSink(lambda body, *_, name=name, **__: self._note(name, body)))
+            self.agent.sink(name, CallableSink(partial(self._note, name)))
 
         async def mail(ctx, payload):
             draft = await ctx.step("draft", self.draft)
@@ -48,7 +49,8 @@ class Office:
         await self.lab.form()
         return self.lab
 
-    async def _note(self, sink, body):
+    async def _note(self, sink, body, key):
+        # A sync sink would run in a real thread, while virtual time goes on.
         self.posts.append((sink, *body))
 
     async def draft(self):
