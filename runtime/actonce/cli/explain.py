@@ -42,7 +42,13 @@ def explain(task: str, internals: bool, at: str, secret_file: Path | None, as_js
 
 
 def _story_page(facts: dict[str, Any]) -> Iterator[str]:
-    yield from _summary(facts)
+    result = facts["result"]
+    error_lines = result.splitlines() if facts["state"] == "failed" and isinstance(result, str) else []
+    if len(error_lines) > 1:  # as that of a stop, whose further lines show two actions and the commands that go on
+        yield from _summary(facts | {"result": error_lines[0]})
+        yield from (f"         {line}" for line in error_lines[1:])
+    else:
+        yield from _summary(facts)
     yield from _wait_reasons(facts)
     yield ""
     name_width = max((len(line["replica"] or "") for line in facts["plain_story"]), default=0)

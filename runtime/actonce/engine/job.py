@@ -42,6 +42,7 @@ from actonce.features.effects.resends import NOTICE, is_resend
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.replay.conflicts import Conflict
 from actonce.features.replay.exact import ACCEPT
+from actonce.features.replay.history import is_record_of_child
 from actonce.features.replay.operations import Divergence
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
@@ -284,7 +285,8 @@ async def _way_on(services: HandlerServices, run: Run, why: str, conflict: Confl
         record = partial(record_stop, services.for_sources.ledger, services.steps, run, conflict)
         lines: str = await services.ask(lambda reply: reply(record()))
         return f"\n{lines}"
-    if not run.spec.is_exact:
+    has_acted = bool(run.effects) or any(map(is_record_of_child, run.steps))
+    if not (run.spec.is_exact and has_acted):
         return ""
     if ACCEPT in why:
         return f"\n`{command(run.task, RewindRequest(accept_differences=True))}` sends nothing again"

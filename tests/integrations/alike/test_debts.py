@@ -163,17 +163,20 @@ def varying_run(bank):
     return work
 
 
-@pytest.mark.parametrize("cure", [{"accept_differences": True}, {"from_step": "plan"}], ids=["acceptance", "rewind"])
-def test_a_run_that_would_start_over_stops_until_an_operator_allows_it(bank, cure):
+@pytest.mark.parametrize(("answer", "paid"), [("same", ["ann"]), ("unrelated", ["ann", "ann"])])
+@pytest.mark.parametrize("retry", [{"accept_differences": True}, {"from_step": "plan"}], ids=["acceptance", "rewind"])
+def test_a_run_that_would_start_over_stops_until_an_operator_allows_it(bank, retry, answer, paid):
     with running(varying_run(bank)) as bot:
         task = bot.submit("work")
         assert_stopped(task, "ctx.uuid")
         task.retry()
         assert_stopped(task, "would start over")
+        task.retry(**retry)
+        assert_stopped(task, "before a new effect")
         assert bank.paid == ["ann"]
-        task.retry(**cure)
+        task.retry(**{answer: "pay"})
         task.result()
-    assert bank.paid == ["ann", "ann"]
+    assert bank.paid == paid
 
 
 def test_a_missing_run_that_holds_nothing_back_is_caught(bank, bug_patch):

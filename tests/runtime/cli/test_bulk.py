@@ -44,11 +44,15 @@ def actonce(line, status=0):
         "--knid a",
         "a/1 --all",
         "a/1 --kind ''",
-        "a/1 --dry-run",
     ],
 )
 def test_a_command_that_does_not_clearly_name_or_select_its_tasks_is_refused(command, arguments):
     actonce(f"{command} {arguments}", status=2)
+
+
+@pytest.mark.parametrize("command", [command for command in COMMANDS if command != "dead retry"])
+def test_only_a_retry_has_a_dry_run_for_a_named_task(command):
+    actonce(f"{command} a/1 --dry-run", status=2)
 
 
 @pytest.mark.parametrize("command", [*COMMANDS, "dead list", "tasks"])

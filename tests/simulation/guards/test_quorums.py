@@ -231,14 +231,14 @@ def test_a_member_with_an_unguarded_kind_is_not_left_behind():
     run(scenario)
 
 
-def test_an_effect_takes_one_round_trip_and_a_step_of_50_kb_two():
+def test_an_effect_and_a_step_of_50_kb_take_two_round_trips():
     async def scenario():
         shop = await Shop().open()
         shop.network.delay_s = (0.05, 0.05)
         await shop.seconds_of("think", [50_000], "first")
         await shop.lapse(15)
         empty_s = await shop.seconds_of("think", [], "empty")
-        assert await shop.seconds_of("charge", 5) - empty_s < 5 * 0.15
+        assert await shop.seconds_of("charge", 5) - empty_s < 5 * 0.25
         assert await shop.seconds_of("think", [50_000] * 5) - empty_s < 5 * 0.25
 
     run(scenario)

@@ -240,7 +240,8 @@ class _Narrator:
         if state == "done":
             self._say(done, "the task returned", value=done.result)
         elif state == "failed":
-            self._say(done, f"the task failed: {_error_text(done.result)}")
+            first_line = _error_text(done.result).partition("\n")[0]  # the page shows the whole error above
+            self._say(done, f"the task failed: {first_line}")
         else:
             self._say(done, f"the task ended as {state}")
 
