@@ -363,5 +363,17 @@ def test_a_task_that_has_failed_without_a_result_gets_it_later(page, expect, rep
     with page.expect_response(lambda response: response.request.method == "POST"):
         button(dialog, "Add result").click()
     button(page, "Retry").click()
+    button(dialog, "Retry").click()
     expect(button(page, "Add result")).to_have_count(0)
     assert replicas.result(task) == "by hand"
+
+
+def test_a_cancellation_that_comes_too_late_says_how_the_task_has_ended(page, expect, replicas):
+    replicas.start("a")
+    task = replicas.submit("refund", "1", "May I?")
+    page.goto(f"{replicas.dashboards['a']}#/tasks/{task}")
+    button(page, "Cancel task").click()
+    replicas.call("/signal", {"task": task, "name": "approval", "value": True})
+    assert replicas.result(task) is True
+    button(page.get_by_role("dialog"), "Cancel task").click()
+    expect(page.locator(".toast")).to_have_text(f"{task} was not cancelled, because it had ended: it is done.")

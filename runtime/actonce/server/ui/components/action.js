@@ -7,15 +7,21 @@ import { icon } from "./icons.js";
 import { toast } from "./toast.js";
 
 const busy = new Set();
+/** The subjects about which the user is being asked. Their buttons stay enabled, so that the focus can return. */
+const asking = new Set();
 
 /**
  * Buttons with the same `subject` are disabled together. `dialog()` resolves to the options of a dialog to show first,
  * or to null to give up. `run(fields)` makes the request, and resolves to the message for its success, if it needs one.
+ * For several dialogs, or perhaps none, give `decide()` in place of `dialog`. It resolves to the fields, or to null.
  */
-export function action({ label, subject, scope = "admin", tone, iconName, dialog, run }) {
+export function action({ label, subject, scope = "admin", tone, iconName, dialog, decide, run }) {
   async function onclick(event) {
     if (event.detail > 1) return; // by the second click of a double click, another request may have moved up
-    const fields = dialog ? await confirm(label, dialog) : {};
+    if (asking.has(subject)) return; // the first click's dialog is still being loaded
+    asking.add(subject);
+    const fields = await orNull(decide ?? (() => confirm(label, dialog)));
+    asking.delete(subject);
     if (fields === null || busy.has(subject)) return;
     busy.add(subject);
     app.redraw();
@@ -36,9 +42,15 @@ export function action({ label, subject, scope = "admin", tone, iconName, dialog
 }
 
 async function confirm(label, dialog) {
+  if (!dialog) return {};
+  const options = await dialog();
+  return options && ask({ confirm: label, ...options });
+}
+
+/** An error is shown, and counts as giving up. */
+async function orNull(decide) {
   try {
-    const options = await dialog();
-    return options && (await ask({ confirm: label, ...options }));
+    return await decide();
   } catch (error) {
     toast("bad", error.message);
     return null;

@@ -8,7 +8,10 @@ import { h, render } from "../lib/dom.js";
 import { capitalize, count, number } from "../lib/format.js";
 import { isNarrowed, queryOf } from "../lib/selection.js";
 import { action } from "./action.js";
-import { ask, withProgress } from "./dialog.js";
+import { ask, field, withProgress } from "./dialog.js";
+import { comparison, RETRY_CAVEAT } from "./past-actions.js";
+import { dryRun as dryRunOfTask } from "./retry.js";
+import { acceptBox } from "./retry-form.js";
 import { checkFields, describeFilter } from "./task-filters.js";
 import { callout } from "./widgets.js";
 
@@ -19,7 +22,7 @@ const VERBS = {
   retry: {
     done: "retried",
     tone: "primary",
-    consequence: "Each gets all its attempts back. Effects that were posted are not posted again.",
+    consequence: `Each gets all its attempts back. ${RETRY_CAVEAT}`,
   },
   drop: { done: "dropped", tone: "danger", consequence: "They leave the dead letters without running." },
   cancel: {
@@ -47,18 +50,68 @@ export function bulkButtons(verbs, filter, suffix = "") {
 
 function bulkAction(verb, filter) {
   const plan = { verb, refs: [], rows: [], dry_run: true };
-  async function dialog() {
+  async function decide() {
     checkFields();
-    Object.assign(plan, { refs: [], rows: [] });
-    const isComplete = await withProgress("Dry run", dryRun(plan, filter));
-    return isComplete ? confirmation(plan, filter) : null;
+    Object.assign(plan, { refs: [], rows: [], cells: new Map() });
+    if (!(await withProgress("Dry run", dryRun(plan, filter)))) return null;
+    const dialog = confirmation(plan, filter); // shown again after "Back", with what was entered
+    for (;;) {
+      const fields = await ask(dialog);
+      if (fields === null) return null;
+      const skip = !fields.asked || Boolean(fields.skip); // unasked, also a chat that goes on from now is left alone
+      const refs = plan.refs.filter((_, index) => willChange(plan.rows[index], skip));
+      const job = { verb, refs, rows: [], skip_continued: skip, repair: readRepair(fields) };
+      const hasAnswers = job.repair.same || job.repair.unrelated;
+      if (!hasAnswers || (await confirmAnswers(plan, job))) return job;
+    }
   }
-  function run(fields) {
-    const skip = !fields.asked || Boolean(fields.skip); // unasked, also a chat that goes on from now is left alone
-    const refs = plan.refs.filter((_, index) => willChange(plan.rows[index], skip));
-    return apply({ verb, refs, rows: [], skip_continued: skip });
+  return { decide, run: apply };
+}
+
+function repairFields() {
+  const names = (name) => h("textarea", { name, rows: 2, spellcheck: "false" });
+  return h(
+    "details",
+    null,
+    h("summary", null, "Answer for tasks that have stopped"),
+    h(
+      "div",
+      { class: "fields" },
+      acceptBox(),
+      h("p", { class: "muted" }, "Name finished actions by their sink, effect, kind or id, one on each line."),
+      field("These stand in place of the new actions", names("same")),
+      field("These are unrelated to the new actions, which are sent", names("unrelated")),
+    ),
+  );
+}
+
+/** Options that are not set are left out, since a cell of an earlier release refuses those that it does not know. */
+function readRepair(fields) {
+  const repair = fields.accept_differences ? { accept_differences: true } : {};
+  for (const option of ["same", "unrelated"]) {
+    const lines = (fields[option] ?? "").split("\n").map((line) => line.trim());
+    if (lines.some(Boolean)) repair[option] = lines.filter(Boolean);
   }
-  return { dialog, run };
+  return repair;
+}
+
+/** Shows the stop of the oldest task as an example, since the answers apply to actions that nobody has looked at. */
+async function confirmAnswers(plan, { refs, repair, skip_continued }) {
+  const oldest = plan.rows.find((row) => willChange(row, skip_continued));
+  if (!oldest) return true;
+  const { stop } = await dryRunOfTask({ task: oldest.task, cell: plan.cells.get(oldest.task) });
+  const listed = (names) => names.map((name) => [" ", h("code", null, name)]);
+  const body = [
+    repair.same && h("p", null, "Finished actions that stand in place of new ones:", listed(repair.same)),
+    repair.unrelated &&
+      callout("warn", ["New actions are sent, even if they do repeat one of these:", listed(repair.unrelated)]),
+    h("p", null, "The oldest task is ", h("code", null, oldest.task), ". The others may differ from it."),
+    stop ? comparison(stop) : h("p", null, "It has not stopped over an action, so there is no new one to show."),
+  ];
+  const confirm = repair.unrelated ? "Retry and send" : "Retry";
+  const tone = repair.unrelated ? "danger" : "primary";
+  const title = `Answer for ${count(refs.length, "task")}?`;
+  return (await ask({ title, body, confirm, tone, isWide: true })) !== null;
 }
 
 async function* dryRun(plan, filter) {
@@ -67,6 +120,7 @@ async function* dryRun(plan, filter) {
     yield { text: `Found ${count(plan.refs.length, "task")} so far.` };
     const page = await get(`select/${plan.verb}`, { ...queryOf(filter), limit: PAGE_ROWS, cursor });
     plan.refs.push(...page.rows.map((row) => row.ref));
+    for (const row of page.rows) plan.cells.set(row.task, row.cell);
     plan.damaged = page.damaged;
     cursor = page.next;
   } while (cursor);
@@ -75,11 +129,11 @@ async function* dryRun(plan, filter) {
 }
 
 /** Sends the refs that have no answer in `rows` yet, so that it can go on after an error. */
-async function* send({ verb, refs, rows, dry_run, skip_continued }, word) {
+async function* send({ verb, refs, rows, dry_run, skip_continued, repair }, word) {
   while (rows.length < refs.length) {
     yield { text: `${word} ${number(rows.length)} of ${number(refs.length)}.`, share: rows.length / refs.length };
     const batch = refs.slice(rows.length, rows.length + BATCH_REFS);
-    rows.push(...(await post(`bulk/${verb}`, { refs: batch, dry_run, skip_continued })));
+    rows.push(...(await post(`bulk/${verb}`, { refs: batch, dry_run, skip_continued, ...repair })));
   }
 }
 
@@ -99,7 +153,8 @@ function confirmation({ verb, rows, damaged }, filter) {
   const body = [
     describeFilter(filter),
     h("p", null, h("strong", null, `${matches}.`), " Nothing has changed yet."),
-    skipped(rows),
+    leftOut(verb, rows),
+    verb === "retry" && changing.length > 0 && repairFields(),
     damaged > 0 && callout("warn", `${count(damaged, "damaged archive row")} could not be searched.`),
     continued.length > 0 && [
       callout("warn", `${chats} gone on since the failure. If the user has asked again, a retry acts twice.`),
@@ -107,7 +162,7 @@ function confirmation({ verb, rows, damaged }, filter) {
       h(
         "label",
         { class: "check" },
-        h("input", { type: "checkbox", name: "skip", checked: true, onchange }),
+        h("input", { type: "checkbox", name: "skip", checked: true, autofocus: true, onchange }),
         `Skip these (${count(continued.length, "task")})`,
       ),
     ],
@@ -117,9 +172,16 @@ function confirmation({ verb, rows, damaged }, filter) {
   return { title: `${capitalize(verb)} these tasks?`, body, tone, confirm: label };
 }
 
-/** How many rows are left as they are, for each reason. */
-function skipped(rows) {
-  const left = rows.filter((row) => row.reason);
+/** The rows that the action has not changed, or not for certain. */
+function leftOut(verb, rows) {
+  const inState = (state) => rows.filter((row) => row.state === state);
+  // The API also lists a cancellation as refused if it is stored, but its task's ending is not known yet.
+  const refused = verb === "cancel" ? "not confirmed" : "refused";
+  return [byReason(inState("skipped"), "skipped"), byReason(inState("refused"), refused)];
+}
+
+/** How many of these rows there are, for each reason. */
+function byReason(left, word) {
   const reasons = [...Map.groupBy(left, (row) => row.reason)].sort(([, one], [, other]) => other.length - one.length);
   const item = ([reason, { length }]) => h("li", null, `${number(length)} × ${REASONS[reason] ?? reason}`);
   const rest = reasons.length - REASONS_MAX;
@@ -128,7 +190,7 @@ function skipped(rows) {
     h(
       "div",
       null,
-      h("h3", null, `${number(left.length)} skipped`),
+      h("h3", null, `${number(left.length)} ${word}`),
       h("ul", null, reasons.slice(0, REASONS_MAX).map(item), rest > 0 && h("li", null, count(rest, "more reason"))),
     )
   );
@@ -150,7 +212,7 @@ async function apply(job) {
     const advice = "Continue here, or start again with this filter on any replica. Both are safe.";
     const body = [
       h("p", null, h("strong", null, `${done} ${number(changed)} of ${count(refs.length, "task")}.`)),
-      skipped(rows),
+      leftOut(verb, rows),
       problem && callout("bad", problem),
       !isComplete && h("p", { class: "muted" }, advice),
     ];

@@ -6,7 +6,7 @@ import { h, render } from "../lib/dom.js";
  * Resolves to the fields of the form once it is confirmed, or to null. Without `confirm`, it only informs.
  * It closes when `signal` is aborted.
  */
-export function ask({ title, body, confirm, dismiss = confirm ? "Back" : "Close", tone = "primary", signal }) {
+export function ask({ title, body, confirm, dismiss = confirm ? "Back" : "Close", tone = "primary", isWide, signal }) {
   return new Promise((resolve) => {
     let fields = null;
     function onsubmit(event) {
@@ -20,7 +20,7 @@ export function ask({ title, body, confirm, dismiss = confirm ? "Back" : "Close"
     }
     const dialog = h(
       "dialog",
-      { "aria-label": title, onclose },
+      { "aria-label": title, class: isWide && "wide", onclose },
       h(
         "form",
         { onsubmit },

@@ -5,9 +5,10 @@ import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { setbacks } from "../lib/states.js";
 import { eventValue } from "./event-values.js";
-import { deadLetterButtons, doubtButtons, heldButton, lateResultButton, signalButtons } from "./task-actions.js";
+import { heldButton } from "./retry.js";
+import { deadLetterButtons, doubtButtons, lateResultButton, signalButtons } from "./task-actions.js";
 import { taskName } from "./turn.js";
-import { valueView } from "./value.js";
+import { errorView, valueView } from "./value.js";
 import { badge, replica, time } from "./widgets.js";
 
 function block({ key, title, details, values, actions }) {
@@ -59,7 +60,7 @@ export function heldRequests(row) {
         key: `${row.task} held`,
         title: [taskName(row), badge("held", "warn")],
         details: ["Held ", time(wait.since), ". It does not fit the deployed code: roll back, or deploy a fix."],
-        values: [["Divergence", valueView(wait.name)]],
+        values: [["Divergence", errorView(wait.name)]],
         actions: heldButton(row.task),
       }),
     );
@@ -112,7 +113,7 @@ export function deadLetterRequest(row) {
     key: `${row.task} ${row.cell}`,
     title: [taskName(row), badge(row.state), row.continued && badge("chat has gone on", "warn")],
     details: ["Ended ", time(row.ended), details.filter(Boolean).map((text) => ` · ${text}`)],
-    values: row.error === null ? [] : [["Error", valueView(row.error)]],
+    values: row.error === null ? [] : [["Error", errorView(row.error)]],
     actions: deadLetterButtons(row.task, row.cell),
   });
 }

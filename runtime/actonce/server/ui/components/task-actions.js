@@ -5,13 +5,7 @@ import { h } from "../lib/dom.js";
 import { parseJson } from "../lib/json.js";
 import { action } from "./action.js";
 import { field } from "./dialog.js";
-
-function command(route, task, message, cell) {
-  return async () => {
-    await post(pathOf(route, task), {}, { cell });
-    return `${message} ${task}.`;
-  };
-}
+import { retryButton } from "./retry.js";
 
 export function confirmation(title, subject, consequence) {
   return () => ({ title, tone: "danger", body: [h("p", { class: "id" }, subject), h("p", null, consequence)] });
@@ -20,52 +14,21 @@ export function confirmation(title, subject, consequence) {
 export function cancelButton(task) {
   const consequence = "Its handler is stopped. Effects that were posted stay posted.";
   const dialog = confirmation("Cancel this task?", task, consequence);
-  return action({ label: "Cancel task", subject: task, dialog, run: command("cancel", task, "Cancelled") });
+  async function run() {
+    const { state } = await post(pathOf("cancel", task));
+    if (state !== "cancelled") throw new Error(`${task} was not cancelled, because it had ended: it is ${state}.`);
+    return `Cancelled ${task}.`;
+  }
+  return action({ label: "Cancel task", subject: task, dialog, run });
 }
 
 export function deadLetterButtons(task, cell) {
   const dialog = confirmation("Drop this task?", task, "It leaves the dead letters without running.");
-  return [
-    action({ label: "Retry", subject: task, tone: "primary", run: command("retry", task, "Retrying", cell) }),
-    action({ label: "Drop", subject: task, dialog, run: command("drop", task, "Dropped", cell) }),
-  ];
-}
-
-/** Its dialog shows what a dry run says. */
-export function rewindButton(task, step) {
-  const path = pathOf("rewind", task);
-  let plan;
-  async function dialog() {
-    plan = await post(path, { step, void_answers: true, dry_run: true });
-    const made = (repeats) => plan.behind.filter((one) => one.repeats === repeats).map((one) => one.id);
-    const lists = [
-      ["Finished steps that run again", plan.steps],
-      ["Questions that are asked again, without their answers", plan.questions],
-      ["Posts that are sent again", made(true)],
-      ["Effects and children that are not repeated", made(false)],
-    ];
-    const item = (name) => h("p", { class: "id" }, name);
-    const body = lists.map(
-      ([title, names]) => names.length > 0 && h("div", null, h("h3", null, title), names.map(item)),
-    );
-    return { title: `Retry from step “${step}”?`, confirm: "Retry", body };
-  }
   async function run() {
-    await post(path, { step, void_answers: plan.questions.length > 0 });
-    return `Retrying ${task} from step “${step}”.`;
+    await post(pathOf("drop", task), {}, { cell });
+    return `Dropped ${task}.`;
   }
-  return action({ label: "Retry from this step", subject: task, dialog, run });
-}
-
-/** For the step that has failed, which a plain retry runs again. */
-export function resumeButton(task) {
-  return action({ label: "Retry from this step", subject: task, run: command("retry", task, "Retrying") });
-}
-
-export function heldButton(task) {
-  const consequence = "The deployed code runs its steps again, and makes new posts. Effects are not repeated.";
-  const dialog = confirmation("Run this task anyway?", task, consequence);
-  return action({ label: "Run anyway", subject: task, dialog, run: command("retry", task, "Retrying") });
+  return [retryButton(task, { cell, tone: "primary" }), action({ label: "Drop", subject: task, dialog, run })];
 }
 
 /** `wait` is an item of `waiting_for`. The key is that of this wait, so a second answer cannot reach a later one. */

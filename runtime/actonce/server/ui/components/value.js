@@ -4,6 +4,7 @@ import { h } from "../lib/dom.js";
 import { bytes, number } from "../lib/format.js";
 import { icon } from "./icons.js";
 import { toast } from "./toast.js";
+import { prose } from "./widgets.js";
 
 export const SHOWN_CHARS_MAX = 20_000;
 const PREVIEW_CHARS_MAX = 200;
@@ -22,6 +23,11 @@ export function preview(value) {
 }
 
 export function valueView(value) {
+  return view(value, (text) => text);
+}
+
+/** `showText(text)` gives the content for a value that is a text. */
+function view(value, showText) {
   if (isPlaceholder(value)) return h("p", { class: "muted" }, `A large value of ${bytes(value.bytes)}.`);
   const isText = typeof value === "string" && value !== "";
   const text = isText ? value : JSON.stringify(value, null, 2);
@@ -33,12 +39,18 @@ export function valueView(value) {
     h(
       "pre",
       null,
-      isText ? shown : highlight(shown),
+      isText ? showText(shown) : highlight(shown),
       rest > 0 && h("span", { class: "muted" }, `\n… ${number(rest)} more characters`),
     ),
     navigator.clipboard &&
       h("button", { class: "quiet", "aria-label": "Copy", onclick: () => copy(text) }, icon("copy")),
   );
+}
+
+/** An error may list actions and commands, one on each line. They must stay apart when the lines wrap. */
+export function errorView(error) {
+  const lines = (text) => text.split(/(?<=\n)/).map((line) => h("span", { class: "line" }, prose(line)));
+  return view(error, lines);
 }
 
 function highlight(json) {

@@ -4,8 +4,9 @@ import { eventValue } from "../components/event-values.js";
 import { eventList, isInternal, usageText } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
 import { doubtRequest, heldRequests, resultRequest, signalRequests } from "../components/requests.js";
-import { cancelButton, deadLetterButtons, resumeButton, rewindButton } from "../components/task-actions.js";
-import { isPlaceholder, valueView } from "../components/value.js";
+import { optionsButton, retryButton, rewindButton } from "../components/retry.js";
+import { cancelButton, deadLetterButtons } from "../components/task-actions.js";
+import { errorView, isPlaceholder, valueView } from "../components/value.js";
 import { badge, callout, card, facts, heading, link, prose, replica, time } from "../components/widgets.js";
 import { get, pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -34,9 +35,12 @@ export function view({ explained, timeline, doubts }, route) {
   const reason = explained.replaced ? REPLACED : (explained.held ?? explained.waits);
   const notes = [...explained.guard, ...explained.notes];
   const withInternals = Boolean(route.params.notes);
-  const actions = DEAD.includes(state) ? deadLetterButtons(task) : UNFINISHED.includes(state) && cancelButton(task);
+  const actions = buttons(task, state);
   const status = badge(stateOf(explained));
-  const valueOf = (value, event) => (isPlaceholder(value) && event ? eventValue(task, event) : valueView(value));
+  const hasError = isFinished && state !== "done";
+  const valueOf = (value, event, show = valueView) =>
+    isPlaceholder(value) && event ? eventValue(task, event) : show(value);
+  const showOutcome = hasError ? errorView : valueView;
   return [
     heading(h("span", { class: "id" }, task), { parent: ["Tasks", href("tasks")], status, actions }),
     reason && requests.length === 0 && h("div", { key: "reason" }, callout("info", prose(reason))),
@@ -55,9 +59,9 @@ export function view({ explained, timeline, doubts }, route) {
         ),
       ),
       card(
-        isFinished && state !== "done" ? "Error" : "Result",
+        hasError ? "Error" : "Result",
         {},
-        isFinished ? valueOf(explained.result, outcome) : h("p", { class: "muted" }, "No outcome yet."),
+        isFinished ? valueOf(explained.result, outcome, showOutcome) : h("p", { class: "muted" }, "No outcome yet."),
       ),
     ),
     explained.traceback && card(isFinished ? "Traceback" : "Last failed attempt", {}, valueView(explained.traceback)),
@@ -70,6 +74,12 @@ export function view({ explained, timeline, doubts }, route) {
         notes.map((text) => h("p", { class: "muted" }, capitalize(text))),
       ),
   ];
+}
+
+function buttons(task, state) {
+  if (DEAD.includes(state)) return [deadLetterButtons(task), optionsButton(task)];
+  if (state === "dropped") return optionsButton(task);
+  return UNFINISHED.includes(state) && cancelButton(task);
 }
 
 function summary(timeline, outcome) {
@@ -106,7 +116,7 @@ function history(timeline, { withInternals, canRewind }) {
   const steps = new Map(events.filter((event) => event.type === "step").map((event) => [event.name, event]));
   const opened = failureOf(timeline);
   function actionOf(event) {
-    if (event === opened) return resumeButton(task);
+    if (event === opened) return retryButton(task, { label: "Retry from this step" }); // it runs again anyway
     return canRewind && steps.get(event.name) === event && rewindButton(task, event.name);
   }
   const toggle = h(
