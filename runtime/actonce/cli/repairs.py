@@ -74,6 +74,8 @@ def _dry_run_lines(plan: dict[str, Any], *, is_rewind: bool) -> Iterator[str]:
         yield "It has stopped over:"
         yield from map(_action_line, filter(None, [*stop["earlier"], stop["new"]]))
         yield "To go on:"
+        if stop["advice"]:
+            yield f"  {cell(stop['advice'])}"
         for choice in stop["choices"]:
             yield f"  {cell(choice['command'])}"
             yield f"    {choice['meaning']}"

@@ -275,6 +275,8 @@ async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) ->
     way_on = await _way_on(services, run, str(error), conflict)
     if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
         log.warning("task %s is held, because %s", run.task, storable(str(error)))
+        if conflict is not None:  # the reason for a hold is too short for two actions and their commands
+            way_on = f"; `{command(run.task)} --dry-run` shows the actions, and how to go on"
         return Finished(None, str(error) + way_on, holds=True)
     return Finished(None, _describe(run, error) + way_on, final=True, has_diverged=True, exception=error)
 

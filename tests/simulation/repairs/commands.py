@@ -60,6 +60,7 @@ def follow(task, *, is_same=None):
         commands = commands_in(error)
         assert commands, f"no way on: {error}"
         shown = re.findall(r"^  \w+: .*?, with (.*)$", error, flags=re.MULTILINE)
-        is_unrelated = is_same is not None and "unrelated" in commands[-1] and not is_same(shown[0], shown[-1])
-        task.retry(**commands[-1 if is_unrelated else 0])
+        unrelated = [options for options in commands if "unrelated" in options]
+        is_unrelated = is_same is not None and unrelated and not is_same(shown[0], shown[-1])
+        task.retry(**(unrelated if is_unrelated else commands)[0])
     raise AssertionError(f"the commands do not end the task: {error}")

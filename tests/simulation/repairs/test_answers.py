@@ -207,6 +207,87 @@ def test_no_policy_lets_a_renamed_step_pay_again(policy, tmp_path):
     assert books.paid == ["ann"]
 
 
+def test_one_answer_does_not_cover_branches_that_look_alike(tmp_path):
+    body = """import asyncio
+async def settle(vendor):
+    await ctx.effect({!r}, pay, vendor.name)
+await asyncio.gather(*[settle(type("Vendor", (), dict(name=name))()) for name in {}])"""
+    books = Books(tmp_path)
+    with books.after(body.format("pay", ["ann"])) as task:
+        books.deploy(body.format("transfer", ["dan", "Ann"]))
+        task.retry()
+        assert '"dan"' in error_of(task)
+        task.retry(unrelated="invoice/1/pay#0")
+        assert '"Ann"' in error_of(task)
+    assert "Ann" not in books.paid
+
+
+def test_an_answer_is_asked_for_again_if_the_input_has_changed_and_then_holds_whatever_the_input(tmp_path):
+    books = Books(tmp_path)
+    books.clock = iter(range(100))
+    with books.after(EFFECT) as task:
+        books.deploy('await ctx.effect("transfer", pay, next(BOOKS.clock))')
+        task.retry()
+        task.retry(unrelated="invoice/1/pay#0")
+        assert ("StepsChanged" in error_of(task), books.paid) == (True, ["ann"])
+        task.retry(unrelated="invoice/1/pay#0")
+        assert books.paid == ["ann", 2]
+
+
+def test_an_answer_by_name_ends_when_the_task_fails_for_another_reason(tmp_path):
+    mail = 'await ctx.post("mail", "hello")\nawait ctx.step("early", check, "early")\n'
+    books = Books(tmp_path, bugs=["book", "early"])
+    with books.after(EFFECT) as task:
+        books.deploy(mail + EFFECT)
+        task.retry(unrelated="pay")
+        assert "NonRetryable: early" in error_of(task)
+        books.bugs.clear()
+        books.deploy(mail + EFFECT.replace('"pay"', '"transfer"'))
+        task.retry()
+        assert "--same" in error_of(task)
+    assert books.paid == ["ann", "hello"]
+
+
+@pytest.mark.parametrize(
+    "new",
+    ['for name in "ab":\n    await ctx.effect("transfer", pay, name)', 'await ctx.effect("transfer", pay, "b")'],
+    ids=["renamed loop", "one removed and one renamed"],
+)
+def test_the_first_command_ends_a_task_with_several_finished_effects(new, tmp_path):
+    books = Books(tmp_path)
+    with books.after('for name in "ab":\n    await ctx.effect("pay", pay, name)') as task:
+        books.deploy(new)
+        task.retry()
+        follow(task)
+    assert books.paid == ["a", "b"]
+
+
+def test_an_accepted_difference_does_not_shift_a_loop_into_a_second_payment(tmp_path):
+    body = 'for place, name in enumerate(BOOKS.vendors):\n    await ctx.post("bank", name, key=place)'
+    books = Books(tmp_path)
+    books.vendors = ["ann", "bob"]
+    with books.after(body) as task:
+        books.vendors.insert(0, "cem")
+        task.retry(accept_differences=True)
+        assert "StepsChanged" in error_of(task)
+    assert books.paid == ["ann", "bob"]
+
+
+def test_a_post_inside_a_refused_effect_is_not_paid_again(tmp_path):
+    body = """async def both():
+    await ctx.post("bank", ["ann", MEMO])
+    await pay("fee")
+MEMO = {!r}
+await ctx.effect("both", lambda: both())"""
+    books = Books(tmp_path, blocked=["fee"], bugs=[])
+    with books.after(body.format("old")) as task:
+        books.deploy(body.format("new"))
+        task.retry()
+        books.bot.skip("2h")
+        assert task.state != "done"
+    assert books.paid == [["ann", "old"]]
+
+
 def test_an_error_hides_secrets_and_the_log_has_no_input(tmp_path, caplog):
     books = Books(tmp_path)
     with books.after('await ctx.effect("pay", pay, dict(to="ann", api_key="hunter2"))') as task:

@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from hashlib import blake2b
-from typing import NamedTuple
-
-from actonce.features.replay.records import CHILD, Record
-from actonce_crdt import pack_value
+from typing import NamedTuple, Protocol
 
 
 class Situation(StrEnum):
@@ -29,7 +25,8 @@ class NewAction(NamedTuple):
     type: str
     target: str
     place: str
-    """See `place_of`."""
+    """See `Operation.place`."""
+    input: bytes
     body: bytes
     """The packed body, payload or arguments."""
 
@@ -45,6 +42,15 @@ class Conflict(NamedTuple):
     """An operator has retried the task since the first of those was made."""
 
 
+class Placed(Protocol):
+    """What a ruling needs to know of an `Operation`."""
+
+    input: bytes
+
+    @property
+    def place(self) -> str: ...
+
+
 class Ruling(NamedTuple):
     """An operator's `--same` or `--unrelated` for one finished action. It is stored in this order."""
 
@@ -53,13 +59,9 @@ class Ruling(NamedTuple):
     """Of the new action that the operator was shown. It is empty if the ruling is not about a particular one."""
     target: str = ""
     """For `--same`: the sink, effect or kind of the action that was shown."""
+    input: bytes | None = None
+    """The digest of the input that was shown. None if that differs in every run, as when it holds the time."""
 
-
-def place_of(action: Record) -> str:
-    """Identify a new action from run to run. It has no id until it goes out, and its input may hold the time."""
-    return blake2b(pack_value([*action.group, *action.position]), digest_size=8).hexdigest()
-
-
-def may_stand_for(finished_type: str, new_type: str) -> bool:
-    """Whether one kind of action can give the handler what the other returns: a receipt, or the id of a child."""
-    return (finished_type == CHILD) == (new_type == CHILD)
+    def is_about(self, action: Placed) -> bool:
+        """Whether this is the new action that the operator was shown."""
+        return self.place == action.place and self.input in (None, action.input)

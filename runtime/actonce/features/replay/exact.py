@@ -133,6 +133,8 @@ class Exactness:
         if action.group.type not in ACTIONS or action.record is not None or is_in_old_step:
             return None
         for record in filter(self._is_owed, self._matcher.unused):
+            if self._history.precedes_retry(record):
+                continue  # `repairs.py` asks about each pair of actions
             is_undoing = record.handles_error and not action.handles_error
             is_due = is_undoing if record.is_provisional else not (action.group.type == POST and action.handles_error)
             is_gone = not self._matcher.belongs_to_sibling(action, record) and self._matcher.is_deployed(record)

@@ -224,10 +224,14 @@ class Matcher:
         is_same_call = operation.has_statement_of(record) and not operation.is_step_in_place_of(record)
         if mine != theirs and self._is_edited(record) and is_same_call and not self._may_be_edited(operation, record):
             constants = hashes_of(self._source.constants)
-            is_filler = record.group.type == POST and names_other(theirs, mine, constants)
+            is_filler = record.group.type == POST and self.names_a_constant(record, operation)
             if names_other(mine, theirs, constants) and not is_filler:
                 return True
         return mine != theirs and name_different_members(mine, theirs, self._history.collections)
+
+    def names_a_constant(self, record: Record, operation: Operation) -> bool:
+        """Whether the record has a word that the operation lacks, and that the code still holds as a constant."""
+        return names_other(record.words, operation.words, hashes_of(self._source.constants))
 
     def _may_be_edited(self, operation: Operation, record: Record) -> bool:
         """Whether the record is for this call even if an edit has changed a constant in it, since a person decides.

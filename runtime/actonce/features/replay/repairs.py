@@ -5,7 +5,7 @@
 An action is *finished* if it has happened or may have. A run has *reached* it once a call has taken its record, or once
 the run has skipped it together with finished work around it. A new action may be an unreached one in another form, such
 as a renamed payment, so it does not go out. Only a person can tell that from a mail that was removed: an operator
-answers with `--same` or `--unrelated`.
+answers with `--same` or `--unrelated`, and `stand_ins.py` carries out the first.
 
 An operator's retry waives the checks of `matching.py`, and so does a released error for the records after it. Neither
 waives these checks. `features/steps/stops.py` words the errors.
@@ -13,14 +13,18 @@ waives these checks. `features/steps/stops.py` words the errors.
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from functools import cached_property
 
-from actonce.features.replay.conflicts import Ruling, Situation, may_stand_for, place_of
+from actonce.features.replay.conflicts import Ruling, Situation
 from actonce.features.replay.history import History
 from actonce.features.replay.matching import Matcher
 from actonce.features.replay.operations import Divergence, Operation
-from actonce.features.replay.records import ACTIONS, POST, Record
+from actonce.features.replay.records import ACTIONS, POST, Group, Position, Record
+from actonce.features.replay.stand_ins import StandIns
+
+UNRELATED_TO_ALL = Ruling(is_same=False)
 
 
 class Repairs:
@@ -36,6 +40,9 @@ class Repairs:
         self._skipped_work = skipped_work
         self.admitted: set[str] = set()
         """The ids of the actions that this run has let go out."""
+        self._calls_at = Counter[tuple[Group, Position]]()
+        self._taken_by_others: dict[bytes, Record] = {}
+        """By their input, the finished actions whose record a call with other input has taken."""
 
     @cached_property
     def _is_repaired(self) -> bool:
@@ -44,10 +51,36 @@ class Repairs:
 
     @cached_property
     def _awaited(self) -> list[Record]:
-        """The finished actions. Those that the run has reached are dropped from this list."""
-        return list(self._history.finished_actions())
+        """The finished actions that could stop a new one. Those that the run has reached are dropped from this list."""
+        history = self._history
+        return [action for action in history.finished_actions() if UNRELATED_TO_ALL not in history.rulings_on(action)]
 
-    # Which finished actions the run has not reached
+    @cached_property
+    def _ruled_keys(self) -> dict[Record, list[str]]:
+        """The keys of the actions with a ruling, by their own records and by those of the steps around them."""
+        history = self._history
+        keys = defaultdict(list)
+        for action in filter(history.rulings_on, history.finished_actions()):
+            for record in (action, *history.scopes_of(action)):
+                keys[record].append(history.key_of(action))
+        return keys
+
+    @cached_property
+    def _stand_ins(self) -> StandIns:
+        return StandIns(self._history)
+
+    # What the run comes to
+
+    def declared(self, action: Operation) -> None:
+        """Number the calls that share a position, as those of branches without plain arguments do. Any thread."""
+        action.rank = self._calls_at[action.group, action.position]
+        self._calls_at[action.group, action.position] += 1
+
+    def matched(self, operation: Operation, record: Record) -> list[str]:
+        """A call has taken this record. Returns the keys of the actions whose rulings have thereby served their end."""
+        if record.input and not operation.has_own_input_of(record) and self._history.is_finished(record):
+            self._taken_by_others[record.input] = record
+        return self._ruled_keys.pop(record, []) if record.is_excused else []
 
     def outermost(self, action: Record) -> Record:
         """Return the step or effect of the handler in which an action was made, or else the action itself."""
@@ -70,19 +103,32 @@ class Repairs:
         # Nothing names the work around it. That has stayed finished, unless `--from` has gone back behind it.
         return outer.is_skippable and (outer.has_outcome or outer.ran > self._history.rewound)
 
+    def _is_unreached(self, finished: Record, new: Operation) -> bool:
+        """An accepted difference may have shifted a loop by one item. An action is not reached for its own input."""
+        is_displaced = self._taken_by_others.get(new.input) is finished
+        return is_displaced or not (self._is_reached(finished) or self._is_skipped(finished))
+
     def _unreached(self, new: Operation) -> Iterator[Record]:
-        """Yield the finished actions that the run has not come to, without those that this effect has made itself."""
+        """Yield the finished actions that this new one could replace, because the run has not come to them."""
+        history = self._history
+        if new.group.scope in self.admitted:  # the effect around it has passed all the actions outside it
+            inner = (record for record in self._matcher.unused if record.group.scope == new.group.scope)
+            yield from filter(history.is_finished, inner)
+            return
         self._awaited[:] = [record for record in self._awaited if not self._is_reached(record)]
         for record in self._awaited:
-            if new.record not in self._history.scopes_of(record) and not self._is_skipped(record):
+            is_its_own_part = new.record in history.scopes_of(record)
+            if not (is_its_own_part or self._is_skipped(record)):
                 yield record
+        if (displaced := self._taken_by_others.get(new.input)) is not None:
+            yield displaced
 
     # New actions
 
     def _would_send(self, operation: Operation) -> bool:
         """Whether it is an action that has not happened yet, and that nobody has asked for already."""
         history = self._history
-        if operation.group.type not in ACTIONS or not self.admitted.isdisjoint((operation.id, operation.group.scope)):
+        if operation.group.type not in ACTIONS or operation.id in self.admitted:
             return False
         own = operation.record
         if own is None:
@@ -90,19 +136,11 @@ class Repairs:
         is_settled = history.is_finished(own) or history.key_of(own) in history.answered
         return not (is_settled or history.awaits_repeat(own))
 
-    def blockers(self, operation: Operation) -> list[Record]:
-        """Return the unreached actions that keep an operation from going out, in the order in which they began."""
-        history = self._history
-
-        def blocks(finished: Record) -> bool:
-            if history.precedes_retry(finished):
-                return True  # a person is there, so a needless question is cheap
-            if not self._matcher.is_deployed(finished):
-                return False
-            is_let_through = self._matcher.is_waived(finished)  # by a policy, which also lets a renamed step run
-            return _is_changed_call(operation, finished) or (is_let_through and _is_in_other_step(operation, finished))
-
-        return list(filter(blocks, self.unanswered(operation))) if self._is_repaired else []
+    def stand_in_for(self, new: Operation) -> Record | None:
+        """Return the finished action that an operator has let stand in place of this new one."""
+        if not self._history.rulings or not self._would_send(new):
+            return None
+        return next((action for action in self._stand_ins.candidates(new) if self._is_unreached(action, new)), None)
 
     def unanswered(self, operation: Operation) -> list[Record]:
         """Return the unreached actions that an operator has not told from this one, if this one would go out."""
@@ -112,27 +150,47 @@ class Repairs:
 
     def _is_answered(self, finished: Record, new: Operation) -> bool:
         history = self._history
-        if any(not ruling.is_same and ruling.place in ("", place_of(new)) for ruling in history.rulings_on(finished)):
-            return True
+        for ruling in history.rulings_on(finished):
+            if ruling == UNRELATED_TO_ALL or (not ruling.is_same and ruling.is_about(new)):
+                return True
         if not (replaced := history.stands_for(finished)):
             return False
         # It counts as reached, except for a further action of its kind. The operator may have paired the wrong two.
-        return not (new.group.target in (finished.group.target, replaced) or _has_equal_input(new, finished))
+        return not (new.group.target in (finished.group.target, replaced) or new.has_same_data_as(finished))
+
+    def blockers(self, operation: Operation) -> list[Record]:
+        """Return the unreached actions that keep an operation from going out, in the order in which they began."""
+        if not self._is_repaired:
+            return []
+        return [finished for finished in self.unanswered(operation) if self._blocks(finished, operation)]
+
+    def _blocks(self, finished: Record, new: Operation) -> bool:
+        """After a retry a person is there, so a needless question is cheap. Otherwise it stops a working program."""
+        if self._history.precedes_retry(finished):
+            return True
+        if not self._matcher.is_deployed(finished):
+            return False
+        if self._matcher.is_waived(finished):
+            return self._repeats_despite_policy(new, finished)
+        return _is_changed_call(new, finished)
+
+    def _repeats_despite_policy(self, new: Operation, finished: Record) -> bool:
+        """The policies "keep" and "restart" ask for new actions to go out, so only a plain repeat stops one."""
+        if new.input == finished.input:
+            is_in_other_step = new.group[:2] == finished.group[:2] and new.group.scope != finished.group.scope
+            return is_in_other_step or _is_changed_call(new, finished)
+        has_edited_constant = new.has_statement_of(finished) and not self._matcher.names_a_constant(finished, new)
+        return has_edited_constant and _is_changed_call(new, finished)
 
     def stop_before(self, new: Operation, blockers: list[Record]) -> Divergence:
         """Return the error for a new action. It shows the most similar finished action first."""
 
         def differences(finished: Record) -> tuple[bool, ...]:
-            is_taken = bool(self._history.stands_for(finished))
+            has_other_data = not new.has_same_data_as(finished)
             is_other_item = not new.has_item_of(finished)
+            is_taken = bool(self._history.stands_for(finished))
             is_elsewhere = new.position.after != finished.position.after
-            return (
-                not _has_equal_input(new, finished),
-                is_other_item,
-                is_taken,
-                is_elsewhere,
-                new.group != finished.group,
-            )
+            return has_other_data, is_other_item, is_taken, is_elsewhere, new.group != finished.group
 
         ordered = sorted(blockers, key=differences)
         closest = ordered[0]
@@ -141,29 +199,6 @@ class Repairs:
             f"come to it before a new {new.group}"
         )
         return Divergence(why, conflict=self._history.conflict(Situation.NEW_ACTION, ordered, new))
-
-    def stand_in_for(self, new: Operation) -> Record | None:
-        """Return the finished action that an operator has let stand in place of this new one."""
-        history = self._history
-        if not history.rulings or not self._would_send(new):
-            return None
-        candidates = []
-        for finished in self._unreached(new):
-            is_taken = bool(history.stands_for(finished))
-            for ruling in history.rulings_on(finished):
-                if not (ruling.is_same and may_stand_for(finished.group.type, new.group.type)):
-                    continue
-                if ruling.place == place_of(new):
-                    return finished
-                if not ruling.place and not is_taken and _is_counterpart(new, finished, ruling):
-                    candidates.append(finished)
-        return min(candidates, key=lambda finished: not _has_equal_input(new, finished), default=None)
-
-    def ruled_in(self, record: Record) -> list[str]:
-        """Return the keys of the actions with a ruling that the run reaches by taking this record."""
-        history = self._history
-        ruled = filter(history.rulings_on, history.finished_actions())
-        return [history.key_of(action) for action in ruled if record in (action, *history.scopes_of(action))]
 
     # Refused actions
 
@@ -184,14 +219,10 @@ class Repairs:
             raise Divergence(why, conflict=history.conflict(Situation.REFUSED, [own], operation))
 
 
-def _has_equal_input(new: Operation, finished: Record) -> bool:
-    return bool(new.input) and new.input == finished.input
-
-
 def _is_changed_call(new: Operation, finished: Record) -> bool:
     """Whether a deploy has put the new action in the very place of the finished one, as another form of its call.
 
-    No operator is there, so this must not stop a handler that merely takes another path now that a step succeeds.
+    This must not hold for a handler that merely takes another path now that a step succeeds.
     """
     is_in_its_place = new.position == finished.position and new.has_item_of(finished)
     if new.record is not None or not is_in_its_place or new.handles_error != finished.handles_error:
@@ -199,16 +230,4 @@ def _is_changed_call(new: Operation, finished: Record) -> bool:
     if new.has_statement_of(finished):
         return not finished.has_key  # an unchanged call names other work by another key, as with `key=ctx.attempt`
     is_rewritten = new.version != finished.version
-    return is_rewritten and (_has_equal_input(new, finished) or new.group == finished.group)
-
-
-def _is_in_other_step(new: Operation, finished: Record) -> bool:
-    """Whether the two differ only in the step that makes them."""
-    is_same_target = (new.group.type, new.group.target) == (finished.group.type, finished.group.target)
-    return is_same_target and new.group.scope != finished.group.scope and new.input == finished.input
-
-
-def _is_counterpart(new: Operation, finished: Record, ruling: Ruling) -> bool:
-    """Whether `--same` covers a new action that no error has shown: it has equal input, or serves the same item."""
-    has_known_target = new.group.target in (finished.group.target, ruling.target)
-    return _has_equal_input(new, finished) or (has_known_target and new.has_item_of(finished))
+    return is_rewritten and (new.has_same_data_as(finished) or new.group == finished.group)

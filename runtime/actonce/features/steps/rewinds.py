@@ -101,13 +101,14 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest, spec: TaskSpe
     history = history_of(ledger, task, spec)
     is_exact = spec is not None and spec.is_exact
     rewind = plan_repeats(history, request, is_exact=is_exact, signals=ledger.view_of(task).signals_of(task))
-    if request.same or request.unrelated:
-        if spec is not None and not is_exact and not request.is_for_many:
-            raise WrongState(f'task {task!r} would ignore --same and --unrelated, which need replay="exact"')
-        rewind.rulings = plan_rulings(
-            history, same=request.same, unrelated=request.unrelated, ignores_unknown=request.is_for_many
-        )
-    if both := [key for key, ruling in rewind.rulings if ruling.is_same and key in rewind.repeated]:
+    is_lenient = spec is not None and not is_exact
+    if (request.same or request.unrelated) and is_lenient and not request.is_for_many:
+        raise WrongState(f'task {task!r} would ignore --same and --unrelated, which need replay="exact"')
+    rewind.rulings = plan_rulings(
+        history, same=request.same, unrelated=request.unrelated, ignores_unknown=request.is_for_many
+    )
+    standing = (key for key, ruling in rewind.rulings if ruling.is_same and request.same)
+    if both := [key for key in standing if key in rewind.repeated]:
         raise PayloadInvalid(f"{both[0]!r} cannot both stand for the new action and be made again")
     return rewind
 

@@ -6,14 +6,15 @@ effect or a kind answers for all its finished actions.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any, NamedTuple
 
 from actonce.core.errors import PayloadInvalid, WrongState
-from actonce.features.replay.conflicts import Ruling, Situation, may_stand_for
+from actonce.features.replay.conflicts import Ruling, Situation
 from actonce.features.replay.history import History
 from actonce.features.replay.recorded import moment_of
-from actonce.features.replay.records import Group
+from actonce.features.replay.records import Record
+from actonce.features.replay.stand_ins import objection
 from actonce_crdt import unpack_value
 
 NAMES_SHOWN = 20
@@ -27,6 +28,7 @@ class Stop(NamedTuple):
     new_type: str = ""
     new_target: str = ""
     new_place: str = ""
+    new_digest: bytes = b""
     new_input: Any = None
 
 
@@ -52,41 +54,55 @@ def plan_rulings(
         WrongState: the task has no such finished action, or that cannot stand for the new one.
         PayloadInvalid: the two flags name the same action.
     """
-    finished: dict[str, list[Group]] = {}  # by key; one that stands in for another call goes by both their names
+    finished: dict[str, list[Record]] = {}  # by key; one that stands in for another call has both their records
     for record in history.finished_actions():
-        finished.setdefault(history.key_of(record), []).append(record.group)
+        finished.setdefault(history.key_of(record), []).append(record)
     for name in () if ignores_unknown else (*same, *unrelated):
         if not _keys_named(finished, [name]):
             raise WrongState(f"task {history.task!r} has no finished action {name!r}; it has: {some([*finished])}")
     same_keys = _keys_named(finished, same)
     unrelated_keys = _keys_named(finished, unrelated)
-    if both := [key for key in same_keys if key in unrelated_keys]:
+    if both := sorted(same_keys.keys() & unrelated_keys):
         raise PayloadInvalid(f"{both[0]!r} cannot be both the same as the new action and unrelated to it")
 
     stop = current_stop(history)
+    rulings = [] if stop is None else _standing_rulings(history, without=same_keys | unrelated_keys)
     if stop is None or stop.situation != Situation.NEW_ACTION:
         stop = Stop(Situation.NEW_ACTION, earlier=[])
-    rulings = []
-    for key in unrelated_keys:
-        is_for_pair = key in stop.earlier and not any(group.target in unrelated for group in finished[key])
-        rulings.append((key, Ruling(is_same=False, place=stop.new_place if is_for_pair else "")))
+    for key, is_by_name in unrelated_keys.items():
+        if key in stop.earlier and not is_by_name:
+            rulings.append((key, _ruling_on_pair(history, key, stop, is_same=False)))
+        else:
+            rulings.append((key, Ruling(is_same=False)))
     # Only one finished action can stand for the new one that was shown. The others wait for their own counterparts.
     shown = next((key for key in stop.earlier if key in same_keys), None)
-    if shown is not None and not may_stand_for(finished[shown][0].type, stop.new_type):
-        raise WrongState(
-            f"the {finished[shown][0]} cannot stand for a new {stop.new_type}, since they return different things: "
-            "keep the old call for this task with ctx.patched"
-        )
-    for key in same_keys:
-        place = stop.new_place if key == shown else ""
-        rulings.append((key, Ruling(is_same=True, place=place, target=stop.new_target)))
+    if shown is not None:
+        if why := objection(history, finished[shown][0], stop.new_type, stop.new_target):
+            raise WrongState(why)
+        rulings.append((shown, _ruling_on_pair(history, shown, stop, is_same=True)))
+    for key, is_by_name in same_keys.items():
+        if is_by_name or key != shown:
+            rulings.append((key, Ruling(is_same=True, target=stop.new_target)))
     return rulings
 
 
-def _keys_named(finished: dict[str, list[Group]], names: Sequence[str]) -> list[str]:
-    """Return the keys that are given themselves, or by their sink, effect or kind."""
+def _ruling_on_pair(history: History, key: str, stop: Stop, *, is_same: bool) -> Ruling:
+    """It holds only for the input that was shown, unless an earlier answer has shown that to differ in every run."""
+    earlier = history.rulings.get(key, {}).get(stop.new_place)
+    input_varies = earlier is not None and earlier.input != stop.new_digest
+    return Ruling(is_same, stop.new_place, stop.new_target, None if input_varies else stop.new_digest)
+
+
+def _standing_rulings(history: History, *, without: Container[str]) -> list[tuple[str, Ruling]]:
+    """The answers by name that the last retry has given. They last while one stop follows another."""
+    return [(key, places[""]) for key, places in history.rulings.items() if "" in places and key not in without]
+
+
+def _keys_named(finished: dict[str, list[Record]], names: Sequence[str]) -> dict[str, bool]:
+    """Return the keys of the actions that are named, each with whether that is by its sink, effect or kind."""
     given = set(names)
-    return [key for key, groups in finished.items() if key in given or any(group.target in given for group in groups)]
+    by_name = {key: any(record.group.target in given for record in records) for key, records in finished.items()}
+    return {key: is_by_name for key, is_by_name in by_name.items() if is_by_name or key in given}
 
 
 def some(names: Sequence[str]) -> str:

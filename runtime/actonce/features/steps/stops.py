@@ -13,9 +13,10 @@ from typing import Any, NamedTuple, TypedDict
 
 from actonce.core.errors import WrongState
 from actonce.features.effects.function_sink import SINK_PREFIX
-from actonce.features.replay.conflicts import Conflict, Situation, may_stand_for
+from actonce.features.replay.conflicts import Conflict, Situation
 from actonce.features.replay.history import History
 from actonce.features.replay.records import CHILD, EFFECT, POST, Group
+from actonce.features.replay.stand_ins import objection
 from actonce.features.steps.inputs import capture, shrink
 from actonce.features.steps.rewinds import RewindRequest, history_of, plan_repeats
 from actonce.features.steps.rulings import Stop, current_stop
@@ -57,11 +58,15 @@ class Choice(TypedDict):
 
 
 class ShownStop(TypedDict):
-    """Why a task has stopped: "other input", "refused", "left out" or "new action". The safest choice comes first."""
+    """Why a task has stopped: "other input", "refused", "left out" or "new action". The safest choice comes first.
+
+    If the finished action cannot stand for the new one, `advice` says why, and how else to send nothing twice.
+    """
 
     situation: str
     earlier: list[ShownAction]
     new: ShownAction | None
+    advice: str | None
     choices: list[Choice]
 
 
@@ -77,7 +82,7 @@ def _stop_of(conflict: Conflict) -> Stop:
     earlier = conflict.earlier[:KEYS_MAX]
     if (new := conflict.new) is None:
         return Stop(conflict.situation.value, earlier)
-    return Stop(conflict.situation.value, earlier, new.type, new.target, new.place, _shown_input(new.body))
+    return Stop(conflict.situation.value, earlier, new.type, new.target, new.place, new.input, _shown_input(new.body))
 
 
 def past_of(ledger: Ledger, task: str, spec: TaskSpec | None) -> Past:
@@ -95,7 +100,7 @@ def record_stop(ledger: Ledger, steps: Steps, run: Run, conflict: Conflict) -> s
     stop = _stop_of(conflict)
     known = current_stop(history)
     # A held task stops again whenever a replica starts. Its input may hold the time, and is no reason for another note.
-    if known is None or known._replace(new_input=None) != stop._replace(new_input=None):
+    if known is None or known._replace(new_digest=stop.new_digest, new_input=stop.new_input) != stop:
         steps.write_note(run, Note.STOPPED, "", pack_value(list(stop)))
     shown = _show(history, stop, _actions(ledger, history))
     lines = [_line(action) for action in shown["earlier"][:ACTIONS_IN_ERROR]]
@@ -103,6 +108,8 @@ def record_stop(ledger: Ledger, steps: Steps, run: Run, conflict: Conflict) -> s
         lines.append(f"  and {more} more, which `{command(task)} --dry-run` lists")
     if shown["new"] is not None:
         lines.append(_line(shown["new"]))
+    if shown["advice"]:
+        lines.append(shown["advice"])
     lines += [f"`{choice['command']}` {choice['meaning']}" for choice in shown["choices"]]
     return "\n".join(lines)
 
@@ -166,14 +173,20 @@ def _show(history: History, stop: Stop, actions: dict[str, ShownAction]) -> Show
     new = None
     if stop.new_type:
         new = ShownAction(id=None, type=stop.new_type, target=stop.new_target, state="new", input=stop.new_input)
+    advice = ""
+    closest = next((action for action in history.finished_actions() if history.key_of(action) == stop.earlier[0]), None)
+    if stop.situation == Situation.NEW_ACTION and closest is not None:
+        advice = objection(history, closest, stop.new_type, stop.new_target)
     choices = [
         Choice(command=command(history.task, request), meaning=meaning, sends=sends, request=request.as_body())
-        for request, meaning, sends in _choices(history, stop, earlier)
+        for request, meaning, sends in _choices(history, stop, earlier, may_be_same=not advice)
     ]
-    return ShownStop(situation=stop.situation, earlier=earlier, new=new, choices=choices)
+    return ShownStop(situation=stop.situation, earlier=earlier, new=new, advice=advice or None, choices=choices)
 
 
-def _choices(history: History, stop: Stop, earlier: list[ShownAction]) -> Iterator[tuple[RewindRequest, str, bool]]:
+def _choices(
+    history: History, stop: Stop, earlier: list[ShownAction], *, may_be_same: bool
+) -> Iterator[tuple[RewindRequest, str, bool]]:
     """Yield each request that answers the stop, what it does, and whether it sends. One that does not comes first."""
     closest = stop.earlier[0]
     accept = RewindRequest(accept_differences=True)
@@ -188,12 +201,12 @@ def _choices(history: History, stop: Stop, earlier: list[ShownAction]) -> Iterat
             for request in _repeating(history, closest):
                 yield request, "sends it with the new input; the refused one has not happened", True
         case Situation.NEW_ACTION:
-            if earlier and may_stand_for(earlier[0]["type"], stop.new_type):
+            if may_be_same:
                 meaning = "if the new action is this finished one again: nothing is sent for it"
                 yield RewindRequest(same=[closest]), meaning, False
             if len(stop.earlier) <= ACTIONS_IN_ERROR:
                 yield RewindRequest(unrelated=stop.earlier), "if the new action is another one: it is sent", True
-            else:
+            if len(stop.earlier) > ACTIONS_IN_ERROR or history.rulings:  # else one question may follow another for long
                 names = list(dict.fromkeys(action["target"] for action in earlier))
                 meaning = "if no new action repeats a finished one of these names: the new ones are sent"
                 yield RewindRequest(unrelated=names), meaning, True
