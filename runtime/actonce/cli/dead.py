@@ -14,7 +14,8 @@ from actonce.cli.failure import Failure
 from actonce.cli.filters import filter_options, rows_option
 from actonce.cli.options import cell_option, client_options
 from actonce.cli.repairs import rewind, show_dry_runs
-from actonce.cli.show import print_json, print_tasks
+from actonce.cli.show import on_terminal, print_json, print_tasks
+from actonce.core.filters import without_actions
 from actonce.engine.status.states import DEAD, OPEN_STATES
 
 STATE_HELP = "Only tasks that ended this way."
@@ -73,6 +74,10 @@ def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | No
     Each row shows why the task ended and which of its effects were not posted.
     """
     rows = all_rows(Client(at, secret_file), "/dead", query, limit=limit)
+    if on_terminal() and not as_json:  # a column is too narrow for the commands of a stop, which `explain` shows
+        for row in rows:
+            if isinstance(row["error"], str):
+                row["error"] = without_actions(row["error"])
     print_tasks(rows, ("task", "state", "ended", "retries", "deaths", "error", "not_posted"), as_json)
 
 

@@ -93,9 +93,14 @@ def _read_number(text: str) -> float | None:
         return None
 
 
+def without_actions(error: str) -> str:
+    """Leave out the lines of a stopped task's error that show its own actions and commands."""
+    return error.partition("\n")[0] if error.startswith("StepsChanged: ") else error
+
+
 def error_group(error: str) -> str:
     """What errors have in common that differ only in numbers and ids: the text with `*` for each of those."""
-    text = " ".join(error.split())
+    text = " ".join(without_actions(error).split())
     start = found.end() if (found := _ERROR_TYPE.match(text)) else 0
     message = _WORD.sub(lambda word: "*" if _VARYING.search(word[0]) else word[0], text[start:])
     return (text[:start] + message)[:GROUP_CHARS_MAX] or "(no message)"

@@ -23,6 +23,7 @@ from actonce.core.errors import (
     storable,
     told,
 )
+from actonce.core.filters import without_actions
 from actonce.core.hooks import current_hooks
 from actonce.core.logs import LogScope, revive_loggers
 from actonce.core.outage_errors import outage_wait_s
@@ -42,7 +43,6 @@ from actonce.features.effects.resends import NOTICE, is_resend
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.replay.conflicts import Conflict
 from actonce.features.replay.exact import ACCEPT
-from actonce.features.replay.history import is_record_of_child
 from actonce.features.replay.operations import Divergence
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
@@ -159,9 +159,7 @@ def _log_failure(scope: LogScope, how: Finished) -> None:
     again = f"`actonce dead list` shows it, `actonce dead retry {scope.task}` tries it again"
     text = "task %s failed for good, at attempt %d: %s. Its error: %s"
     found = None if how.exception is None else exc_info(how.exception)
-    error = how.error
-    if how.has_diverged:  # its further lines show users' data, which no erasure could remove from a log
-        error = error.partition("\n")[0]
+    error = without_actions(how.error)  # no erasure could remove their input from a log
     log.error(text, scope.task, scope.attempt, again, storable(error), exc_info=found, extra=scope.as_extra())
 
 
@@ -287,8 +285,7 @@ async def _way_on(services: HandlerServices, run: Run, why: str, conflict: Confl
         record = partial(record_stop, services.for_sources.ledger, services.steps, run, conflict)
         lines: str = await services.ask(lambda reply: reply(record()))
         return f"\n{lines}"
-    has_acted = bool(run.effects) or any(map(is_record_of_child, run.steps))
-    if not (run.spec.is_exact and has_acted):
+    if not run.spec.is_exact:
         return ""
     if ACCEPT in why:
         return f"\n`{command(run.task, RewindRequest(accept_differences=True))}` sends nothing again"

@@ -7,6 +7,7 @@ import pytest
 from tests.simulation.repairs.commands import commands_in, error_of, follow, load_module
 
 from actonce import PayloadInvalid, WrongState
+from actonce.core.filters import error_group
 from actonce.testing import Harness
 
 SOURCE = """
@@ -295,6 +296,17 @@ def test_an_error_hides_secrets_and_the_log_has_no_input(tmp_path, caplog):
         task.retry()
         error = error_of(task)
     assert ('"ann"' in error, "hunter2" in error, '"ann"' in caplog.text) == (True, False, False)
+
+
+def test_stops_of_one_cause_fall_into_one_group_whatever_their_input(tmp_path):
+    groups = set()
+    for name in ("ann", "bob"):
+        books = Books(tmp_path)
+        with books.after(EFFECT.replace("ann", name)) as task:
+            books.deploy(EFFECT.replace("ann", name).replace('"pay"', '"transfer"'))
+            task.retry()
+            groups.add(error_group(error_of(task).partition("failed: ")[2]))
+    assert len(groups) == 1
 
 
 def test_a_wrong_answer_is_refused_and_changes_nothing(tmp_path):

@@ -42,6 +42,8 @@ OTHER_TRAPS = [
     ("post", "loop past errors", "refused", "a text constant", "plain"),
     ("post", "branches", "finished", "a step's data", "--from"),
     ("effect", "branches", "refused", "renamed", "plain"),
+    ("post in a step", "loop", "not reached", "an item in front", "--from --accept"),
+    ("post in a step", "loop past errors", "not reached", "renamed", "automatic retry"),
 ]
 
 

@@ -174,12 +174,16 @@ class Matcher:
     def _is_for_operator(self, operation: Operation, record: Record) -> bool:
         """Whether only an operator's `--same` may pair the two, since the finished action has served another item.
 
-        Otherwise `--accept-differences` would let one customer's payment stand for that of the next.
+        Otherwise `--accept-differences` would let one customer's payment stand for that of the next. In the action's
+        very place, the item may be its own with corrected data, and `mistaken_for` notices if it is not. It cannot
+        notice that for a step with an action, because a step that runs again replaces its record.
         """
         history = self._history
-        if not (self._is_exact and history.precedes_retry(record) and history.is_finished(record)):
+        if not (self._is_exact and history.precedes_retry(record)) or record.is_legacy or operation.has_item_of(record):
             return False
-        return not (record.is_legacy or operation.has_item_of(record) or operation.position == record.position)
+        if record.group.type == STEP:
+            return record.has_acted and not record.has_outcome
+        return history.is_finished(record) and operation.position != record.position
 
     def _may_have_moved(self, operation: Operation, record: Record) -> bool:
         """Whether it may be this action before that got a key, a step around it, or another sink."""

@@ -40,6 +40,8 @@ class Repairs:
         self._skipped_work = skipped_work
         self.admitted: set[str] = set()
         """The ids of the actions that this run has let go out."""
+        self.running_steps: dict[str, Operation] = {}
+        """By label, the steps whose functions this run has called."""
         self._calls_at = Counter[tuple[Group, Position]]()
         self._taken_by_others: dict[bytes, Record] = {}
         """By their input, the finished actions whose record a call with other input has taken."""
@@ -117,7 +119,7 @@ class Repairs:
             return
         self._awaited[:] = [record for record in self._awaited if not self._is_reached(record)]
         for record in self._awaited:
-            is_its_own_part = new.record in history.scopes_of(record)
+            is_its_own_part = any(scope is new.record for scope in history.scopes_of(record))
             if not (is_its_own_part or self._is_skipped(record)):
                 yield record
         if (displaced := self._taken_by_others.get(new.input)) is not None:
@@ -172,7 +174,9 @@ class Repairs:
             return False
         if self._matcher.is_waived(finished):
             return self._repeats_despite_policy(new, finished)
-        return _is_changed_call(new, finished)
+        step = self.running_steps.get(new.group.scope)
+        is_in_changed_step = step is not None and _is_changed_call(step, self.outermost(finished))
+        return is_in_changed_step or _is_changed_call(new, finished)
 
     def _repeats_despite_policy(self, new: Operation, finished: Record) -> bool:
         """The policies "keep" and "restart" ask for new actions to go out, so only a plain repeat stops one."""
@@ -220,7 +224,7 @@ class Repairs:
 
 
 def _is_changed_call(new: Operation, finished: Record) -> bool:
-    """Whether a deploy has put the new action in the very place of the finished one, as another form of its call.
+    """Whether a deploy has put a new action or step in the very place of a finished one, as another form of its call.
 
     This must not hold for a handler that merely takes another path now that a step succeeds.
     """

@@ -19,6 +19,8 @@ from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import OnChanged
 from actonce_crdt import Json, unpack_value
 
+WAY_ON = "`actonce dead retry {}` goes on with this code, and stops before it could send anything twice"
+
 
 class Book:
     """An agent whose handler is changed between two of its attempts."""
@@ -97,7 +99,7 @@ def test_a_further_attempt_gets_what_was_remembered() -> None:
 def test_changed_code_gives_up_and_says_why(then: list[str], says: str) -> None:
     book = Book()
     ok, error = booked(book, "book", then)
-    assert (ok, error) == (False, f"StepsChanged: {says}, which is recorded: {CURE}")
+    assert (ok, error) == (False, f"StepsChanged: {says}, which is recorded: {CURE}\n{WAY_ON.format('book/k')}")
     assert book.ran == ["one", "two"]
 
 
@@ -139,7 +141,7 @@ def test_changed_code_is_noticed_in_a_group_of_steps(on_changed: OnChanged) -> N
         await lab.form()
         return await lab.outcome("group")
 
-    says = f"StepsChanged: a new step 'c' comes before 'a', which is recorded: {CURE}"
+    says = f"StepsChanged: a new step 'c' comes before 'a', which is recorded: {CURE}\n{WAY_ON.format('group/k')}"
     assert run(scenario) == ((False, says) if on_changed == "fail" else (True, ["B", "C"]))
 
 
