@@ -58,6 +58,8 @@ class StallHolds:
         self._kinds = kinds
         self._held: dict[str, None] = {}
         self._answers_since: dict[str, float] = {}
+        self._linked_at: dict[str, float] = {}
+        """When each silent peer was last seen to have its connection."""
         self._hung: dict[str, float] = {}
         """Peers whose connection outlasted `HOST_UP_S` of silence -> the `gone_at` of that silence."""
 
@@ -162,6 +164,13 @@ class StallHolds:
         return now - self._answers_since[peer.member.name] >= 2 * self._settings.contact_window_s
 
     def _is_host_up(self, peer: Peer) -> bool:
-        if peer.linked and self._world.now() - peer.gone_at >= HOST_UP_S:
-            self._hung[peer.member.name] = peer.gone_at
-        return peer.linked or (self._hung.get(peer.member.name) == peer.gone_at and not peer.refuses)
+        name = peer.member.name
+        now = self._world.now()
+        if peer.linked:
+            self._linked_at[name] = now
+            if now - peer.gone_at >= HOST_UP_S:
+                self._hung[name] = peer.gone_at
+            return True
+        # A replica that wakes closes its stale connections and dials again. Only then can it report its stall.
+        may_be_dialing = now - self._linked_at.get(name, -math.inf) < self._settings.contact_window_s
+        return (may_be_dialing or self._hung.get(name) == peer.gone_at) and not peer.refuses

@@ -124,6 +124,24 @@ def test_the_task_finishes_once_and_freezes_at_most_two_replicas(seed, options):
     run(scenario)
 
 
+def test_the_third_replica_waits_while_the_first_wakes_and_dials_again():
+    async def scenario():
+        mesh = Frozen(1, hold_s=6.0, growth_s=6.0)
+        await mesh.begin()
+        assert await mesh.until(lambda: bool(mesh.froze), 10.0)
+        wakes_at = anyio.current_time() + mesh.hold_s
+        assert await mesh.until(lambda: len(mesh.froze) == 2, 5.0)
+        (third,) = mesh.nodes.keys() - set(mesh.froze)
+        holds = mesh.engine(third).stall_holds
+        assert await mesh.until(lambda: any(holds.warnings()), 5.0)
+        await anyio.sleep_until(wakes_at - 0.3)  # so the third looks once while there is no link
+        mesh.network.hosts[third].links[mesh.froze[0]].close()
+        await mesh.done(40.0)
+        assert (len(mesh.froze), mesh.outcome(BAD).ok) == (2, True)
+
+    run(scenario)
+
+
 def without_suspects_after_silence(self, members, tasks):
     self._members = members
 
