@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple, TypedDict
@@ -80,8 +80,9 @@ class BulkAction:
     action: str
     dry_run: bool
     skip_continued: bool
-    repair: RewindRequest
-    """The options of a retry."""
+    accept_differences: bool
+    same: Sequence[str] = ()
+    unrelated: Sequence[str] = ()
     _answers: dict[str, Callable[[CancelReply], None]] = field(default_factory=dict)
     """For each task that was cancelled, what awaits its final state."""
     unknown: dict[str, str] = field(default_factory=dict)
@@ -162,7 +163,10 @@ class BulkAction:
             self._answers[task] = self.commands.write_cancellation(task)
         elif self.action == "drop":
             self.commands.drop(task, nothing)
-        elif self.repair.accept_differences or self.repair.same or self.repair.unrelated:
-            self.commands.rewind(task, self.repair, nothing)
+        elif self.accept_differences or self.same or self.unrelated:
+            request = RewindRequest(
+                accept_differences=self.accept_differences, same=self.same, unrelated=self.unrelated, is_for_many=True
+            )
+            self.commands.rewind(task, request, nothing)
         else:
             self.commands.retry(task, nothing)

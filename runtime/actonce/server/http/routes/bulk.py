@@ -21,7 +21,6 @@ from actonce.engine.bulk import BulkAction, BulkRow, Ref
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
 from actonce.engine.status.steps import STEPS_PER_TURN, paced, slices
-from actonce.features.steps.rewinds import RewindRequest
 from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import one_of
 from actonce.server.http.call import Call
@@ -247,9 +246,9 @@ async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
         action=action,
         dry_run=batch.dry_run,
         skip_continued=batch.skip_continued,
-        repair=RewindRequest(
-            accept_differences=batch.accept_differences, same=batch.same, unrelated=batch.unrelated, is_for_many=True
-        ),
+        accept_differences=batch.accept_differences,
+        same=batch.same,
+        unrelated=batch.unrelated,
     )
     rows: list[BulkRow] = []
     await call.command(call.commands.when_caught_up)
