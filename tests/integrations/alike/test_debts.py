@@ -10,6 +10,7 @@ import pytest
 from tests.integrations.alike.bank import PEOPLE, RECEIPTS, Bank, assert_stopped, result_of, running
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, pydantic_ai
 from tests.marks import require
+from tests.simulation.repairs.commands import commands_in, error_of
 
 from actonce import current_context
 from actonce.features.replay.debts import Debts
@@ -177,6 +178,24 @@ def test_a_run_that_would_start_over_stops_until_an_operator_allows_it(bank, ret
         task.retry(**{answer: "pay"})
         task.result()
     assert bank.paid == paid
+
+
+@each_framework
+def test_a_retry_from_an_earlier_step_needs_one_answer_at_most_and_pays_once(bank, framework):
+    answer = assistant(framework, lambda: bank.pay("ann"))
+
+    async def work(_):
+        await current_context().step("plan", str)
+        await answer("Pay.")
+        bank.fail_once()
+
+    with running(work, retries=0) as bot:
+        task = bot.submit("work")
+        task.retry(from_step="plan")
+        if error := error_of(task):
+            task.retry(**commands_in(error)[0])
+        task.result()
+    assert bank.paid == ["ann"]
 
 
 def test_a_missing_run_that_holds_nothing_back_is_caught(bank, bug_patch):

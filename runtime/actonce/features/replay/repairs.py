@@ -75,8 +75,8 @@ class Repairs:
 
     def declared(self, action: Operation) -> None:
         """Number the calls that share a position, as those of branches without plain arguments do. Any thread."""
-        action.rank = self._calls_at[action.group, action.position]
-        self._calls_at[action.group, action.position] += 1
+        action.rank = self._calls_at[action.site]
+        self._calls_at[action.site] += 1
 
     def matched(self, operation: Operation, record: Record) -> list[str]:
         """A call has taken this record. Returns the keys of the actions whose rulings have thereby served their end."""

@@ -1,9 +1,9 @@
 // Shows the answer of a dry run of `/rewind`: what a task has done, why it has stopped, and what a retry would redo.
 
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { capitalize, count } from "../lib/format.js";
 import { valueView } from "./value.js";
-import { badge } from "./widgets.js";
+import { badge, callout, prose } from "./widgets.js";
 
 const TYPES = { post: "Post to", effect: "Effect", child: "Child of kind" };
 const TONES = { finished: "good", "in doubt": "warn", refused: "bad", new: "info" };
@@ -46,6 +46,7 @@ export function comparison(stop, { canPick = false } = {}) {
   return [
     h("p", null, SITUATIONS[stop.situation]),
     h("div", { class: "values" }, side(earlier, stop.earlier), stop.new && side("New", [stop.new])),
+    stop.advice && callout("warn", prose(capitalize(stop.advice))),
   ];
 }
 
