@@ -314,11 +314,13 @@ def test_only_a_guarded_agent_refuses_reads_other_signals_and_tokens(guarded):
             ("POST /user-tokens", {"kind": "reply", "user": ADA}),
             ("POST /signal", {"task": turn["task"], "name": "payment"}),
             ("POST /signal", {"task": plain, "name": "other"}),
-            (f"POST /cancel/{plain}", {}),
             (f"DELETE /tokens/{scoped['id']}",),
         ]
         statuses = {(await shop.http("c", *request)).status for request in requests}
         assert statuses == ({503} if guarded == "agent" else {200, 202})
+        # With a guarded kind alone, it stores a cancellation, but cannot know whether the majority has ended the task.
+        cancellation = await shop.http("c", f"POST /cancel/{plain}", {})
+        assert (cancellation.status, "is stored" in cancellation.text) == (503, guarded == "kind")
         assert (await shop.http("c", "GET /status", token=scoped["token"])).status == 401
 
     check(scenario, guarded)
