@@ -7,6 +7,7 @@
 - `--seeds` selects the seeded tests of every tier, and no others: see `plugins/seeds.py`.
 - `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `plugins/planting.py`.
 - A `Harness` starts at a fixed time: see `plugins/harness_start.py`.
+- A simulation's clock waits for anyio's worker threads: see `plugins/worker_threads.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -34,6 +35,7 @@ from tests.plugins import (
     sample,
     seeds,
     time_budget,
+    worker_threads,
 )
 
 from actonce.lab.sim.cluster import Cluster
@@ -57,6 +59,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(forks)
     pluginmanager.register(gate)
     pluginmanager.register(harness_start)
+    pluginmanager.register(worker_threads)
     pluginmanager.register(modes)
     pluginmanager.register(planting)
     pluginmanager.register(sample)

@@ -224,7 +224,7 @@ class Desk:
                 self.approved += [invoice for invoice in self.invoices if str(invoice) in card["question"]]
                 signal = {"task": turn["task"], "name": card["signal"], "key": card["key"], "value": True}
                 await self.user.ask("POST /signal", signal)
-        raise AssertionError(f"the turn is stuck: {turn}")
+        raise AssertionError(f"the turn is stuck: {turn}\n{self.lab.story()}")
 
     async def stop(self):
         await self.user.ask("POST /ai-sdk/reply/ada/stop", {})
