@@ -5,6 +5,7 @@ meanwhile, at hundreds of seconds in each real one, so a thread that a busy mach
 """
 
 import asyncio
+import selectors
 import time
 
 import anyio.to_thread
@@ -14,7 +15,6 @@ from actonce.lab.sim import loop as virtual
 
 PATIENCE_S = 2.0
 """After this real time, a call is taken to wait for something in the simulation, and the clock goes on."""
-POLL_S = 0.0002
 
 
 def pytest_configure(config):
@@ -35,9 +35,8 @@ def pytest_configure(config):
 
     def select_after_threads(self, timeout=None):
         deadlines = getattr(self.loop, "thread_deadlines", None)
-        if deadlines and timeout != 0 and time.monotonic() < deadlines[-1]:
-            time.sleep(POLL_S)
-            return []
+        if deadlines and timeout != 0 and (left_s := deadlines[-1] - time.monotonic()) > 0:
+            return selectors.DefaultSelector.select(self, left_s)  # a thread that calls the loop ends this wait
         return select(self, timeout)
 
     patch = pytest.MonkeyPatch()
