@@ -12,6 +12,7 @@ from actonce.engine.status.paging import Match, Page, Source, read_page, residen
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
 from actonce.features.chats.calls import Fate, held_signals, read_calls
+from actonce.features.chats.operator_approvals import is_operator_approval
 from actonce.features.chats.questions import Question, Reply, notes_in, question_key, wait_subject
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
@@ -42,8 +43,8 @@ from actonce_crdt import (
 
 TurnState = Literal["queued", "running", "waiting", "done", "failed", "stopped"]
 Outage = Literal["", "waiting", "retrying"]
-Cause = Literal["", "step", "action", "doubt"]
-"""What delays a turn: an outage of the service of a step or of an action, or an action whose outcome is unknown."""
+Cause = Literal["", "step", "action", "doubt", "operator"]
+"""What delays a turn: an outage for a step or an action, an action in doubt, or an approval that an operator gives."""
 _STOPPED = ("cancelled", "interrupted", "erased", "skipped")
 _APPROVES = pack_value(True)
 
@@ -276,7 +277,8 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
 
 def _delay(engine: Engine, task: str, state: TaskState) -> tuple[Outage, Cause]:
     if cause := _cause(engine, state):
-        return "waiting" if cause == "doubt" or state.suspended is not None else "retrying", cause
+        needs_person = cause in ("doubt", "operator")
+        return "waiting" if needs_person or state.suspended is not None else "retrying", cause
     if state.claim is not None or (head := engine.turns.blocker(task)) is None:
         return "", ""
     ahead = engine.turns.party(state.conversation) or {head: engine.ledger.task(head)}
@@ -292,9 +294,17 @@ def _cause(engine: Engine, state: TaskState) -> Cause:
     spec = engine.agent.tasks.get(state.task.kind)
     if spec is not None and spec.pauses and engine.doubts.of(state.task.key):
         return "doubt"
+    if state.waiting is not None and _asks_operator(engine, state.task.key, state):
+        return "operator"
     if (outage := outage_of(state)) is None:
         return ""
     return "action" if outage.is_action else "step"
+
+
+def _asks_operator(engine: Engine, task: str, state: TaskState) -> bool:
+    """Whether only an operator can let the turn go on. A question for its user comes first."""
+    waits = _open_waits(engine, engine.ledger.view_of(task), state)
+    return bool(waits) and all(is_operator_approval(wait.name) for wait in waits)
 
 
 def _asked_before(view: State, host: str, message: TaskState) -> list[Question]:

@@ -103,7 +103,7 @@ def _outline(turn: ChatTurn) -> object:
     outline = [turn.task, state, turn.merged_into, [one.key for one in turn.pending], turn.decisions, notes, ending]
     if turn.effects and turn.fates:  # a receipt may come after the turn's end
         outline.append([fate.name for fate in turn.fates.values()])
-    if turn.delayed_by == "doubt":  # its text is stored after its doubt
+    if turn.delayed_by in ("doubt", "operator"):  # its text is stored only after its delay has begun
         outline.append(sorted(map(len, passage_notes(turn.steps).values())))
     return [*outline, turn.outage, turn.failed_attempts] if turn.outage else outline
 

@@ -41,7 +41,7 @@ FAILOVER = Parameter(
 )
 DELAYS = Parameter(
     "delays",
-    "With `true`, an answer that waits for an outage or a paused action has `delayed` and `delayedBy` in its "
+    "With `true`, an answer that waits for an outage or an operator has `delayed` and `delayedBy` in its "
     "metadata. Between its attempts, its stream ends and it is not `running`.",
 )
 SEEN = Parameter(

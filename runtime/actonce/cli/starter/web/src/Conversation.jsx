@@ -10,6 +10,7 @@ const DELAYS = {
   step: ["The model is unavailable.", "The answer will follow when it is back"],
   action: ["A service that this request needs is unavailable.", "The answer will follow when it is back"],
   doubt: ["We are checking whether this went through.", "Please do not repeat it. The answer will follow"],
+  operator: ["Our staff have been asked to approve this.", "The answer will follow"],
 };
 
 export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
