@@ -32,6 +32,8 @@ async def send(
         body["tools"] = request.tools
     if request.tools and not request.may_call:
         body["tool_choice"] = "none"
+    elif request.tools and request.must_call:
+        body["tool_choice"] = "required"
     counts_tokens = request.quota is not None and ctx.quota_limits(request.quota).keys() != {"requests"}
     if counts_tokens:
         body.setdefault("stream_options", {"include_usage": True})

@@ -11,7 +11,7 @@ from actonce import Context
 from actonce.loop import notices
 from actonce.loop.endings import BadCall, Incomplete
 from actonce.loop.history import Exchange
-from actonce.loop.refusals import Refused, is_refusal_in_stream, may_be_about_photos
+from actonce.loop.refusals import Refused, is_refusal_in_stream, may_be_about_photos, may_be_about_tool_choice
 from actonce.loop.stream import Message
 from actonce.loop.tools import sent_at
 from actonce.loop.window import Window
@@ -30,6 +30,8 @@ class Request:
     quota: str | None
     zone: str
     may_call: bool = True
+    must_call: bool = False
+    """Asks the provider to force a tool call, if `may_call` allows one. Not all can, so a text may still come back."""
     remark: str = ""
     """For the end of the last message."""
 
@@ -67,6 +69,10 @@ async def _send_until_taken(ctx: Context, send: Send, request: Request, window: 
             if is_amended:
                 window.accept()
             return said
+        if request.must_call and request.may_call and may_be_about_tool_choice(refusal):
+            log.info("the model refused a request, which is sent again without forcing a tool call: %s", refusal)
+            request = replace(request, must_call=False)
+            continue
         is_amended = _amend(window, refusal)
         if is_amended:
             log.warning("the model refused a request, which is amended: %s", refusal)

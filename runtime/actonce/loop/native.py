@@ -55,7 +55,11 @@ async def _stream(ctx: Context, model: Model, request: Request, messages: list[a
         for one in (tool["function"] for tool in request.tools)
     ]
     instructions = [ai.InstructionPart(request.prompt)] if request.prompt else None
-    parameters = ModelRequestParameters(function_tools=tools, instruction_parts=instructions)
+    # Unlike the setting `tool_choice`, this forces a call only where the model can do that and still think.
+    forces_call = bool(tools) and request.may_call and request.must_call
+    parameters = ModelRequestParameters(
+        function_tools=tools, instruction_parts=instructions, allow_text_output=not forces_call
+    )
     settings = {"tool_choice": "none"} if tools and not request.may_call else None
     with WholeStreams():
         opening = model_request_stream(model, messages, model_settings=settings, model_request_parameters=parameters)

@@ -46,6 +46,12 @@ def may_be_about_photos(error: Exception) -> bool:
     return _status(error) == 404 or (_status(error) == 500 and READS_ONLY_TEXT in str(error).lower())
 
 
+def may_be_about_tool_choice(refusal: Refused) -> bool:
+    """Whether the provider may be unable to force a tool call. OpenRouter says so with a 404, and some with a 500."""
+    blames_request = refusal.notice == notices.REFUSED or refusal.is_by_some or is_refusal_in_stream(refusal.error)
+    return blames_request or "tool_choice" in str(refusal)
+
+
 def is_refusal_in_stream(error: Exception) -> bool:
     """Whether an error blames the request, although its response had the status 200."""
     labels = {str(getattr(error, name, None)) for name in ("type", "code")}
