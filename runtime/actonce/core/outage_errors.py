@@ -20,6 +20,7 @@ from actonce.core.errors import ActonceError, EffectInDoubt, SinkRefused, SinkUn
 from actonce.core.limit_headers import (
     FORBIDDEN,
     OVERLOADED,
+    RETRY_AFTER_S_MAX,
     TOO_MANY,
     UNAVAILABLE,
     exhausted_s,
@@ -291,8 +292,14 @@ def _wait_s(error: BaseException, wall_s: float | None) -> float | None:
             return None
         if status is not None or _is_unreachable(one) or any(code in _STREAM_CODES for code in _codes(one)):
             is_down = True
-        asked_s = asked_s or retry_after_s(_headers(one), wall_s) or 0.0
+        asked_s = asked_s or retry_after_s(_headers(one), wall_s) or _model_wait_s(one)
     return asked_s if is_down else None
+
+
+def _model_wait_s(error: BaseException) -> float:
+    """Return the wait that PydanticAI has read from a response, or 0. Gemini names it in the body, not in a header."""
+    asked_s = _find(error, "retry_after") if _is_one_of(error, {"pydantic_ai": {"ModelAPIError"}}) else None
+    return min(float(asked_s or 0.0), RETRY_AFTER_S_MAX)
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
