@@ -87,7 +87,6 @@ async def fine(ctx): ...
         ({"client": "openai"}, "AsyncOpenAI"),
         ({"message": 7}, "takes a text"),
         ({"context_chars": 0}, "from 1"),
-        ({}, "only once"),
     ],
 )
 def test_a_wrong_call_names_its_cure(guide, run_agent, options, error):

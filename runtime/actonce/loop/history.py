@@ -3,8 +3,9 @@
 import json
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from itertools import pairwise
 from typing import Any
@@ -26,33 +27,86 @@ EXCHANGES = "exchanges"
 EXCHANGES_MAX = 200
 NATIVE = "native"
 """The field of a message with PydanticAI's whole response. No conversation keeps it."""
+SENDER = "sender of the messages"
+"""The key under which a messenger's conversation holds its only sender so far, or else `SEVERAL_SENDERS`."""
+SEVERAL_SENDERS = ""
+
+_MARKED_REFUSALS = (notices.TOO_LONG, notices.REFUSED, notices.FILTERED)
+_REFUSALS = (*_MARKED_REFUSALS, *map(notices.plain, _MARKED_REFUSALS))
+
+
+@dataclass(slots=True)
+class EarlierCalls:
+    """What the calls of `run_turn` in one attempt leave for the next. Asides take no part."""
+
+    count: int = 0
+    first_message: Message | None = None
+    unfinished: dict[str, Exchange] = field(default_factory=dict)
+    """By task, the earlier turns that have called tools and then ended, until this turn stores them."""
+    page_answer: list[Message] = field(default_factory=list)
+    """Their messages in a chat whose page sends the history. The page shows all of them as one answer."""
+
+
+class _NoLog(CallLog):
+    """Notes nothing, so that neither the next turn nor the chat's user reads of an aside's tool calls."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._context = None
 
 
 class History:
-    """The messages that lead up to a turn."""
+    """The messages that lead up to a turn. Without `earlier` it is an aside's, which has only its own message."""
 
-    def __init__(self, ctx: Context, message: str | Mapping[str, Any], *, model: str) -> None:
+    def __init__(
+        self, ctx: Context, message: str | Mapping[str, Any], *, model: str, earlier: EarlierCalls | None
+    ) -> None:
         payload: Mapping[str, Any] = message if isinstance(message, Mapping) else {"text": message}
         self._from_page: list[Message] = payload.get("messages") or []
         if not (self._from_page or isinstance(payload.get("text"), str)):
             raise ConfigError('run_turn takes a text, such as message.text, or a dict with "text" or "messages"')
         self._starts = [index for index, one in enumerate(self._from_page) if one["role"] == "user"]
         self.new = _from_user(self._from_page[self._starts[-1]] if self._starts else {"content": payload.get("text")})
-        self._unfinished: dict[str, Exchange] = {}
-        """By task, the earlier turns that have called tools and then ended, until this turn stores them."""
-        self.calls = CallLog("loop", self.new["content"], is_sequential=True)
+        self._earlier_calls = earlier or EarlierCalls()
+        self._unfinished = self._earlier_calls.unfinished
+        self._is_first = self._earlier_calls.count == 0
+        self._earlier_calls.count += 1
+        self.calls = _NoLog() if earlier is None else CallLog("loop", self.new["content"], is_sequential=True)
         self.zone = str(payload.get("page", {}).get("body", {}).get("timeZone"))
         self.task = ctx.task
+        self._key = ctx.task if self._is_first else f"{ctx.task} call {self._earlier_calls.count}"
+        """Names this call's exchange among those of the conversation."""
+        self._sender = ""
+        self._is_group = False
+        self.rewrite: Callable[[list[Message]], list[Message]] = list
+        """Turns the messages of this call into those that later turns read."""
         self.model = model
         self.capacity = math.inf if self._from_page else EXCHANGES_MAX - 1
         """With so many earlier exchanges, the oldest are about to go."""
         self.conversation: Conversation | None = None
-        with suppress(ConfigError):
-            self.conversation = ctx.conversation
+        if earlier is not None:
+            with suppress(ConfigError):
+                self.conversation = ctx.conversation
+
+    def set_sender(self, sender: str) -> None:
+        """Note who has written to the messenger. Once a second person has, the model reads each message's sender."""
+        first_message = self._earlier_calls.first_message = self._earlier_calls.first_message or self.new
+        if self.conversation is not None:
+            # A later call with another text has it from the program, or from a message that anyone may have sent.
+            self._sender = sender if self.new == first_message else ""
+            self._is_group = self.conversation.get(SENDER, sender) != sender
+            self.calls.request = self._signed(self.new, self._sender)["content"]
+
+    def _signed(self, message: Message, sender: str | None) -> Message:
+        """Name the sender in a group. That line comes first, so that no text can pass for another person's."""
+        if not (self._is_group and sender and isinstance(message["content"], str)):
+            return message
+        return {**message, "content": f"(From the user {sender}.)\n{message['content']}"}
 
     async def recall_unfinished(self) -> None:
         """Read the tool calls of the turns that were stopped or have failed since the last answer."""
-        self._unfinished = {past.task: past.as_messages() for past in await self.calls.recall()}
+        if self._is_first:
+            self._unfinished.update({past.task: past.as_messages() for past in await self.calls.recall()})
         for answer in self._from_page if self._unfinished else ():
             if answer["role"] == "assistant" and answer.get("turn") in self._unfinished:
                 self._unfinished[answer["turn"]][-1] = _as_shown(answer)  # the user may refer to what they have read
@@ -60,18 +114,43 @@ class History:
     def remember(self, turn: list[Message]) -> None:
         """Store the model's messages of this turn, after those of the unfinished turns before it."""
         if self.conversation is not None:
-            own = [self.new, *map(without_native, turn)]
-            for task, exchange in (self._unfinished | {self.task: own}).items():
+            for task, exchange in self._unfinished.items():
                 self._store(self.conversation, task, exchange)
+            self._unfinished.clear()
+            own = list(map(without_native, self.rewrite(turn)))
+            if self._from_page:
+                self._store(self.conversation, self.task, [self.new, *self._extend_page_answer(own)])
+            else:
+                self._store(self.conversation, self._key, [self.new, *own], sender=self._sender)
+            if self._sender:
+                self._remember_sender(self.conversation)
 
-    def _store(self, conversation: Conversation, task: str, exchange: Exchange) -> None:
+    def _extend_page_answer(self, own: list[Message]) -> list[Message]:
+        """Return the messages of all calls so far. An earlier one may have had another model."""
+        answer = own
+        if self._earlier_calls.page_answer:
+            answer = portable(self._earlier_calls.page_answer, self._key)
+            for message in own:
+                _append(answer, message)
+        self._earlier_calls.page_answer = answer
+        return answer
+
+    def _remember_sender(self, conversation: Conversation) -> None:
+        sender = SEVERAL_SENDERS if self._is_group else self._sender
+        if conversation.get(SENDER) != sender:
+            conversation[SENDER] = sender
+
+    def _store(self, conversation: Conversation, task: str, exchange: Exchange, *, sender: str = "") -> None:
         _, *turn = exchange
         if self._from_page:  # which sends the texts back, but neither tool calls nor reasoning
             if len(turn) > 1 or turn[0].keys() - {"role", "content"}:
                 conversation.map(TURNS)[task] = {"model": self.model, "messages": turn}
         elif not _is_refusal(turn[0]):
+            record = {"task": task, "model": self.model, "messages": exchange}
+            if sender:
+                record["sender"] = sender
             exchanges = conversation.list(EXCHANGES)
-            exchanges.append({"task": task, "model": self.model, "messages": exchange})
+            exchanges.append(record)
             exchanges.trim(EXCHANGES_MAX)
 
     def earlier(self) -> Iterator[tuple[str, Exchange]]:
@@ -84,11 +163,14 @@ class History:
 
     def _stored(self) -> Iterator[tuple[str, Exchange]]:
         """Yield the conversation's exchanges, newest first."""
-        seen = {self.task, *self._unfinished}  # a failed turn is stored again if an operator retries it
+        seen = {self._key, *self._unfinished}  # a failed turn is stored again if an operator retries it
         for record in () if self.conversation is None else reversed(self.conversation.list(EXCHANGES)):
             if record["task"] not in seen:
                 seen.add(record["task"])
-                yield record["task"], self._messages_of(record, record["task"])
+                exchange = self._messages_of(record, record["task"])
+                if self._is_group:
+                    exchange[0] = self._signed(exchange[0], record.get("sender"))
+                yield record["task"], exchange
 
     def _sent_by_page(self) -> Iterator[tuple[str, Exchange]]:
         """Yield the page's earlier exchanges, newest first."""
@@ -100,7 +182,9 @@ class History:
 
     def opening(self) -> Exchange:
         """Return the new message, and any answers that the page has after it."""
-        return self._from_page_between(self._starts[-1], None) if self._starts else [self.new]
+        if self._starts:
+            return self._from_page_between(self._starts[-1], None)
+        return [self._signed(self.new, self._sender)]
 
     def _from_page_between(self, start: int, end: int | None) -> Exchange:
         """Return one exchange of the page. Users do not set the prompt, so only two roles pass."""
@@ -198,7 +282,7 @@ def _as_shown(answer: Message) -> Message:
 
 def _is_refusal(answer: Message) -> bool:
     """Whether the message before it would be refused again, and all later ones with it."""
-    return bool(without_photos(answer)["content"].startswith((notices.TOO_LONG, notices.REFUSED, notices.FILTERED)))
+    return bool(without_photos(answer)["content"].startswith(_REFUSALS))
 
 
 def _append(exchange: Exchange, message: Message) -> None:

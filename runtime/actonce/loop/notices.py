@@ -7,8 +7,20 @@ LIMITS = ("*You have reached your daily limit.", "*The assistant has reached its
 """How the notices for `QuotaSpent` begin."""
 NOT_SET_UP = "*The assistant cannot use its model. Its operator must check the key, the credit and the model's name.*"
 PARTLY_DONE = "A part of what you asked for may have been done."
-"""In place of `TOOLS_RAN`, where a messenger tells of a failure."""
+"""In place of `TOOLS_RAN` in a messenger, which shows no tool calls."""
 REFUSED = "*The model's provider has refused this message.*"
 TOO_LONG = "*This is too long for the model. Please send a shorter message.*"
 TOOLS_RAN = "*The tool calls above have already run.*"
 UNFINISHED = "*I could not finish that.*"
+
+
+def plain(notice: str) -> str:
+    """Return a notice without its Markdown, which a messenger would show as it is."""
+    return notice.strip("*")
+
+
+def for_messenger(notice: str, *, has_called_tools: bool) -> str:
+    """Word a notice for a chat that shows only plain text."""
+    if has_called_tools:
+        return f"{plain(notice)} {PARTLY_DONE}".lstrip()
+    return plain(notice)

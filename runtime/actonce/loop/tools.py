@@ -106,11 +106,17 @@ def describe_all(tools: Sequence[Tool]) -> list[dict[str, Any]]:
 
 
 async def call_tool(
-    ctx: Context, call: dict[str, Any], tools: Sequence[Tool], calls: CallLog, *, shown_id: str
+    ctx: Context,
+    call: dict[str, Any],
+    tools: Sequence[Tool],
+    calls: CallLog,
+    *,
+    shown_id: str,
+    emit: Callable[[object], object],
 ) -> Result:
     """Run a model's call, unless it has finished in an earlier run, and show it with its result."""
     name, arguments = call["function"]["name"], call["function"]["arguments"]
-    ctx.emit({"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)})
+    emit({"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)})
 
     async def run() -> list[object]:
         tool = next((one for one in tools if one.__name__ == name), None)
@@ -123,7 +129,7 @@ async def call_tool(
         fields, has_written = await ctx._block(Step("tool", key=shown_id), run)
         result = Result(*fields)
         returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=result.failed)
-    ctx.emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": result.failed})
+    emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": result.failed})
     return result
 
 

@@ -1,30 +1,26 @@
-"""One turn: the model calls tools and reads their results, until it has an answer."""
+"""`run_turn`: checks its arguments, and chooses the model and the history for the rounds of one turn."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
-from typing import Any, Literal, Protocol
-from weakref import WeakSet
+from typing import Any, Literal, Protocol, TypedDict, TypeVar, Unpack, overload
 
 from openai import APIError, AsyncOpenAI
 
-from actonce import ConfigError, Context, NonRetryable, QuotaSpent, Step
-from actonce.loop import compatible, notices
-from actonce.loop.endings import Incomplete
-from actonce.loop.history import Exchange, History, as_json_object, without_native
-from actonce.loop.model import Request, Send, ask_model
+from actonce import ConfigError, Context
+from actonce.loop import answers, compatible
+from actonce.loop.answers import AnswerType
+from actonce.loop.history import Exchange, History, without_photos
+from actonce.loop.model import Request, Send
 from actonce.loop.refusals import Refused, notice_for
+from actonce.loop.rounds import Rounds
+from actonce.loop.series import series_of
 from actonce.loop.stream import Message
-from actonce.loop.tools import Tool, call_tool, describe_all
-from actonce.loop.window import Window
+from actonce.loop.tools import Tool, describe_all
 
 StandIn = Callable[[Context, list[Message]], Awaitable[Message]]
+_Answer = TypeVar("_Answer")
 
 OWN_FIELDS = ("model", "messages", "stream", "tools", "n")
-LAST_ROUND = "(You can call no more tools in this turn. If work is left, say so.)"
-
-_begun: WeakSet[Context] = WeakSet()
-"""The attempts that have called `run_turn`. A second loop could take the first one's steps in a replay."""
 
 
 class PydanticModel(Protocol):
@@ -33,6 +29,54 @@ class PydanticModel(Protocol):
     @property
     def model_id(self) -> str:
         """Its provider and its name."""
+
+
+class _Options(TypedDict, total=False):
+    """The arguments of `run_turn` that have no bearing on the type of its result."""
+
+    client: AsyncOpenAI | StandIn | None
+    tools: Sequence[Tool]
+    quota: str | None
+    context_chars: int
+    max_rounds: int
+    extra_body: Mapping[str, Any] | None
+    on_incomplete: Literal["notice", "raise"] | None
+    aside: bool
+
+
+@overload
+async def run_turn(
+    ctx: Context,
+    message: str | Mapping[str, Any],
+    *,
+    model: str | PydanticModel,
+    prompt: str,
+    **options: Unpack[_Options],
+) -> str: ...
+
+
+@overload
+async def run_turn(
+    ctx: Context,
+    message: str | Mapping[str, Any],
+    *,
+    returns: type[_Answer],
+    model: str | PydanticModel,
+    prompt: str,
+    **options: Unpack[_Options],
+) -> _Answer: ...
+
+
+@overload
+async def run_turn(
+    ctx: Context,
+    message: str | Mapping[str, Any],
+    *,
+    returns: object,
+    model: str | PydanticModel,
+    prompt: str,
+    **options: Unpack[_Options],
+) -> Any: ...
 
 
 async def run_turn(
@@ -48,8 +92,10 @@ async def run_turn(
     max_rounds: int = 10,
     extra_body: Mapping[str, Any] | None = None,
     on_incomplete: Literal["notice", "raise"] | None = None,
-) -> str:
-    """Stream the model's answer to a message, and return its text. Call it once in an async handler.
+    returns: Any = str,
+    aside: bool = False,
+) -> Any:
+    """Stream the model's answer to a message, and return it. Call it in an async handler.
 
     Args:
         message: a text, or the payload of a chat. Unless that holds the earlier "messages", they are kept in the task's
@@ -66,10 +112,13 @@ async def run_turn(
         extra_body: further fields for the requests of `client`, such as `{"max_tokens": 500}`.
         on_incomplete: what a cut, missing or unfinished answer does. "notice" returns what there is, with a notice for
             the user, and is the default in a conversation. "raise" is the default elsewhere.
+        returns: the answer's type, such as a model of Pydantic, a dataclass or a `Literal`. The model has three tries.
+        aside: this call neither reads nor writes the conversation, and streams nothing, as suits a classifier. Asides
+            without tools may run at the same time.
 
     Raises:
-        ConfigError: an argument is invalid, or the handler has called this before.
-        NonRetryable: the provider refuses the key or the message, or `on_incomplete` says so.
+        ConfigError: an argument is invalid, or this call cannot run beside another.
+        NonRetryable: the provider refuses the key or the message, no answer fits `returns`, or `on_incomplete` says so.
     """
     if not isinstance(ctx, Context):
         raise ConfigError("run_turn takes the context of an async handler first")
@@ -79,19 +128,49 @@ async def run_turn(
     if on_incomplete not in (None, "notice", "raise"):
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
     send = _sender(client, model, {} if extra_body is None else extra_body)
-    if ctx in _begun:
-        raise ConfigError(
-            "a task can call run_turn only once. For a spare model, pass a FallbackModel of PydanticAI. "
-            "For other work, start a task with ctx.spawn"
-        )
-    _begun.add(ctx)
-    with ctx._answering():
-        history = History(ctx, message, model=model if isinstance(model, str) else getattr(model, "model_id", ""))
-        request = Request(prompt=prompt, tools=describe_all(tools), quota=quota, zone=history.zone)
-        raises = history.conversation is None if on_incomplete is None else on_incomplete == "raise"
-        await history.recall_unfinished()
-        turn = _Turn(ctx, send, history, chars=context_chars, raises=raises, is_native=client is None)
-        return await turn.answer(request, tools, max_rounds)
+    described = describe_all(tools)
+    answer_type = None if returns is str else _answer_type(returns, described, on_incomplete)
+    series = series_of(ctx)
+    series.begin(ctx, has_tools=bool(tools), is_aside=aside)
+    try:
+        with ctx._answering():
+            model_name = model if isinstance(model, str) else getattr(model, "model_id", "")
+            history = History(ctx, message, model=model_name, earlier=None if aside else series.earlier)
+            text = without_photos(history.new)["content"]
+            purpose = (prompt, model_name, described, answer_type and answer_type.tool)
+            names = await series.name(ctx, text, purpose=purpose, is_aside=aside)
+            sender = await ctx._channel_sender()
+            if sender is not None:
+                history.set_sender(sender.user)
+            await history.recall_unfinished()
+            raises = history.conversation is None if on_incomplete is None else on_incomplete == "raise"
+            rounds = Rounds(
+                ctx,
+                send,
+                history,
+                series=series,
+                names=names,
+                chars=context_chars,
+                raises=raises or answer_type is not None,
+                is_native=client is None,
+                is_aside=aside,
+                is_in_messenger=sender is not None,
+            )
+            request = Request(prompt=prompt, tools=described, quota=quota, zone=history.zone)
+            if answer_type is None:
+                return await rounds.answer(request, tools, max_rounds)
+            return await rounds.typed_answer(answer_type, request, tools, max_rounds)
+    finally:
+        series.end()
+
+
+def _answer_type(returns: Any, tools: list[dict[str, Any]], on_incomplete: str | None) -> AnswerType:
+    """Check that a typed answer fits the other arguments. Raises `ConfigError`."""
+    if on_incomplete == "notice":
+        raise ConfigError('a notice cannot stand for a typed answer: leave out on_incomplete="notice"')
+    if any(map(answers.is_answer, tools)):
+        raise ConfigError(f"returns= needs the tool name {answers.ANSWER_TOOL!r} for itself: rename your tool")
+    return AnswerType(returns)
 
 
 def _sender(client: AsyncOpenAI | StandIn | None, model: str | PydanticModel, fields: object) -> Send:
@@ -123,87 +202,3 @@ async def _ask_stand_in(
     except APIError as error:
         raise Refused(error, notice_for(error)) from error
     return {"role": "assistant", **said, "content": said.get("content") or ""}
-
-
-class _Turn:
-    """The rounds of one attempt."""
-
-    def __init__(
-        self, ctx: Context, send: Send, history: History, *, chars: int, raises: bool, is_native: bool
-    ) -> None:
-        self._ctx = ctx
-        self._send = send
-        self._calls = history.calls
-        self._raises = raises
-        self._is_native = is_native
-        self._messages: list[Message] = []
-        self._window = Window(history, self._messages, chars=chars)
-
-    async def answer(self, request: Request, tools: Sequence[Tool], max_rounds: int) -> str:
-        """Run the model's tool calls until it answers, and store the turn."""
-        rounds = 0
-        while True:
-            said = await self._recorded(rounds, request, is_last=rounds >= max_rounds or not request.may_call)
-            self._ctx.emit({"type": "message", "text": said["content"]})  # a replayed step does not stream again
-            self._messages.append(said)
-            if not said.get("tool_calls"):
-                self._window.remember()
-                return str(said["content"])
-            rounds += 1
-            if rounds >= max_rounds and not self._raises:  # else its next call shows that it has not finished
-                request = replace(request, may_call=False, remark=LAST_ROUND)
-            for call in said["tool_calls"]:
-                shown_id = f"call-{len(self._messages)}"  # some servers repeat their ids
-                result = await call_tool(self._ctx, call, tools, self._calls, shown_id=shown_id)
-                call["function"]["arguments"] = as_json_object(call["function"]["arguments"])
-                self._messages.append({"role": "tool", "tool_call_id": call["id"], "content": result.text})
-                if result.is_last:
-                    request = replace(request, may_call=False)
-
-    async def _recorded(self, number: int, request: Request, *, is_last: bool) -> Message:
-        """Ask the model in a step. With a key, its result also survives a new prompt.
-
-        PydanticAI's response has a step of its own. After a deploy or a rollback to `client=`, nothing reads that one.
-        """
-        ctx = self._ctx
-        step = Step("model", key=number)
-        whole: Message = {}
-
-        async def ask() -> Message:
-            return without_native(whole) if whole else await self._ask(request, is_last=is_last)
-
-        if self._is_native:
-            native_step = Step("model response", key=number)
-            if not await ctx.has_step(step) or await ctx.has_step(native_step):
-                whole = await ctx.step(native_step, ask)
-        said: Message = await ctx.step(step, ask)
-        return whole if without_native(whole) == said else said
-
-    async def _ask(self, request: Request, *, is_last: bool) -> Message:
-        """Return the model's next message, or a notice in its place."""
-        try:
-            said = await ask_model(self._ctx, self._send, request, self._window)
-            if said.get("tool_calls") and is_last:  # some servers ignore tool_choice
-                raise Incomplete(notices.UNFINISHED, reason="it calls tools after a failed one, or beyond max_rounds")
-            if not (said.get("tool_calls") or str(said["content"]).strip()):
-                raise Incomplete(notices.EMPTY)
-        except QuotaSpent as error:
-            return self._give_up(error, f"*{error}*", raises=self._raises)
-        except Incomplete as error:
-            return self._give_up(error, error.notice, error.text, raises=self._raises)
-        except Refused as error:
-            return self._give_up(error, str(error.notice), raises=True)  # a dead letter, which the operator sees
-        return said
-
-    def _give_up(self, error: Exception, notice: str, text: str = "", *, raises: bool) -> Message:
-        """Make an answer of a notice, or show it and raise. The user must not think that no tool has run."""
-        shown = "\n\n".join(filter(None, (text, notice)))
-        if self._messages and not text:
-            shown = f"{notices.TOOLS_RAN} {shown}"
-        if not raises:
-            return {"role": "assistant", "content": shown}
-        self._ctx.emit({"type": "message", "text": shown})
-        self._ctx._set_notice(f"{notice} {notices.PARTLY_DONE}" if self._messages else notice)
-        if isinstance(error, NonRetryable):
-            raise error
-        raise NonRetryable(str(error)) from error.__cause__

@@ -22,6 +22,7 @@ OLD_RESULT_CHARS = 240
 OLD_ARGUMENTS_CHARS = 1_000
 NOTED_CALLS_MAX = 20
 NO_RESULT = "(This result is left out. The call may have acted, so do not repeat it unless you are asked to.)"
+DROPPED = "(Earlier messages are left out.)"
 NO_REQUEST = "(This message is left out.)"
 
 
@@ -68,6 +69,7 @@ class Window:
         self._portable_until = 0
         """So many messages of this turn go without their provider's fields."""
         self._portable_tried_at = 0
+        self._was_repeated = False
 
     def load(self) -> None:
         """Read the chat unless that is done, and make it fit. Raises `Incomplete` if not even the new message does."""
@@ -130,10 +132,15 @@ class Window:
         keys = [key for key, exchange in self._earlier.items() if _lacks_answer(exchange)]
         return any(self._reduce(keys, form) for form in (Form.NO_LAST_RESULT, Form.NO_RESULTS, Form.ONLY_NAMES))
 
+    def repeat_once(self) -> bool:
+        """Change nothing, once, before the model loses answered turns. A gateway's 400 may be a stray one."""
+        if self._was_repeated or not self._earlier:
+            return False
+        self._was_repeated = True
+        return True
+
     def make_plainer(self) -> bool:
         """Leave out more of the earlier tool calls."""
-        if self.reduce_unanswered():
-            return True
         self._has_lost_answered_turns = True
         return any(self._reduce(self._earlier, form) for form in (Form.SHORT_RESULTS, Form.NO_RESULTS))
 
@@ -209,7 +216,7 @@ class Window:
 
     def _note(self) -> str:
         if not self._cuts.dropped_calls:
-            return ""
+            return DROPPED if self._cuts.last_dropped else ""
         counts = f"Earlier messages are left out. Your tool calls in them: {json.dumps(self._cuts.dropped_calls)}."
         latest = json.dumps(self._cuts.noted_calls, ensure_ascii=False)
         return f"({counts} The latest, with the tools' output: {latest})" if self._cuts.noted_calls else f"({counts})"
@@ -239,4 +246,5 @@ def _ends_of(text: str) -> str:
 
 
 def _lacks_answer(exchange: Exchange) -> bool:
-    return any(mark in exchange[-1]["content"] for mark in (NOT_FINISHED, notices.TOOLS_RAN, notices.FILTERED))
+    marks = (NOT_FINISHED, notices.TOOLS_RAN, notices.PARTLY_DONE, notices.plain(notices.FILTERED))
+    return any(mark in exchange[-1]["content"] for mark in marks)
