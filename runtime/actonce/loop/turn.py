@@ -92,7 +92,7 @@ async def run_turn(
     max_rounds: int = 10,
     extra_body: Mapping[str, Any] | None = None,
     on_incomplete: Literal["notice", "raise"] | None = None,
-    returns: Any = str,
+    returns: Any = None,
     aside: bool = False,
 ) -> Any:
     """Stream the model's answer to a message, and return it. Call it in an async handler.
@@ -129,7 +129,7 @@ async def run_turn(
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
     send = _sender(client, model, {} if extra_body is None else extra_body)
     described = describe_all(tools)
-    answer_type = None if returns is str else _answer_type(returns, described, on_incomplete)
+    answer_type = None if returns in (None, str) else _answer_type(returns, described, on_incomplete)
     series = series_of(ctx)
     series.begin(ctx, has_tools=bool(tools), is_aside=aside)
     try:

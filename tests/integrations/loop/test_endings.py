@@ -75,6 +75,25 @@ def test_a_job_fails_only_if_it_needs_more_rounds_than_it_has(provider, run_agen
     assert (bot.submit("job", "All of them").state, len(bot.posts("bank"))) == (state, 12)
 
 
+def test_a_job_that_runs_out_of_rounds_names_the_way_to_its_summary(provider, run_agent):
+    provider.script = lambda chat: "The summary." if "tool_choice" in provider.bodies[-1] else ("read", {"number": 1})
+    bot = run_agent(agent_of(provider))
+    with pytest.raises(TaskFailed, match=r'max_rounds.*on_incomplete="notice"'):
+        say(bot, "Herons", "job")
+    bot.deploy(agent_of(provider, on_incomplete="notice"))
+    assert say(bot, "Herons", "job") == "The summary."
+
+
+def test_the_text_before_an_empty_message_is_shown_once_and_is_no_result_of_a_job(bot, provider):
+    provider.script = lambda chat: "" if chat[-1][0] == "tool" else ("pay", {"number": 7})
+    provider.edit = lambda events: events if provider.chat[-1][0] == "tool" else [chunk(content="I pay."), *events]
+    turn = bot.submit("reply", "Pay")
+    assert turn.result() == "I pay."
+    assert turn.events().count({"type": "message", "text": "I pay."}) == 1
+    with pytest.raises(TaskFailed, match="no whole answer"):
+        say(bot, "Pay", "job")
+
+
 def test_the_model_hears_of_a_call_that_its_provider_has_rejected(bot, provider):
     rejection = {"error": {"code": "tool_use_failed", "message": "number is missing"}}
     provider.edit = lambda events: events if "is missing" in str(provider.chat) else [rejection]
