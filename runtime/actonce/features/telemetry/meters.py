@@ -38,6 +38,19 @@ class Outcome(StrEnum):
     """It was in doubt, and an operator or its first sender said what became of it."""
 
 
+class SpareReason(StrEnum):
+    """Why the first model of the agent loop has left an answer to a spare."""
+
+    SILENT = "silent"
+    BROKE_OFF = "broke off"
+    THROTTLED = "throttled"
+    DOWN = "down"
+    NOT_SET_UP = "not set up"
+    """Its provider refuses the key, the credit, the model's name or a setting."""
+    REFUSED = "refused"
+    """It refuses this request."""
+
+
 ATTEMPT_OUTCOMES = (Outcome.OK, Outcome.FAILED, Outcome.SUSPENDED, Outcome.INTERRUPTED)
 STEP_OUTCOMES = (Outcome.OK, Outcome.FAILED, Outcome.REPLAYED, Outcome.INTERRUPTED)
 POST_OUTCOMES = (
@@ -118,6 +131,7 @@ class Meters:
         self.posts = Counts(sink=all_sinks, outcome=POST_OUTCOMES)
         self.post_errors = Counts(sink=all_sinks)
         self.doubts = Counts(sink=all_sinks)
+        self.spare_answers = Counts(reason=SpareReason)
         self.start_delay = Histogram("kind", self.kinds)
         self.attempt_duration = Histogram("kind", self.kinds)
         self.step_duration = Histogram("kind", self.kinds)

@@ -132,6 +132,7 @@ def _events(meters: Meters) -> Iterator[str]:
     yield _counter("posts", "Calls of ctx.post and ctx.effect that ended on this replica.", meters.posts)
     yield _counter("post_errors", "Tries on this replica that a sink refused or left unconfirmed.", meters.post_errors)
     yield _counter("doubts", "Posts that this replica found in doubt, however that was resolved.", meters.doubts)
+    yield _counter("spare_answers", "Requests of the agent loop that a spare model answered.", meters.spare_answers)
 
 
 def _durations(meters: Meters) -> Iterator[str]:
