@@ -87,7 +87,10 @@ class Messenger:
         run = self._run
         if how.result is not None:
             to = sender_of_reminder(self._services.memory, run.conversation, run.task)
-            return _packed(Notice(to=to)) if to and to.gets_reminder and how.result != pack_value(None) else None
+            if to is None or how.result == pack_value(None) or run.spec.send_result == "never":
+                return None
+            may_be_for_user = to.gets_reminder or run.spec.send_result == "always"
+            return _packed(Notice(to=to)) if may_be_for_user else None
         text = spent_notice_in(how.error.encode(errors="replace")) or self.text
         if not (text and run.spec.channel and isinstance(sender := await self.origin(), Sender)):
             return None

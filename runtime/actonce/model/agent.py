@@ -37,6 +37,7 @@ Handler = TypeVar("Handler", bound=Callable[..., Any])
 _Hook = TypeVar("_Hook", bound=Hook)
 OnDoubt = Literal["resend", "skip", "ask"]
 OnChanged = Literal["fail", "hold", "restart", "keep", "adapt"]
+SendResult = Literal["auto", "always", "never"]
 ExecutorName = Literal["inline", "process"]
 GuardName = Literal["available", "majority", "fenced"]
 GUARDS: tuple[GuardName, ...] = ("available", "majority", "fenced")
@@ -108,6 +109,8 @@ class TaskSpec:
     """Whether its agent has `on_doubt="pause"`."""
     channel: Any = field(default=None, repr=False, compare=False, kw_only=True)
     """The `Channel` whose messages it handles, if any."""
+    send_result: SendResult = field(default="auto", kw_only=True)
+    """Whether the text that a scheduled task returns goes to its chat: see `Agent.task`."""
     stripped_guard: GuardName | None = field(default=None, kw_only=True)
     """The guard that it has in production, where a test runs it without one."""
     report: Callable[[str], None] | None = field(default=None, repr=False, compare=False, kw_only=True)
@@ -270,6 +273,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         exclusive: bool = False,
         interrupt: Callable[[Any], object] | None = None,
         concurrency: int | Concurrency | None = None,
+        send_result: SendResult = "auto",
     ) -> Callable[[Handler], Handler]:
         """Register the decorated function as the handler of `kind`.
 
@@ -326,8 +330,14 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 even a waiting one, and runs next. The predicate runs where the key function does.
             concurrency: how many tasks of this kind run at once across all replicas. With
                 `Concurrency(2, key=lambda payload: payload["user"])`, each key has a limit of its own.
+            send_result: whether the text that a task returns goes to the chat whose turn has scheduled it. "auto"
+                sends it to a messenger if a tool of the agent loop has made the schedule, and the task has made no
+                post, effect or child. A web chat shows it in any case. "always" sends it, whatever the task has done.
+                "never" keeps it out of every chat.
         """
         check_name("a kind of task", kind)
+        if send_result not in ("auto", "always", "never"):
+            raise ConfigError(f"send_result={send_result!r}: use 'auto', 'always' or 'never'")
         check_key_function(conversation)
         check_key_function(interrupt, option="interrupt")
         if concurrency is not None and not isinstance(concurrency, Concurrency):
@@ -352,6 +362,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             conversation_idle_s=None if conversation_idle is None else parse_duration_s(conversation_idle),
             interrupt=interrupt,
             concurrency=concurrency,
+            send_result=send_result,
         )
 
     def on_failure(
@@ -761,6 +772,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 raise ConfigError(f"agent.chat({kind!r}) needs a handler: declare one with @agent.task({kind!r})")
             if self.tasks[kind].placement.way is Way.LOCAL:
                 raise ConfigError(f"the chat {kind!r} has placement='local', and {NOT_LOCAL}")
+            if self.tasks[kind].send_result == "never":
+                raise ConfigError(f"the chat {kind!r} shows all its turns: schedule another kind with that send_result")
         if self.is_fenced and self.locks is None:
             kinds = ", ".join(sorted(kind for kind, spec in self.tasks.items() if spec.guard == "fenced"))
             raise ConfigError(

@@ -33,7 +33,18 @@ async def model(ctx, messages):
     return {"content": " ".join(results) or "Hello."}
 
 
-def make_bot(declare=telegram, *, euros=40, around=None, reminder=None, modes=None, client=model, **options):
+def make_bot(
+    declare=telegram,
+    *,
+    euros=40,
+    by="user",
+    around=None,
+    reminder=None,
+    reminder_options=None,
+    modes=None,
+    client=model,
+    **options,
+):
     """Return the agent and its channel. `around(ctx, say, answer)` and `reminder(ctx, channel)` replace handlers."""
     require("openai")
     from actonce.loop import approve, run_turn, sent_at
@@ -43,7 +54,7 @@ def make_bot(declare=telegram, *, euros=40, around=None, reminder=None, modes=No
     channel = declare(agent)
 
     async def refund(ctx):
-        if not await approve(ctx, f"Refund {euros}?", timeout="10m"):
+        if not await approve(ctx, f"Refund {euros}?", timeout="10m", by=by):
             return "Declined."
         await ctx.post("bank", euros)
         return "Refunded."
@@ -52,7 +63,7 @@ def make_bot(declare=telegram, *, euros=40, around=None, reminder=None, modes=No
         await ctx.schedule(str(await ctx.uuid()), "reminder", "*tea*", at=sent_at(ctx) + timedelta(seconds=3))
         return "Set."
 
-    @agent.task("reminder")
+    @agent.task("reminder", **(reminder_options or {}))
     async def due(ctx, text):
         return await reminder(ctx, channel) if reminder else f"Reminder: {text}"
 

@@ -10,10 +10,10 @@ from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, text_of
 
 
-async def start(kind, result, *, shares_a_value=False):
+async def start(kind, result, *, shares_a_value=False, send_result="auto"):
     agent = new_agent("shop")
 
-    @agent.task("remind", retries=0)
+    @agent.task("remind", retries=0, send_result=send_result)
     async def remind(ctx, message):
         ctx.conversation["state" if shares_a_value else "other"] = "reminded"
         if kind == "remind":
@@ -82,5 +82,17 @@ def test_another_kind_shows_nothing_but_text(result):
         with pytest.raises(TimeoutError):
             await next_reminder(user)
         assert await user.turns("text") == [("buy",)]
+
+    run(scenario)
+
+
+def test_a_kind_can_keep_its_text_out_of_the_chat():
+    async def scenario():
+        user = await start("remind", "Risk 0.93", send_result="never")
+        with pytest.raises(TimeoutError):
+            await next_reminder(user)
+        assert await user.turns("text") == [("buy",)]
+        (row,) = await user.operator().ask("GET /tasks?kind=remind")
+        assert (await user.request(f"GET /chat-stream/{row['task']}")).status in (403, 404)
 
     run(scenario)

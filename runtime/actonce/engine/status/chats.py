@@ -166,7 +166,7 @@ def find_reminder(engine: Engine, task: str) -> ChatTurn | None:
     if not is_reminder(state) or state.turn is None or _chat_kind(state) not in engine.agent.chats:
         return None
     view = engine.ledger.view_of(task)
-    return _turn(engine, view, task) if _is_listed(view, state) else None
+    return _turn(engine, view, task) if _is_listed(engine, view, state) else None
 
 
 def current_turn(engine: Engine, conversation: str) -> ChatTurn | None:
@@ -194,7 +194,7 @@ def list_turns(
         if scope in eraser.dirty and eraser.covers(task):
             return  # the sweep has not reached it yet
         state = view.tasks.get(task)
-        if state is not None and state.conversation == conversation and _is_listed(view, state):
+        if state is not None and state.conversation == conversation and _is_listed(engine, view, state):
             yield Match(partial(_turn, engine, view, task))
 
     source = Source(
@@ -213,8 +213,11 @@ def _is_foreign(state: TaskState) -> bool:
     return state.task is not None and state.task.kind != _chat_kind(state)
 
 
-def _is_listed(view: State, state: TaskState) -> bool:
+def _is_listed(engine: Engine, view: State, state: TaskState) -> bool:
     if state.task is None or state.turn is None or is_erased(state):
+        return False
+    spec = engine.agent.tasks.get(state.task.kind)
+    if spec is not None and spec.send_result == "never":
         return False
     return _has_text(_said(view, state)) if _is_foreign(state) else was_said(state) or state.claim is not None
 

@@ -30,7 +30,7 @@ class Sender(NamedTuple):
     thread: str | None
     message: str | None
     gets_reminder: bool = False
-    """A tool of the agent loop has made the schedule, so the results of its occurrences go to the chat."""
+    """A tool of the agent loop has made the schedule, so the results of its occurrences may go to the chat."""
 
 
 def find_origin(agent: Agent, ledger: Ledger, memory: Memory, task: str) -> str | Sender | Task | None:
