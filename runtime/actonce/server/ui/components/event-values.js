@@ -31,6 +31,13 @@ export function prefetch(task, event) {
   if (sizes.some(Boolean) && Math.max(...sizes) <= UNASKED_BYTES_MAX) fetchWhole(task, event);
 }
 
+/** An event whose value is very large, or cannot be read now, stays without it, and gets a button that fetches it. */
+export async function withValue(task, event) {
+  if ("value" in event || event.value_bytes > UNASKED_BYTES_MAX) return event;
+  const answer = await get(pathOf("timeline", task), { event: event.id }).catch(() => null);
+  return answer?.events[0] ?? event;
+}
+
 /** One of `FIELDS`, or a button that fetches it. Null if the event has none. */
 export function eventValue(task, event, field = "value") {
   const known = { ...fetched.get(event.id), ...event };

@@ -11,6 +11,18 @@ import { taskName } from "./turn.js";
 import { errorView, valueView } from "./value.js";
 import { badge, replica, time } from "./widgets.js";
 
+/** The signal of `approve(..., by="operator")`. The step of the same name holds its question. */
+const OPERATOR_APPROVAL = "operator-approval:";
+
+export function isOperatorApproval(name) {
+  return Boolean(name?.startsWith(OPERATOR_APPROVAL));
+}
+
+/** Whether an event of a timeline holds a question for an operator. */
+export function isOperatorQuestion(event) {
+  return event.type === "step" && isOperatorApproval(event.name);
+}
+
 function block({ key, title, details, values, actions }) {
   return h(
     "article",
@@ -41,11 +53,14 @@ export function signalRequests(row, { context = [], events, needs_value = [] }) 
     .map((wait) => {
       const asked = events.findLast((one) => one.signal_key && one.name === `${Date.parse(wait.since)} ${wait.name}`);
       const values = context.map(([label, event]) => [label, eventValue(row.task, event)]);
+      const recorded = events.findLast((event) => isOperatorQuestion(event) && event.name === wait.name);
+      if (recorded) values.unshift(["Question", eventValue(row.task, recorded)]);
+      else if (asked) values.unshift(["Question", valueView(asked.question)]);
       return block({
         key: `${row.task} ${wait.name} ${wait.since}`,
-        title: [taskName(row), badge(wait.name, "wait")],
+        title: [taskName(row), badge(isOperatorApproval(wait.name) ? "for staff" : wait.name, "wait")],
         details: ["Asked ", time(wait.since), wait.until && [" · times out ", time(wait.until)]],
-        values: asked ? [["Question", valueView(asked.question)], ...values] : values,
+        values,
         actions: signalButtons(row.task, wait, { needsValue: needs_value.includes(wait.name), key: asked?.signal_key }),
       });
     });

@@ -1,7 +1,14 @@
 // "Needs you": approvals, in-doubt effects, held tasks and dead letters.
 
 import { groupTable, loadGroups } from "../components/error-groups.js";
-import { deadLetterRequest, doubtRequest, heldRequests, signalRequests } from "../components/requests.js";
+import { withValue } from "../components/event-values.js";
+import {
+  deadLetterRequest,
+  doubtRequest,
+  heldRequests,
+  isOperatorQuestion,
+  signalRequests,
+} from "../components/requests.js";
 import { card, empty, heading, pager } from "../components/widgets.js";
 import { cell, get, getPage, pathOf } from "../lib/api.js";
 import { app } from "../lib/app.js";
@@ -13,7 +20,6 @@ import { attentionCounts } from "../lib/states.js";
 const PAGE_ROWS = 20;
 /** More dead letters than these are grouped by error. */
 const DEAD_ROWS = 5;
-const PREFETCHED_BYTES_MAX = 65_536;
 const NO_ROWS = { rows: [], next: null };
 /** What explains each listed approval. It is fetched once for a wait. */
 let contexts = new Map();
@@ -41,24 +47,18 @@ function waitKey(row) {
   return JSON.stringify([row.task, row.waiting_for]);
 }
 
-/** The events with the payload and with the last post, which is usually the question. */
+/** The events with the questions, with the payload, and with the last post, which is often the question. */
 async function context(task) {
-  const path = pathOf("timeline", task);
-  const { events, needs_value } = await get(path);
+  const { events, needs_value } = await get(pathOf("timeline", task));
   const chosen = [
     ["Last post", events.findLast((event) => event.type === "post")],
     ["Payload", events.find((event) => event.type === "submit")],
   ];
   const present = chosen.filter(([, event]) => event);
-  const pairs = present.map(async ([label, event]) => [label, await withValue(path, event)]);
-  return { context: await Promise.all(pairs), events: events.filter((event) => event.signal_key), needs_value };
-}
-
-/** An event whose value is very large, or cannot be read now, stays without it, and gets a button that fetches it. */
-async function withValue(path, event) {
-  if ("value" in event || event.value_bytes > PREFETCHED_BYTES_MAX) return event;
-  const answer = await get(path, { event: event.id }).catch(() => null);
-  return answer?.events[0] ?? event;
+  const pairs = present.map(async ([label, event]) => [label, await withValue(task, event)]);
+  const forUsers = events.filter((event) => event.signal_key);
+  const forOperators = await Promise.all(events.filter(isOperatorQuestion).map((event) => withValue(task, event)));
+  return { context: await Promise.all(pairs), events: [...forUsers, ...forOperators], needs_value };
 }
 
 export function view(data, route) {

@@ -1,6 +1,7 @@
 // The chat box. Its route names the conversation, so a reload or another replica shows the same one.
 
 import { action } from "../components/action.js";
+import { isOperatorApproval } from "../components/requests.js";
 import { toast } from "../components/toast.js";
 import { transcript } from "../components/transcript.js";
 import { card, empty, heading, link } from "../components/widgets.js";
@@ -49,12 +50,16 @@ async function markValueQuestions(turn) {
   for (const approval of turn.approvals) approval.needsValue = needs_value.includes(approval.signal);
 }
 
-/** The chat routes call a turn running while it waits an outage out or has an action in doubt, which may take hours. */
+/** The chat routes call a turn running while it waits for an outage to end or for an operator, which may take hours. */
 async function explainDelays(conversation, turns) {
   const { rows } = await getPage("tasks", { conversation, state: "held" }).catch(() => ({ rows: [] }));
   for (const row of rows.filter((one) => one.waiting_for.some((wait) => wait.type === "outage"))) {
     const turn = turns.find((one) => one.task === row.task && OPEN.includes(one.state));
     if (turn) Object.assign(turn, { state: "waiting", delay: `It ${row.waits}.` });
+  }
+  for (const row of rows.filter((held) => held.waiting_for.some((wait) => isOperatorApproval(wait.name)))) {
+    const turn = turns.find((listed) => listed.task === row.task && OPEN.includes(listed.state));
+    if (turn) Object.assign(turn, { state: "waiting", delay: "An operator can answer under “Needs you”." });
   }
   for (const row of await get("doubts").catch(() => [])) {
     const turn = turns.find((one) => one.task === row.task && OPEN.includes(one.state));

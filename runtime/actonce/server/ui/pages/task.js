@@ -1,9 +1,9 @@
 // One task: its state, its timeline, its values, and what an operator can do about it.
 
-import { eventValue } from "../components/event-values.js";
+import { eventValue, withValue } from "../components/event-values.js";
 import { eventList, isInternal, usageText } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
-import { doubtRequest, heldRequests, resultRequest, signalRequests } from "../components/requests.js";
+import { doubtRequest, heldRequests, isOperatorQuestion, resultRequest, signalRequests } from "../components/requests.js";
 import { optionsButton, retryButton, rewindButton } from "../components/retry.js";
 import { cancelButton, deadLetterButtons } from "../components/task-actions.js";
 import { errorView, isPlaceholder, valueView } from "../components/value.js";
@@ -21,6 +21,9 @@ export async function load({ id }) {
   const [explained, timeline] = await Promise.all([get(pathOf("explain", id)), get(pathOf("timeline", id))]);
   const hadDoubt = timeline.events.some((event) => event.type === "doubt");
   const doubts = hadDoubt ? await get("doubts", { limit: DOUBTS_MAX }) : [];
+  const isAwaited = (event) => explained.waiting_for.some((wait) => wait.name === event.name);
+  const withQuestion = (event) => (isOperatorQuestion(event) && isAwaited(event) ? withValue(id, event) : event);
+  timeline.events = await Promise.all(timeline.events.map(withQuestion));
   return { explained, timeline, doubts: doubts.filter((row) => row.task === id) };
 }
 
