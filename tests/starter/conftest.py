@@ -47,6 +47,8 @@ def load(new_project, tmp_path, monkeypatch):
         "MODEL",
         "SPARE_PROVIDER",
         "SPARE_MODEL",
+        "SPARE_BASE_URL",
+        "SPARE_API_KEY",
         "DAILY_MODEL_CALLS",
         "DAILY_USER_CALLS",
         "CONTEXT_CHARS",

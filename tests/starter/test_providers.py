@@ -1,6 +1,7 @@
 """A new project chooses its provider, and a spare, in .env. The real SDKs call mocks on the loopback interface."""
 
 import json
+import re
 import threading
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -26,6 +27,7 @@ PROVIDERS = {
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        self.server.mock.headers.append(str(self.headers))
         status, headers, text = self.server.mock.respond(body)
         self.send_response(status)
         for header in headers.items():
@@ -42,15 +44,18 @@ def choose(load, monkeypatch):
     """Sets the variables of a provider, and returns its mock."""
     require("pydantic_ai")
 
-    def choose(provider, prefix=""):
+    def choose(provider, prefix="", *, has_own_variables=False):
         mock, url, key = PROVIDERS[provider]
+        if has_own_variables:
+            url, key = "SPARE_BASE_URL", "SPARE_API_KEY"
         server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         server.mock = mock()
+        server.mock.headers = []
         server.mock.script = lambda chat: chat[-1][1] if chat[-1][0] == "tool" else ("buy", {"item": "tea"})
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         stack.callback(server.shutdown)
         name = "gpt-6.2-sol" if provider == "openai" else "small"  # that mock plays a model that reasons
-        variables = {url: f"http://127.0.0.1:{server.server_port}", key: "none", "no_proxy": "127.0.0.1"}
+        variables = {url: f"http://127.0.0.1:{server.server_port}", key: f"{prefix}key-123", "no_proxy": "127.0.0.1"}
         for variable in (variables | {f"{prefix}PROVIDER": provider, f"{prefix}MODEL": name}).items():
             monkeypatch.setenv(*variable)
         return server.mock
@@ -88,12 +93,38 @@ def test_the_spare_answers_when_the_first_model_fails(load, choose, status):
     assert len(spare.bodies) == 2
 
 
+@pytest.mark.parametrize("spare_name", PROVIDERS)
+@pytest.mark.parametrize("first_name", PROVIDERS)
+def test_each_server_gets_only_its_own_key(load, choose, first_name, spare_name):
+    def refuse(chat):
+        raise Refusal("no credit", 402)
+
+    first, spare = choose(first_name), choose(spare_name, "SPARE_", has_own_variables=True)
+    first.script = refuse
+    check_order(load)
+    for mock, key in ((first, "key-123"), (spare, "SPARE_key-123")):
+        assert set(re.findall(r"\w*key-123", "".join(mock.headers))) == {key}
+
+
+@pytest.mark.parametrize(("first", "spare"), [("openai", "openai-chat"), ("openai-chat", "openai")])
+def test_openai_and_a_compatible_server_cannot_share_an_address(load, choose, first, spare):
+    choose(first), choose(spare, "SPARE_")
+    with pytest.raises(ConfigError, match="give the spare its own SPARE_BASE_URL"):
+        load("app.bot")
+
+
+def test_two_models_of_one_provider_can_share_its_server(load, choose):
+    choose("openai-chat"), choose("openai-chat", "SPARE_")
+    check_order(load)
+
+
 @pytest.mark.parametrize(
     ("variable", "value", "error"),
     [
         ("PROVIDER", "gemini", "PROVIDER=gemini: use openai, "),
         ("MODEL", "", "set both PROVIDER and MODEL"),
         ("SPARE_MODEL", "small", "set both SPARE_PROVIDER and SPARE_MODEL"),
+        ("SPARE_BASE_URL", "http://127.0.0.1:9", "set SPARE_API_KEY"),
         ("GOOGLE_API_KEY", "", "GOOGLE_API_KEY"),
     ],
 )
