@@ -12,11 +12,12 @@ from langchain_core.messages import HumanMessage, ToolMessage, convert_to_messag
 from langgraph.channels import LastValue
 from langgraph.types import Command
 
-from actonce import Context, NonRetryable
+from actonce import Context, EffectFailed, NonRetryable
 from actonce.integrations.effects import CONFIRMED
 from actonce.integrations.langgraph.breakpoints import open_calls
 from actonce.integrations.langgraph.node_effects import result_in
 from actonce.integrations.past_calls import CallLog
+from actonce.integrations.refusals import note_refusal
 
 
 async def open_log(context: Context, graph: Any, input: Any, history: str) -> tuple[CallLog, Any]:
@@ -69,7 +70,7 @@ def _messages_in(value: Any) -> list[Any]:
 
 
 class OwnToolNodes(BaseCallbackHandler):
-    """Notes the calls that a node makes or answers without a `ToolNode`."""
+    """Notes the calls that a node makes or answers without a `ToolNode`, and the requests that a provider refuses."""
 
     run_inline = True
     ignore_llm = True
@@ -80,6 +81,8 @@ class OwnToolNodes(BaseCallbackHandler):
         self._open: dict[UUID | None, list[Any]] = {}
         """For each running node, the calls that were open as it began."""
         self._running: dict[UUID, Callable[..., None]] = {}
+        self._tool_errors: list[BaseException] = []
+        """Each of these passes through all the chains around its tool."""
 
     def on_chain_start(self, serialized: Any, inputs: Any, *, run_id: UUID, **options: Any) -> None:
         """Keep the calls that this node may answer."""
@@ -105,6 +108,21 @@ class OwnToolNodes(BaseCallbackHandler):
         for call in self._open.pop(run_id, ()):
             if call["id"] not in self._log.ids and _answer_to(call, outputs) is not None:
                 note_result(self._begin(call), call, outputs)
+
+    def on_tool_error(self, error: BaseException, **options: Any) -> None:
+        """Keep the error, which says nothing about the history."""
+        self._tool_errors.append(error)
+
+    def on_chain_error(self, error: BaseException, *, run_id: UUID, **options: Any) -> None:
+        """Note a provider's refusal, so that the next turn reads this one in a shorter form.
+
+        A node may call its model with any client, and then only the node's error shows that.
+        """
+        if self._open.pop(run_id, None):
+            self._tool_errors.append(error)
+        is_of_other_service = isinstance(error, EffectFailed) or any(error is known for known in self._tool_errors)
+        if not is_of_other_service and Context._is_content_refused(error):
+            note_refusal()
 
     def _begin(self, call: Any) -> Callable[..., None]:
         return self._log.seen(repr(call), call["id"], call["name"], call["args"])
