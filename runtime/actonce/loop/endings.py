@@ -3,9 +3,12 @@
 import re
 
 from actonce.loop import notices
+from actonce.loop.refusals import Refused
 
 BROKEN = re.compile(r"error|abort|cancel|failed|timeout|insufficient_system_resource")
 BAD_CALL = re.compile(r"malformed|unexpected_tool_call|too_many_tool_calls")
+REFUSALS = {"missing_thought_signature": notices.REFUSED, "pup_limited_disabled": notices.NOT_SET_UP}
+"""With these Gemini refuses a request, or a suspended account, although the response has the status 200."""
 CUT_SHORT = {
     notices.CUT: re.compile(r"length|max_|limit|exceeded"),
     notices.FILTERED: re.compile(r"filter|sensitive|safety|recitation|prohibited|block|guardrail|moderat|refus|spii"),
@@ -28,8 +31,10 @@ class BadCall(Exception):
 
 
 def check_ending(finish_reason: str, text: str) -> None:
-    """Raise `BadCall`, `ConnectionError` or `Incomplete` if the reason says that the text or a call is not whole."""
+    """Raise `BadCall`, `ConnectionError`, `Incomplete` or `Refused` if the reason says that no answer is whole."""
     reason = finish_reason.lower()
+    if reason in REFUSALS:
+        raise Refused(RuntimeError(f"the provider refuses, with the finish reason {finish_reason!r}"), REFUSALS[reason])
     if BAD_CALL.search(reason):
         raise BadCall(finish_reason)
     if BROKEN.search(reason):

@@ -75,7 +75,9 @@ async def _send_until_taken(ctx: Context, send: Send, request: Request, window: 
             continue
         is_amended = _amend(window, refusal)
         if is_amended:
-            log.warning("the model refused a request, which is amended: %s", refusal)
+            log.warning("the model refused a request, which is amended or repeated: %s", refusal)
+        elif refusal.wait_longer is not None:
+            refusal.wait_longer()
         elif refusal.notice == notices.TOO_LONG:
             raise Incomplete(notices.TOO_LONG) from refusal.error
         else:
@@ -87,7 +89,9 @@ def _amend(window: Window, refusal: Refused) -> bool:
     if refusal.notice == notices.TOO_LONG:
         return window.make_shorter() or window.drop_photos()
     if refusal.notice == notices.REFUSED or is_refusal_in_stream(refusal.error):
-        return window.drop_photos() or window.make_turn_portable() or window.make_plainer() or window.make_shorter()
+        if window.drop_photos() or window.make_turn_portable() or window.reduce_unanswered():
+            return True
+        return window.repeat_once() or window.make_plainer() or window.make_shorter()
     if refusal.is_by_some:
         return window.make_turn_portable()
     return may_be_about_photos(refusal.error) and window.drop_photos()

@@ -6,50 +6,66 @@ A response goes back whole, with its signatures, only within its turn. Earlier t
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 import pydantic_ai as ai
 from pydantic_ai import exceptions as errors
 from pydantic_ai.direct import model_request_stream
 from pydantic_ai.models import Model, ModelRequestParameters
-from pydantic_ai.models.fallback import FallbackModel
-from pydantic_ai.models.wrapper import WrapperModel
 
-from actonce import Context, is_outage
+from actonce import Context
 from actonce.integrations.metering import Meter, WholeStreams
 from actonce.integrations.past_calls import NO_TEXT
-from actonce.loop import notices
 from actonce.loop.endings import check_ending
 from actonce.loop.history import HIDDEN_FILE, NATIVE, Exchange, parts_of, portable, size, with_text
-from actonce.loop.model import Request, time_of
-from actonce.loop.refusals import Refused, notice_for
+from actonce.loop.members import members_of
+from actonce.loop.model import Request, Send, time_of
+from actonce.loop.native_errors import as_refusal
+from actonce.loop.spares import Spares
 from actonce.loop.stream import Message
 
-OUTAGES = (
-    errors.ModelConnectionError,
-    errors.ModelRateLimitError,
-    errors.ModelRequestTimeout,
-    errors.ModelUnavailableError,
-)
+
+def sender(model: Model, silence_s: float | None) -> Send:
+    """Return what sends the requests of one turn. `silence_s` is the `max_silence` of `run_turn`."""
+    spares = Spares(model, silence_s) if len(members_of(model)) > 1 else None
+    return partial(send, model, spares=spares)
 
 
-async def send(model: Model, ctx: Context, request: Request, earlier: list[Message], current: Exchange) -> Message:
+async def send(
+    model: Model,
+    ctx: Context,
+    request: Request,
+    earlier: list[Message],
+    current: Exchange,
+    *,
+    spares: Spares | None = None,
+) -> Message:
     """Return the model's next message, as `Send` says. One with tool calls has the whole response under `NATIVE`."""
     current[-1] = with_text(current[-1], request.remark)
     cache_points = _cache_points(model) if ctx._is_turn(of_chat=False) else []
     new = ai.ModelRequest([ai.UserPromptPart([*_as_content(current[0]), *cache_points, time_of(ctx, request.zone)])])
     messages = [*_as_native(portable(earlier, "earlier")), new, *_as_native(current[1:])]
     chars = len(request.prompt) + size(earlier + current) if request.quota else 0
-    try:
-        async with Meter(request.quota, prompt_chars=chars, has_fallback=len(_members(model)) > 1) as meter:
-            response = await _stream(ctx, model, request, messages)
+
+    async def ask(asked: Model) -> Message:
+        async with Meter(request.quota, prompt_chars=chars, has_fallback=spares is not None) as meter:
+            response = await _stream(ctx, asked, request, messages, spares)
             meter.used(input_tokens=response.usage.input_tokens, output_tokens=response.usage.output_tokens)
+        return _as_message(response)
+
+    try:
+        return await (ask(model) if spares is None else spares.ask(ctx, ask))
     except (errors.ModelAPIError, errors.FallbackExceptionGroup) as error:
-        raise _as_refusal(error) from error
-    return _as_message(response)
+        refusal = as_refusal(error)
+        if spares is not None and spares.has_silent_member:
+            refusal.wait_longer = spares.wait_longer
+        raise refusal from error
 
 
-async def _stream(ctx: Context, model: Model, request: Request, messages: list[ai.ModelMessage]) -> ai.ModelResponse:
+async def _stream(
+    ctx: Context, model: Model, request: Request, messages: list[ai.ModelMessage], spares: Spares | None
+) -> ai.ModelResponse:
     tools = [
         ai.ToolDefinition(name=one["name"], description=one["description"], parameters_json_schema=one["parameters"])
         for one in (tool["function"] for tool in request.tools)
@@ -65,32 +81,14 @@ async def _stream(ctx: Context, model: Model, request: Request, messages: list[a
         opening = model_request_stream(model, messages, model_settings=settings, model_request_parameters=parameters)
         async with opening as stream:
             async for event in stream:
+                if spares is not None:
+                    spares.heard()
                 match event.part if isinstance(event, ai.PartStartEvent) else getattr(event, "delta", None):
                     case ai.TextPart(content=text) | ai.TextPartDelta(content_delta=text) if text:
                         ctx.emit(text)
                     case ai.ThinkingPart(content=text) | ai.ThinkingPartDelta(content_delta=text) if text:
                         ctx.emit({"type": "reasoning", "text": text})
     return stream.get()
-
-
-def _as_refusal(error: Exception) -> Refused:
-    """Judge an error. With a fallback, the turn waits unless all models refuse."""
-    if isinstance(error, ExceptionGroup):
-        members = list(map(_as_refusal, error.exceptions))
-        found = {one.notice for one in members if one.notice}
-        if passing := [one.error for one in members if one.notice is None]:
-            return Refused(max(passing, key=is_outage), None, is_by_some=notices.REFUSED in found)
-        return Refused(error, min(found, key=[notices.TOO_LONG, notices.REFUSED, notices.NOT_SET_UP].index))
-    if isinstance(error, errors.ModelQuotaExceededError):  # which may look like a rate limit
-        return Refused(error, notices.NOT_SET_UP)
-    notice = notice_for(error)
-    if is_outage(error) or notice in (notices.TOO_LONG, notices.NOT_SET_UP):
-        return Refused(error, notice)
-    if isinstance(error, OUTAGES):  # without an HTTP status
-        return Refused(ConnectionError(str(error)), None)
-    if isinstance(error, errors.ModelContextWindowExceededError):
-        return Refused(error, notices.TOO_LONG)
-    return Refused(error, notices.REFUSED if isinstance(error, errors.ModelRequestRejectedError) else notice)
 
 
 def _as_message(response: ai.ModelResponse) -> Message:
@@ -145,12 +143,6 @@ def _as_part(part: Message) -> Any:
 
 def _cache_points(model: Model) -> list[ai.CachePoint]:
     """Mark where the next turn's request will differ, which lacks this one's time, if the settings ask for a cache."""
-    retentions = filter(None, (one.resolve_cache_retention(None) for one in _members(model)))
+    retentions = filter(None, (one.resolve_cache_retention(None) for one in members_of(model)))
     lifetimes = {"5m" if retention < timedelta(hours=1) else "1h" for retention in retentions}
     return [ai.CachePoint(ttl=lifetimes.pop())] if len(lifetimes) == 1 else []  # Anthropic refuses some mixtures
-
-
-def _members(model: Model) -> list[Model]:
-    if isinstance(model, FallbackModel):
-        return [member for one in model.models for member in _members(one)]
-    return _members(model.wrapped) if isinstance(model, WrapperModel) else [model]

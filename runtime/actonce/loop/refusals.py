@@ -1,6 +1,7 @@
 """Judges a provider's errors. Providers have no common codes, so it also searches their texts."""
 
 import re
+from collections.abc import Callable
 
 from actonce import is_outage
 from actonce.loop import notices
@@ -9,7 +10,20 @@ TOO_LONG = re.compile(
     r"context[ _](length|size|window)|is too long|too large|input token count|maximum (model|prompt)|reduce the length"
 )
 BUSY = "context size has been exceeded"  # the 500 of llama.cpp, whose simultaneous requests share one context
-NOT_SET_UP = re.compile(r"insufficient_quota|credit balance is too low|api[ _]key[ _](not |in)valid|valid api key")
+NOT_SET_UP = re.compile(
+    r"insufficient_quota|credit balance is too low|api[ _]key[ _](not |in)valid|valid api key|location is not supported"
+)
+ABOUT_CONTENT = re.compile(r"moderat|flagged|guardrail|safety|filter|(content|usage)[ _]polic|firewall|<html")
+"""Gateways and firewalls also answer 403 to what a request holds. Any other 403 is about the key's rights."""
+SETTING = r"(max_?(completion_|output_?|new_)?tokens|budget_tokens|temperature|top_[pk]|reasoning[._]effort)"
+BAD_SETTING = re.compile(
+    rf"(unsupported (parameter|value)|invalid( value for)?)\W+{SETTING}\b"
+    rf"|\b{SETTING}\W+(is too large|must be|(is|does) not support|(value of )?\d+ (>|but the supported range))"
+)
+ABOUT_INPUT = re.compile(r"context[ _](length|size|window|limit)|input.?tokens|`inputs`|prompt|at least 1, got -")
+"""A server that adds `max_tokens` to the chat's tokens blames that setting for an overflow too."""
+CONTEXT_TOKENS = re.compile(r"maximum context length is (\d+)")
+OUTPUT_TOKENS = re.compile(r"(?<=too large: )\d+|\d+(?= (in the (completion|output)|output tokens))")
 READS_ONLY_TEXT = "image input"  # the 500 of llama.cpp and Ollama. Any other 500 is an outage.
 
 
@@ -26,19 +40,38 @@ class Refused(Exception):
         self.error = error
         self.notice = notice
         self.is_by_some = is_by_some
+        self.wait_longer: Callable[[], None] | None = None
+        """Set if a silent model was given up. After a call of it, the same request may be answered."""
 
 
 def notice_for(error: Exception) -> str | None:
     """Return the notice for an error that no retry can cure."""
     status = _status(error)
     text = f"{getattr(error, 'code', '')} {error}".lower()
+    if _blames_setting(text):  # no shorter message would help
+        return notices.NOT_SET_UP
     if status == 413 or (TOO_LONG.search(text) and BUSY not in text):
         return notices.TOO_LONG
     if is_outage(error):
         return None
     if status in (401, 402, 404, 429) or NOT_SET_UP.search(text):
         return notices.NOT_SET_UP
+    if status == 403 and not blames_content(error):
+        return notices.NOT_SET_UP
     return None if status in (None, 409) else notices.REFUSED  # a broken stream or a conflict gets a few retries
+
+
+def blames_content(error: Exception) -> bool:
+    """Whether an error with the status 403 is about the messages."""
+    return ABOUT_CONTENT.search(str(error).lower()) is not None
+
+
+def _blames_setting(text: str) -> bool:
+    """Whether the provider refuses a setting, however short the chat is."""
+    context, output = CONTEXT_TOKENS.search(text), OUTPUT_TOKENS.search(text)
+    if context and output:
+        return int(output[0]) >= int(context[1])
+    return BAD_SETTING.search(text) is not None and ABOUT_INPUT.search(text) is None
 
 
 def may_be_about_photos(error: Exception) -> bool:

@@ -7,6 +7,8 @@ from typing import Any, Literal, Protocol, TypedDict, TypeVar, Unpack, overload
 from openai import APIError, AsyncOpenAI
 
 from actonce import ConfigError, Context
+from actonce.core.durations import Duration
+from actonce.core.naming import parse_duration_s
 from actonce.loop import answers, compatible
 from actonce.loop.answers import AnswerType
 from actonce.loop.history import Exchange, History, without_photos
@@ -39,6 +41,7 @@ class _Options(TypedDict, total=False):
     quota: str | None
     context_chars: int
     max_rounds: int
+    max_silence: Duration | None
     extra_body: Mapping[str, Any] | None
     on_incomplete: Literal["notice", "raise"] | None
     aside: bool
@@ -90,6 +93,7 @@ async def run_turn(
     quota: str | None = None,
     context_chars: int = 200_000,
     max_rounds: int = 10,
+    max_silence: Duration | None = 45,
     extra_body: Mapping[str, Any] | None = None,
     on_incomplete: Literal["notice", "raise"] | None = None,
     returns: Any = None,
@@ -109,6 +113,7 @@ async def run_turn(
         context_chars: the most characters that the model gets of the message and the earlier turns. Old tool results
             are shortened first, and then the oldest messages are left out.
         max_rounds: after so many rounds of tool calls, the model must answer.
+        max_silence: how long a member of a `FallbackModel` may send nothing, until the next is asked. None is no limit.
         extra_body: further fields for the requests of `client`, such as `{"max_tokens": 500}`.
         on_incomplete: what a cut, missing or unfinished answer does. "notice" returns what there is, with a notice for
             the user, and is the default in a conversation. "raise" is the default elsewhere.
@@ -127,7 +132,7 @@ async def run_turn(
             raise ConfigError(f"{name} must be a whole number from 1, not {number!r}")
     if on_incomplete not in (None, "notice", "raise"):
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
-    send = _sender(client, model, {} if extra_body is None else extra_body)
+    send = _sender(client, model, {} if extra_body is None else extra_body, max_silence)
     described = describe_all(tools)
     answer_type = None if returns in (None, str) else _answer_type(returns, described, on_incomplete)
     series = series_of(ctx)
@@ -173,8 +178,11 @@ def _answer_type(returns: Any, tools: list[dict[str, Any]], on_incomplete: str |
     return AnswerType(returns)
 
 
-def _sender(client: AsyncOpenAI | StandIn | None, model: str | PydanticModel, fields: object) -> Send:
+def _sender(
+    client: AsyncOpenAI | StandIn | None, model: str | PydanticModel, fields: object, max_silence: Duration | None
+) -> Send:
     """Choose how requests are sent. Raises `ConfigError`."""
+    silence_s = None if max_silence is None else parse_duration_s(max_silence, name="max_silence")
     if not isinstance(fields, Mapping) or fields.keys() & OWN_FIELDS:
         raise ConfigError(f"extra_body must be a dict without the keys {', '.join(OWN_FIELDS)}")
     if isinstance(client, AsyncOpenAI):
@@ -191,7 +199,7 @@ def _sender(client: AsyncOpenAI | StandIn | None, model: str | PydanticModel, fi
         raise ConfigError("extra_body is for client=: give a model of PydanticAI its own settings=")
     from actonce.loop import native
 
-    return partial(native.send, model)
+    return native.sender(model, silence_s)
 
 
 async def _ask_stand_in(
