@@ -8,7 +8,7 @@ from functools import partial
 import msgspec
 
 from actonce.engine.services import HandlerServices
-from actonce.features.chats.senders import Sender, find_origin, sender_of_reminder, store_sender
+from actonce.features.chats.senders import Sender, find_origin, sender_of_reminder, store_sender, web_user_of
 from actonce.features.replay.operations import Operation
 from actonce.model.quotas import spent_notice_in
 from actonce.model.run import Run
@@ -57,13 +57,19 @@ class Messenger:
     async def origin(self) -> str | Sender | None:
         """Return the web chat's user or the messenger's sender for whom the task works."""
         services = self._services
+        run = self._run
+        if run.spec.channel is not None and web_user_of(run.conversation) is None:
+            return await self._sender_in(run.spec.kind, run.payload)  # which spares each turn a trip to the engine
         find = partial(find_origin, services.agent, services.for_sources.ledger, services.memory, self._run.task)
         found: str | Sender | Task | None = await services.ask(lambda reply: reply(find()))
         if not isinstance(found, Task):
             return found
-        match message := await services.values.unpack(found.payload, self._run):
+        return await self._sender_in(found.kind, found.payload)
+
+    async def _sender_in(self, kind: str, payload: bytes) -> Sender | None:
+        match message := await self._services.values.unpack(payload, self._run):
             case {"id": number, "chat": chat}:  # a task that was submitted by hand may have any payload
-                return Sender(found.kind, message.get("sender", ""), chat, message.get("thread"), number or None)
+                return Sender(kind, message.get("sender", ""), chat, message.get("thread"), number or None)
         return None
 
     async def user(self) -> str | None:

@@ -77,6 +77,8 @@ class History:
         self._key = ctx.task if self._is_first else f"{ctx.task} call {self._earlier_calls.count}"
         """Names this call's exchange among those of the conversation."""
         self._sender = ""
+        self._known_sender: object = None
+        """What the conversation holds under `SENDER`."""
         self._is_group = False
         self.rewrite: Callable[[list[Message]], list[Message]] = list
         """Turns the messages of this call into those that later turns read."""
@@ -94,7 +96,8 @@ class History:
         if self.conversation is not None:
             # A later call with another text has it from the program, or from a message that anyone may have sent.
             self._sender = sender if self.new == first_message else ""
-            self._is_group = self.conversation.get(SENDER, sender) != sender
+            self._known_sender = self.conversation.get(SENDER)
+            self._is_group = self._known_sender not in (None, sender)
             self.calls.request = self._signed(self.new, self._sender)["content"]
 
     def _signed(self, message: Message, sender: str | None) -> Message:
@@ -137,7 +140,7 @@ class History:
 
     def _remember_sender(self, conversation: Conversation) -> None:
         sender = SEVERAL_SENDERS if self._is_group else self._sender
-        if conversation.get(SENDER) != sender:
+        if self._known_sender != sender:
             conversation[SENDER] = sender
 
     def _store(self, conversation: Conversation, task: str, exchange: Exchange, *, sender: str = "") -> None:

@@ -37,7 +37,7 @@ def find_origin(agent: Agent, ledger: Ledger, memory: Memory, task: str) -> str 
     """Return the web chat's user, the schedule's sender or the channel's task from which a task descends."""
     for _ in range(ANCESTORS_MAX):
         state = ledger.task_if_intact(task)
-        if state.conversation and (user := user_of(split_conversation(state.conversation)[1])) is not None:
+        if (user := web_user_of(state.conversation)) is not None:
             return user
         if state.task is None:
             break
@@ -47,6 +47,11 @@ def find_origin(agent: Agent, ledger: Ledger, memory: Memory, task: str) -> str 
             return sender_of_reminder(memory, state.conversation, task)
         task = state.task.parent
     return None
+
+
+def web_user_of(conversation: str) -> str | None:
+    """Return the user whose web chat this conversation is, if any."""
+    return user_of(split_conversation(conversation)[1]) if conversation else None
 
 
 def sender_of_reminder(memory: Memory, conversation: str, task: str) -> Sender | None:
