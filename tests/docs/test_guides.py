@@ -53,6 +53,7 @@ NEEDS_EXTRA = {
     "openai-agents",
     "pydantic-ai",
     "several-agents",
+    "typed-answers",
 }
 """Slow tests, which have the libraries, run the examples of these guides."""
 
