@@ -1,12 +1,12 @@
 """The text that a scheduled task returns goes to a messenger's user only if it is meant to."""
 
 import pytest
-from tests.agents import OLDER_MODES
+from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.channels.bots import only, running
 from tests.runtime.channels.loop_bot import make_bot
 from tests.runtime.channels.test_agent_loop import say, texts
 
-from actonce import Agent, ConfigError
+from actonce import ConfigError
 from actonce.testing import Harness, explore
 
 pytestmark = pytest.mark.slow
@@ -148,7 +148,7 @@ def test_the_rule_holds_for_sync_handlers_and_worker_processes(server, tmp_path,
 
 
 def test_a_declaration_that_cannot_work_is_refused():
-    agent = Agent("shop")
+    agent = new_agent("shop")
     with pytest.raises(ConfigError, match="use 'auto', 'always' or 'never'"):
         agent.task("review", send_result=True)
     agent.task("reply", send_result="never")(lambda ctx, message: "")

@@ -3,7 +3,13 @@
 import { eventValue, withValue } from "../components/event-values.js";
 import { eventList, isInternal, usageText } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
-import { doubtRequest, heldRequests, isOperatorQuestion, resultRequest, signalRequests } from "../components/requests.js";
+import {
+  doubtRequest,
+  heldRequests,
+  isOperatorQuestion,
+  resultRequest,
+  signalRequests,
+} from "../components/requests.js";
 import { optionsButton, retryButton, rewindButton } from "../components/retry.js";
 import { cancelButton, deadLetterButtons } from "../components/task-actions.js";
 import { errorView, isPlaceholder, valueView } from "../components/value.js";
