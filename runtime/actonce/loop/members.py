@@ -34,9 +34,10 @@ def _view(model: Model, name: str, value: object) -> Model:
     The model itself must not change, since many turns use it at once. A copy would lose what a user's wrapper assigns
     to its own attributes, such as a count of requests.
     """
-    view: Model = object.__new__(_with_slot(type(model), name))
+    cls: type = type(model)
+    view: Model = object.__new__(_with_slot(cls, name))
     view.__dict__ = vars(model)
-    for slot in _slots_of(type(model)):
+    for slot in _slots_of(cls):
         with suppress(AttributeError):  # the slot is empty
             object.__setattr__(view, slot, object.__getattribute__(model, slot))
     object.__setattr__(view, name, value)

@@ -4,7 +4,7 @@ from pydantic_ai import exceptions as errors
 
 from actonce.core.outage_errors import VERDICT, is_outage, outage_wait_s
 from actonce.loop import notices
-from actonce.loop.refusals import Refused, blames_content, notice_for
+from actonce.loop.refusals import Refused, notice_for
 
 OUTAGES = (
     errors.ModelConnectionError,
@@ -29,7 +29,7 @@ def as_refusal(error: Exception) -> Refused:
         return Refused(outage, None)
     if isinstance(error, errors.ModelContextWindowExceededError):
         return Refused(error, notices.TOO_LONG)
-    if isinstance(error, errors.ModelAuthenticationError) and not blames_content(error):
+    if isinstance(error, errors.ModelAuthenticationError) and not isinstance(error, errors.ModelHTTPError):
         return Refused(error, notices.NOT_SET_UP)
     return Refused(error, notices.REFUSED if isinstance(error, errors.ModelRequestRejectedError) else notice)
 

@@ -14,7 +14,9 @@ NOT_SET_UP = re.compile(
     r"insufficient_quota|credit balance is too low|api[ _]key[ _](not |in)valid|valid api key|location is not supported"
 )
 ABOUT_CONTENT = re.compile(r"moderat|flagged|guardrail|safety|filter|(content|usage)[ _]polic|firewall|<html")
-"""Gateways and firewalls also answer 403 to what a request holds. Any other 403 is about the key's rights."""
+ABOUT_RIGHTS = re.compile(
+    r"permission|access to|not (allowed|authorized)|api[ _]key|country|region|disabled|suspended|billing|key limit"
+)
 SETTING = r"(max_?(completion_|output_?|new_)?tokens|budget_tokens|temperature|top_[pk]|reasoning[._]effort)"
 BAD_SETTING = re.compile(
     rf"(unsupported (parameter|value)|invalid( value for)?)\W+{SETTING}\b"
@@ -56,14 +58,18 @@ def notice_for(error: Exception) -> str | None:
         return None
     if status in (401, 402, 404, 429) or NOT_SET_UP.search(text):
         return notices.NOT_SET_UP
-    if status == 403 and not blames_content(error):
+    if status == 403 and _blames_rights(text):
         return notices.NOT_SET_UP
     return None if status in (None, 409) else notices.REFUSED  # a broken stream or a conflict gets a few retries
 
 
-def blames_content(error: Exception) -> bool:
-    """Whether an error with the status 403 is about the messages."""
-    return ABOUT_CONTENT.search(str(error).lower()) is not None
+def _blames_rights(text: str) -> bool:
+    """Whether a 403 is about the key's rights. Gateways and firewalls also give that status to what a request holds.
+
+    A 403 that does not say is taken to be about the messages. That costs a few requests if it is wrong, whereas the
+    other mistake would fail every later turn of the chat.
+    """
+    return ABOUT_RIGHTS.search(text) is not None and ABOUT_CONTENT.search(text) is None
 
 
 def _blames_setting(text: str) -> bool:

@@ -65,7 +65,13 @@ def test_an_overflow_that_names_a_setting_shortens_the_chat(words, run_agent):
 
 @pytest.mark.parametrize("kind", [Client, Completions, Anthropic, Gemini])
 @pytest.mark.parametrize(
-    ("words", "status"), [("No access to this model", 403), ("User location is not supported", 400)]
+    ("words", "status"),
+    [
+        ("Project p does not have access to model m", 403),
+        ("Country, region, or territory not supported", 403),
+        ("Your API key does not have permission to use the specified resource", 403),
+        ("User location is not supported", 400),
+    ],
 )
 def test_a_missing_right_is_not_blamed_on_the_message(kind, words, status, run_agent):
     provider = kind()
