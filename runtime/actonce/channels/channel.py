@@ -29,7 +29,7 @@ from actonce.core.naming import Key, key_text
 from actonce.features.chats.questions import DEFAULT_QUESTION
 from actonce.features.chats.senders import Sender
 from actonce.features.sources.listeners import SourceContext
-from actonce.features.waits.api import Until, check_deadline
+from actonce.features.waits.specs import Until, check_deadline
 from actonce.model.agent import Agent
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])

@@ -190,11 +190,12 @@ def look_up(services: SourceServices, task: str, question: str) -> Asked | Refus
     is_late = any(0 < one.until_ms < (services.world.wall() + DEADLINE_MARGIN_S) * 1000 for one in waits)
     waits_again = bool(waits) and state.current_wait is not None  # after `dead retry` of a timeout
     consumed = {step.result for step in endings}
+    answers = (signal for signal in view.signals_of(task) if signal.name == name)  # another may have won a `ctx.first`
     return Asked(
         record=record,
         is_open=not is_late and (waits_again or not endings) and state.done is None and state.cancel is None,
         signal_key=f"click {state.reopen.epoch}" if state.reopen is not None else "click",
-        answer=next((one.value for one in view.signals_of(task) if pack_value([one.key]) in consumed), None),
+        answer=next((one.value for one in answers if pack_value([one.key]) in consumed), None),
     )
 
 

@@ -23,6 +23,12 @@ SLOT_HEADER = "actonce-slot"
 LAYOUT_HEADER = "actonce-layout"
 """In a cell: the version of its layout, as EPOCH.REVISION."""
 
+WHERE_HEADER = "actonce-where"
+"""In a cell: the replica knows the filter `where`. One of release 0.8.0 would ignore it in a listing."""
+
+SUBMIT_WITH_ATTRIBUTES = "/submit-with-attributes"
+"""A replica of release 0.8.0 refuses this path. At `/submit`, it would take the task and drop its attributes."""
+
 HEALTH_PATHS = ("/healthz", "/readyz")
 """They need neither a token nor TLS."""
 

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import anyio.lowlevel
 
+from actonce.core.attributes import ATTRIBUTES_VERSION
 from actonce.core.errors import ConfigError, KeyReused
 from actonce.core.naming import Key
 from actonce.core.sink import is_stamping
@@ -299,6 +300,8 @@ class Actions:
                 services.steps.warn_of_unguarded_child(self._run, kind)
             if terms.with_parent:
                 services.children.check_attachable()
+            if terms.attributes:
+                services.for_sources.ledger.require_version(ATTRIBUTES_VERSION, "a child with attributes")
             write = partial(services.inbox.add, task, kind, stored, replace(terms, parent=self._run.task))
             services.commits.commit(self._run, write, reply)
 

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 
 from actonce.core.world import RunAsync
 from actonce.engine.context_calls import Calls
+from actonce.engine.first import WaitCall
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.steps.calls import Call, is_on_loop
 from actonce.features.steps.functions import run_from_thread
 from actonce.features.steps.options import Step
-from actonce.features.waits.api import SyncWaitRunner, Until, WaitSpec
+from actonce.features.waits.api import SyncWaitRunner
+from actonce.features.waits.specs import Until, WaitSpec
 from actonce.model.run import Run
 
 _Args = ParamSpec("_Args")
@@ -92,6 +94,8 @@ class Backend(Protocol):
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending: ...
 
+    def first(self, calls: Mapping[str, WaitCall]) -> Pending: ...
+
     def next_message(self, timeout: Until | None) -> Pending: ...
 
     def quota(self, name: str, *, unsent: tuple[type[BaseException], ...], **options: Any) -> Spending: ...
@@ -153,6 +157,9 @@ class LocalBackend:
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending:
         return self.wait(Calls.wait_for, name, timeout, returns)
+
+    def first(self, calls: Mapping[str, WaitCall]) -> Pending:
+        return self.wait(Calls.first, calls)
 
     def next_message(self, timeout: Until | None) -> Pending:
         return self.wait(Calls.next_message, timeout)

@@ -160,6 +160,19 @@ class OtherSlots:
         await (self._parked([*polls, wait_here]) if polls else wait_here())
         return deadlock or [outcomes[one] for one in tasks]
 
+    def known_slot(self, task: str, state: TaskState) -> int | None:
+        """The slot of a task that this cell knows, or that this task has spawned."""
+        noted = self._notes.get((Note.SPAWNED, task))
+        return slot_of_task(state) if noted is None else unpack_value(noted)
+
+    async def keep_outcome(self, task: str, state: TaskState) -> None:
+        """Copy the result of a task that has ended, since its own cell may forget it before it is gathered."""
+        if not await self.has_kept(task):
+            await self._poll(task, state)
+
+    async def has_kept(self, task: str) -> bool:
+        return bool(await self._kept([task]))
+
     async def _parked(self, waits: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
         async with parked(self._sources, self._run):
             await concurrently(waits)
@@ -168,7 +181,7 @@ class OtherSlots:
         if self._sources.ledger.read_only:  # a dry run ends here
             await self._steps.replay.before_new(None)
         noted = self._notes.get((Note.SPAWNED, task))
-        slot = slot_of_task(state) if noted is None else unpack_value(noted)
+        slot = self.known_slot(task, state)
         was_submitted = noted is not None or state.task is not None
         pause_s = POLL_S
         while True:

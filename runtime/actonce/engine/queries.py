@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from actonce.core.attributes import ATTRIBUTES_VERSION, attributes_of
 from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotAMember
@@ -519,6 +520,16 @@ class Queries:
     def task_state(self, task: str) -> TaskState:
         """What is stored of a task, in any tier."""
         return self._engine.ledger.task_if_intact(task)
+
+    def attributes(self, task: str) -> dict[str, Any] | None:
+        """The current attributes of a task, or None if it is unknown.
+
+        Raises:
+            NeedsUpgrade: the mesh stores none yet, so an empty answer would mislead.
+        """
+        self._engine.ledger.require_version(ATTRIBUTES_VERSION, "reading attributes")
+        state = self.task_state(task)
+        return None if state.task is None else attributes_of(state)
 
     def slot_of(self, task: str) -> int | None:
         """None for a task that never moves, and in a mesh that is no cell."""

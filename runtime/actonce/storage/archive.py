@@ -53,6 +53,9 @@ PAGE_ROWS = 64
 FIRST_PAGE_ROWS = 2
 """Pages start with this size and grow, because many readers want only the first row."""
 
+SEARCH_PAGE_ROWS = 16
+"""As `PAGE_ROWS`, for a search by attributes, in which one row may stand for a long stretch of the index."""
+
 SMALL_ROW_BYTES = 16 * 1024
 """`data_of` reads larger rows one by one, so it holds at most 1 MiB that its caller may not want."""
 
@@ -177,6 +180,17 @@ class Archive:
             reverse=reverse,
         )
 
+    def with_terms(self, terms: Sequence[bytes], before: Position) -> Iterator[ArchiveRow]:
+        """The rows with all these `search_terms`, and a few others, newest first, starting behind `before`."""
+        return self._scan(
+            read_page=lambda start, size: self._world.archive.with_terms(terms, start, size),
+            matches=lambda row: all(term in row.search_terms for term in terms),
+            order=_position,
+            after=before,
+            reverse=True,
+            page_rows=SEARCH_PAGE_ROWS,
+        )
+
     def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...]) -> Iterator[OpenTask]:
         """As `ArchiveReader.open_tasks`, without a limit. It knows only committed rows."""
         size = FIRST_PAGE_ROWS
@@ -264,6 +278,7 @@ class Archive:
         order: Callable[[ArchiveRow], Any],
         after: Any,
         reverse: bool,
+        page_rows: int = PAGE_ROWS,
     ) -> Iterator[ArchiveRow]:
         """Page through the disk, and merge the uncommitted rows into each page."""
 
@@ -285,7 +300,7 @@ class Archive:
             if end is None:
                 return
             after = end
-            size = min(4 * size, PAGE_ROWS)
+            size = min(4 * size, page_rows)
 
     def refers_to(self, digest: bytes) -> bool:
         """Whether a row refers to this blob, counting a committed row until its replacement is committed too."""

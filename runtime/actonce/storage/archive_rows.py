@@ -2,8 +2,8 @@
 
 A row's data is the msgpack array `[damaged_at, *entries]`, with the encoded entries in sorted order, so replicas that
 hold the same entries hold the same bytes. A task's row is the set of all its entries, including those that lost: they
-are its history. Only spent proposals are left out. A memory row holds only the entries that make up the joined state of
-its key.
+are its history. Only spent proposals and replaced attributes are left out. A memory row holds only the entries that
+make up the joined state of its key.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from msgspec import MsgspecError
 from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import LIVE, ArchiveRow, RowFlag
+from actonce.core.attributes import attributes_of, search_terms
 from actonce.storage.open_tasks import describe
 from actonce_crdt import (
     Cell,
@@ -249,6 +250,7 @@ def _task_row(key: str, contents: Contents) -> ArchiveRow:
         data=data,
         link=link_of(task),
         open_task=open_task,
+        search_terms=search_terms(attributes_of(task)) if task.submitted_attributes or task.attributes else (),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from actonce.core.signal_names import FROM_HANDLER
 from actonce_crdt import Signal, same_value
 
 
@@ -17,7 +18,7 @@ def describe_equal_signals(signals: Iterable[Signal]) -> Iterator[str]:
     for signal in signals:
         previous = latest.get((signal.task, signal.name))
         latest[signal.task, signal.name] = signal
-        if previous is None or previous.key == signal.key or signal.keyed:
+        if previous is None or previous.key == signal.key or signal.keyed or signal.id.startswith(FROM_HANDLER):
             continue
         if same_value(previous.value, signal.value):
             kind = signal.task.partition("/")[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from actonce.core.attributes import attributes_of
 from actonce.core.sink import shorten
 from actonce.core.times import moment
 from actonce.core.user_keys import user_of
@@ -61,5 +62,6 @@ def dead_row(engine: Engine, view: State, submission: Task, done: Done) -> DeadR
         "error": show_value(done.result),
         "not_posted": {key: state for key, state in effects.items() if state != "posted"},
         "continued": engine.replacements.is_continued(task),
+        "attributes": attributes_of(known),
         **turn_preview(engine.ledger, known),
     }

@@ -8,7 +8,8 @@ from functools import partial
 from typing import TypeVar
 
 from actonce.core.archive import AWAITS_SIGNAL
-from actonce.engine.census import Category, Census, Group
+from actonce.core.attributes import ATTRIBUTES_VERSION, search_terms
+from actonce.engine.census import Category, Group
 from actonce.engine.engine import Engine
 from actonce.engine.status import counts, waits
 from actonce.engine.status.effects import HINTS, dead_row, doubt_row
@@ -86,7 +87,7 @@ def _tasks(
         return state in wanted if state is not None else not wanted.isdisjoint(OPEN_STATES)
 
     read = search_page if selection.search else read_page
-    source = _tasks_in(wanted, engine.census, selection, may_match)
+    source = _tasks_in(wanted, engine, selection, may_match)
     if selection.waiting_for == DEPLOY:  # which is never dormant
         source = replace(source, states=lambda kind, label: False)
     elif selection.waiting_for == AWAITS_SIGNAL and wanted:
@@ -111,7 +112,7 @@ def _dead(engine: Engine, selection: Selection, wrap: Callable[[DeadRow, TaskSta
     def may_match(group: Group) -> bool:
         return group.category is Category.ENDED and is_wanted(group.kind, ended_state(ok=group.ok, how=group.how))
 
-    source = _tasks_in(wanted, engine.census, selection, may_match)
+    source = _tasks_in(wanted, engine, selection, may_match)
     source = replace(source, states=lambda kind, label: is_wanted(kind, ARCHIVED_STATES.get(label)))
     return read_page(engine.ledger, selection, source, matches)
 
@@ -162,8 +163,10 @@ def _wanted(selection: Selection, states: Sequence[str]) -> frozenset[str]:
 
 
 def _tasks_in(
-    states: frozenset[str], census: Census, selection: Selection, may_match: Callable[[Group], bool]
+    states: frozenset[str], engine: Engine, selection: Selection, may_match: Callable[[Group], bool]
 ) -> Source:
+    census = engine.census
+
     def resident() -> Steps[Resident]:
         yield from census.catch_up()
         groups = census.groups().items()
@@ -173,7 +176,17 @@ def _tasks_in(
         return Resident(runs=runs, noted=census.resident())
 
     link = "" if selection.conversation is None else conversation_link(selection.conversation)
-    return Source(resident=resident, states=lambda kind, label: ARCHIVED_STATES.get(label) in states, link=link)
+    terms: tuple[bytes, ...] = ()
+    if selection.where is not None:
+        # Until then handlers store no attributes, so an empty answer would mislead.
+        engine.ledger.require_version(ATTRIBUTES_VERSION, "a search by attributes")
+        terms = search_terms(selection.where)
+    return Source(
+        resident=resident,
+        states=lambda kind, label: ARCHIVED_STATES.get(label) in states,
+        link=link,
+        search_terms=terms,
+    )
 
 
 def _disputed(ledger: Ledger, selection: Selection) -> Source:

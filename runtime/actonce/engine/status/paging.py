@@ -69,8 +69,10 @@ class Source:
     """Selects rows that have this in `ArchiveRow.effects`."""
     link: str = ""
     """Selects the rows with this link, in place of `states`."""
+    search_terms: tuple[bytes, ...] = ()
+    """Without a link, selects the rows that have all these."""
     awaiting_signal: bool = False
-    """Without a link, selects the rows of tasks that wait for a signal."""
+    """Without either, selects the rows of tasks that wait for a signal."""
 
 
 class _Candidate(NamedTuple):
@@ -112,6 +114,8 @@ def read_page(
 def _may_match(row: ArchiveRow, selection: Selection, source: Source) -> bool:
     """Decided from the index columns, without decoding the row."""
     if is_incomplete(row) or selection.kind not in (None, row.kind):
+        return False
+    if source.search_terms and source.states is not None and not source.states(row.kind, row.state):
         return False
     return (bool(row.effects) or not source.needs_effects) and source.effect_label in row.effects
 
@@ -178,6 +182,8 @@ def _scans(archive: Archive, selection: Selection, source: Source, after: Positi
     if source.link:
         check_linked(archive)
         return [archive.linked(source.link, after, reverse=True)]
+    if source.search_terms:
+        return [archive.with_terms(source.search_terms, after)]
     if source.awaiting_signal:
         return [archive.awaiting_signal(after)]
     if source.states is None:

@@ -6,6 +6,7 @@ So waits are read from their steps, and the story of an old task may lack some o
 
 from __future__ import annotations
 
+from actonce.core.signal_names import ANSWER, CLOSURE, REFUSAL, describe
 from actonce.core.times import moment
 from actonce.engine.engine import Engine
 from actonce.engine.status import quotas
@@ -24,9 +25,12 @@ from actonce.features.replay.recorded import (
     BEGINNING,
     CANCELLED,
     FAILED_CALL,
+    FIRST,
     GATHER,
     MESSAGES,
+    NEXT_CALL,
     RELEASED,
+    REPLY,
     SIGNALS,
     SUBSTEP,
     VOID_ANSWER,
@@ -64,7 +68,7 @@ _WAIT = Routine("wait")
 _ERROR = Routine("error")
 _FAILED_ATTEMPT = Routine("failed attempt")
 
-_UNTOLD_STEPS = (*DRAWS, *WAITS, SUBSTEP, VOID_ANSWER)
+_UNTOLD_STEPS = (*DRAWS, *WAITS, REPLY, SUBSTEP, VOID_ANSWER)
 """Begin the labels of the runtime's own steps that tell an operator nothing, unless they begin or end a wait."""
 _TOLD_NOTES = (
     Note.RESTARTED,
@@ -198,7 +202,7 @@ class _Narrator:
             case Doubt():
                 self._add_doubt(record)
             case Signal():
-                self._say(record, f"signal {record.name!r} arrived:", Routine("signal"), record.value)
+                self._add_signal(record)
             case Waiting():
                 for hold in (wait for wait in record.waits if wait.source == DEPLOY):
                     self._say(record, f"the task was held for other code, because {hold.name}")
@@ -285,6 +289,17 @@ class _Narrator:
         else:
             self._say(step, f"step {label!r} returned", _STEP, step.result)
 
+    def _add_signal(self, signal: Signal) -> None:
+        mark, call = signal.name[0], signal.name[1:]
+        if mark == ANSWER:
+            self._say(signal, f"the handler answered call {call!r} with", Routine("reply"), signal.value)
+        elif mark == REFUSAL:
+            self._say(signal, f"the handler refused call {call!r}:", Routine("reply"), signal.value)
+        elif mark == CLOSURE:
+            self._say(signal, f"the sender of call {call!r} was told that the task had ended", Routine("reply"))
+        else:
+            self._say(signal, f"{describe(signal.name)} arrived:", Routine("signal"), signal.value)
+
     def _add_wait(self, step: Step, beginning: Beginning) -> None:
         self._open_waits.add(step.name)
         until = ""
@@ -295,6 +310,10 @@ class _Narrator:
             self._waits[step.name] = f"signal {call.removeprefix(SIGNALS)!r}"
         elif call.startswith(MESSAGES):
             self._waits[step.name] = "the next message"
+        elif call.startswith(NEXT_CALL):
+            self._waits[step.name] = f"call {call.removeprefix(NEXT_CALL)!r}"
+        elif call.startswith(FIRST):
+            self._waits[step.name] = "the first of several events"
         else:
             self._say(step, f"began to sleep{until}", Routine("sleep"))
             return

@@ -17,6 +17,7 @@ UNTIL_RAISED = {
     3: "tasks also store the replay records that older releases need",
     4: "tasks store their records and payloads in the forms that release 0.4.0 reads",
     5: "what a cut-off replica writes for a guarded task can still count after the heal",
+    6: "tasks have no attributes, and cannot take calls or use ctx.first",
 }
 """What a mesh lacks at each earlier version."""
 

@@ -23,7 +23,7 @@ from actonce.storage.scopes import scope_of
 from actonce.storage.slots import ALL_SLOTS, slot_of_task
 from actonce.tasks.inbox import Submitted, check_kind, task_id
 from actonce.tasks.readiness import Terms
-from actonce_crdt import TaskState, is_moved
+from actonce_crdt import TaskState, is_moved, stamp_wall_s
 
 
 class _Submission(Struct, frozen=True):
@@ -44,6 +44,15 @@ class Outcome(NamedTuple):
 
     ok: bool
     result: bytes
+
+
+class SignalRequest(NamedTuple):
+    """A handler's signal, with the id by which a repeat is recognised, and its packed value."""
+
+    task: str
+    name: str
+    id: str
+    value: bytes
 
 
 class Location(NamedTuple):
@@ -81,7 +90,8 @@ def _submission(services: SourceServices, kind: str, key: str, payload: bytes, t
 async def deliver(services: SourceServices, new: _Submission) -> Submitted:
     slot = slot_of_submission(task_id(new.kind, new.key), new.terms.conversation)
     must_fit = slot not in services.ledger.slots.owned and _fits(services, new)
-    return await submit_task.at(services, slot, structs.replace(new, must_fit=must_fit))
+    relayed = submit_task_with_attributes if new.terms.attributes else submit_task
+    return await relayed.at(services, slot, structs.replace(new, must_fit=must_fit))
 
 
 hand_over = Errand(deliver)
@@ -97,6 +107,12 @@ async def submit_task(services: SourceServices, new: _Submission) -> Submitted:
     write = partial(services.intake.submit, new.kind, new.payload, new.key, terms=terms, first_counts=True, source=True)
     answer: Submitted | ActonceError = await services.ask(write)
     return raise_if_error(answer)
+
+
+@Relayed
+async def submit_task_with_attributes(services: SourceServices, new: _Submission) -> Submitted:
+    """A cell of release 0.8.0 refuses this name. Under the other, it would take the task and drop its attributes."""
+    return await submit_task.function(services, new)
 
 
 def _fits(services: SourceServices, new: _Submission) -> bool:
@@ -129,6 +145,24 @@ async def read_outcome(services: SourceServices, task: str) -> Outcome | bool:
         return state.task is not None and not is_moved(state)
     await services.wait(services.ledger.when_durable)
     return Outcome(state.done.ok, await services.load(state.done.result))
+
+
+@Relayed
+async def read_end_ms(services: SourceServices, task: str) -> int | None:
+    """The unix milliseconds at which a task has ended; 0 if it is unknown here, and None while it is open."""
+    state = await _state(services, task)
+    if state.task is None or is_moved(state):
+        return 0
+    return None if state.done is None else int(stamp_wall_s(state.done.stamp) * 1000)
+
+
+@Relayed
+async def signal_task(services: SourceServices, request: SignalRequest) -> bool:
+    """As `Context.signal`. It returns once the signal is on disk, and one peer has it."""
+    await _state(services, request.task)
+    send = partial(services.signals.send_for_handler, request.task, request.name, request.id, request.value)
+    is_sent: bool | ActonceError = await services.ask(send)
+    return raise_if_error(is_sent)
 
 
 @Relayed

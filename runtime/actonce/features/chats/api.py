@@ -17,9 +17,9 @@ from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence
 from actonce.features.replay.questions import Questions
 from actonce.features.replay.recorded import is_approval
-from actonce.features.waits.api import WaitSpec
 from actonce.features.waits.service import OpenWait
 from actonce.features.waits.signals import SIGNAL
+from actonce.features.waits.specs import WaitSpec
 from actonce.model.chats import ChatSpec
 from actonce_crdt import Step, unpack_value
 

@@ -13,7 +13,7 @@ from actonce.features.conversations.messages import MESSAGE, Messages
 from actonce.features.conversations.taking import Taking
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.scopes import scope_of
-from actonce.features.waits.api import Until, WaitSpec
+from actonce.features.waits.specs import Until, WaitSpec
 from actonce.model.agent import Agent
 from actonce.model.conversations import split_conversation
 from actonce.model.run import Run

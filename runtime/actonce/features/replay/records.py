@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgpack
 
 from actonce.core.settings import KEY_BYTES_MAX
-from actonce.features.replay.recorded import IN_BRANCH, NOW, QUESTIONS, SIGNALS, Moment, is_approval
+from actonce.features.replay.recorded import NOW, QUESTIONS, Moment, is_approval, signal_in
 from actonce_crdt import value_digest
 
 INPUT_BYTES = 8
@@ -170,9 +170,7 @@ class Record:
     @property
     def is_approval(self) -> bool:
         """Whether it is a wait whose signal's name, or whose approval event, makes it one for an approval."""
-        target = self.group.target
-        is_signal = target.startswith(SIGNALS)
-        return bool(self.event) or (is_signal and is_approval(target.removeprefix(SIGNALS).removesuffix(IN_BRANCH)))
+        return bool(self.event) or is_approval(signal_in(self.group.target))
 
     def pack(self) -> bytes:
         """The content of its note."""

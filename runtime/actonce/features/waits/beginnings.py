@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 import msgspec
 
 from actonce.core.values.annotations import bare, is_union
-from actonce.features.replay.recorded import IN_BRANCH, SIGNALS, WAITS
+from actonce.features.replay.recorded import FIRST, IN_BRANCH, SIGNALS, WAITS
 from actonce_crdt import Condition, Step, ValueInvalid, read_note, unpack_value
 
 NEEDS_VALUE = 1
@@ -29,6 +29,10 @@ class Beginning(NamedTuple):
     start: int
     since_ms: int
     until_ms: int
+    due: str = ""
+    """For `ctx.first`: the keyword of the wait whose deadline is `until_ms`."""
+    typed_signals: tuple[str, ...] = ()
+    """For `ctx.first`: the signals whose `returns=` is no boolean."""
 
 
 def beginning_of(step: Step) -> Beginning | None:
@@ -69,7 +73,11 @@ def needs_value(wait: Condition, steps: Iterable[Step]) -> bool:
     """Whether this open wait for a signal was begun with a `returns=` that is no boolean."""
     prefix = SIGNALS + wait.name
     for step in steps:
-        if step.name.startswith(prefix) and _LABEL_ENDING.fullmatch(step.name, len(prefix)):
+        if step.name.startswith(FIRST):
+            beginning = beginning_of(step)
+            if beginning is not None and beginning.since_ms == wait.since_ms and wait.name in beginning.typed_signals:
+                return True
+        elif step.name.startswith(prefix) and _LABEL_ENDING.fullmatch(step.name, len(prefix)):
             beginning = beginning_of(step)
             if beginning is not None and beginning.since_ms == wait.since_ms:
                 return beginning.start == NEEDS_VALUE

@@ -90,6 +90,10 @@ class SimArchive:
     def linked(self, link: str, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
         return _by_position((row for row in self.rows() if row.link == link), after, reverse=reverse)[:limit]
 
+    def with_terms(self, terms: Sequence[bytes], before: Position, limit: int) -> list[ArchiveRow]:
+        matching = (row for row in self.rows() if set(terms).issubset(row.search_terms))
+        return _by_position(matching, before, reverse=True)[:limit]
+
     def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...], limit: int) -> list[OpenTask]:
         return sorted((one for one in self._open() if order.position(one) >= start), key=order.position)[:limit]
 

@@ -14,8 +14,8 @@ from actonce.client.exchange import EVENT_STREAM, Request, part
 from actonce.client.failures import public_error
 from actonce.client.network import NoAnswer, Response
 from actonce.client.router import GaveUp
-from actonce.core.errors import ActonceError, NotSettled
-from actonce.core.http_protocol import LAYOUT_HEADER, SLOT_HEADER
+from actonce.core.errors import ActonceError, NeedsUpgrade, NotSettled
+from actonce.core.http_protocol import LAYOUT_HEADER, SLOT_HEADER, WHERE_HEADER
 from actonce.core.world import nothing
 from actonce.server.http.budget import Reservation
 from actonce.server.http.responses import response_to
@@ -59,6 +59,8 @@ async def answer_in_cell(
     headers = dict(response.headers)
     if (layout := visit.slots.layout) is not None:
         headers[LAYOUT_HEADER] = f"{layout.epoch}.{layout.revision}"
+    if "where" in request.query:
+        headers[WHERE_HEADER] = "1"
     if visit.slot is not None:
         headers.setdefault(SLOT_HEADER, str(visit.slot))
     parts = None if response.stream is None else await _begun(_until_moved(visit, response.stream, errors))
@@ -75,7 +77,7 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
     headers = {name: value for name, value in request.headers.items() if name not in _OF_CONNECTION | _OF_BROWSER}
     forwarded = Request(
         method=request.method,
-        path="/".join(map(part, request.path.split("/"))),
+        path="/".join(map(part, (visit.forwarded_path or request.path).split("/"))),
         query=query,
         headers={**headers, HOP_HEADER: msgspec.json.encode(hop).decode("latin-1")},
         body=request.body,
@@ -92,6 +94,10 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
             raise NotSettled("the client has closed its connection")
     except GaveUp as gave_up:
         raise NotSettled(f"cell {to.cell}: {public_error(gave_up, advice='see whether it was')}") from None
+    if "where" in query and answer.status == 200 and WHERE_HEADER not in answer.headers:
+        if answer.stream is not None:
+            await answer.stream.close()
+        raise NeedsUpgrade(f"cell {to.cell} runs an earlier release, which cannot search by attributes: upgrade it")
     headers = {name: value for name, value in answer.headers.items() if name not in _OF_CONNECTION}
     if answer.stream is None:
         return HttpResponse(answer.status, answer.value, headers)

@@ -50,6 +50,8 @@ class Visit:
         self.slot: int | None = None
         self.wait_until = math.inf
         """When a long poll ends, however often it is routed."""
+        self.forwarded_path = ""
+        """The path for another cell, if an earlier release there would misread the request under its own."""
 
     @property
     def has_moved(self) -> bool:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import nullcontext
 from copy import copy
 from dataclasses import replace
@@ -23,6 +23,7 @@ from actonce.core.values.typed import Packed, has_model, unpack_typed
 from actonce.core.world import RunAsync
 from actonce.engine.backend import Pending
 from actonce.engine.context import Context
+from actonce.engine.first import WaitCall
 from actonce.features.changes.arguments import Arguments, Changes, Recorder, effect_changes
 from actonce.features.conversations.api import message_kind
 from actonce.features.detector.attempt import counting_writes
@@ -37,8 +38,8 @@ from actonce.features.steps.functions import inside, result_type
 from actonce.features.steps.inputs import arguments, capture
 from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.steps.threads import uses_thread
-from actonce.features.waits.api import Until
 from actonce.features.waits.beginnings import is_value_type
+from actonce.features.waits.specs import Until
 from actonce.model.run import Run
 from actonce.server.process.link import Callback, Callbacks, Link
 from actonce.server.process.memory import WorkerMemory
@@ -305,6 +306,35 @@ class WorkerBackend:
         return _Wait(
             link,
             lambda scope: link.declare("wait_for", scope, name, timeout, **about_type),
+            callbacks={Function.CHECK: check},
+            convert=convert,
+        )
+
+    def first(self, calls: Mapping[str, WaitCall]) -> Pending:
+        """As in `wait_for`, the types of the signals stay here."""
+        types: dict[str, Any] = {}
+        sent = dict(calls)
+        for keyword, (method, given) in calls.items():
+            if method == "wait_for":
+                name, returns = given["name"], given["returns"]
+                types[name] = returns
+                about_type = {"is_typed": returns is not None, "needs_value": is_value_type(returns)}
+                sent[keyword] = WaitCall(method, {"name": name, "timeout": given["timeout"], **about_type})
+
+        def restore(value: Packed, name: str) -> Any:
+            return _restore(value, types[name], what=f"the value of signal {name!r}")
+
+        def convert(won: tuple[str, Any]) -> tuple[str, Any]:
+            keyword, value = won
+            method, given = calls[keyword]
+            if method == "wait_for":
+                return keyword, restore(value, given["name"])
+            return won
+
+        check = Callback(fn=restore, pack=lambda value: pack_payload("the result", None))
+        return _Wait(
+            self._link,
+            lambda scope: self._link.declare("first", scope, sent),
             callbacks={Function.CHECK: check},
             convert=convert,
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterator, Mapping
 from contextvars import Context
 from dataclasses import replace
 from functools import partial
@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from actonce.core.errors import GateClosed
 from actonce.core.values.typed import Packed
 from actonce.engine.context_calls import Calls
+from actonce.engine.first import WaitCall
 from actonce.features.effects.function_sink import idempotency_key
 from actonce.features.effects.options import Effect
 from actonce.features.quotas.api import Spending
@@ -21,7 +22,7 @@ from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.functions import latest
 from actonce.features.steps.options import Step
 from actonce.features.steps.threads import USES_THREAD
-from actonce.features.waits.api import Until, WaitSpec
+from actonce.features.waits.specs import Until, WaitSpec
 from actonce.server.process.messages import Function
 from actonce_crdt import Json, unpack_value
 
@@ -122,14 +123,20 @@ class Operations:
 
     # Typed waits
 
-    def wait_for(self, name: str, timeout: Until | None, *, is_typed: bool, needs_value: bool) -> WaitSpec:
+    def first(self, calls: Mapping[str, WaitCall]) -> WaitSpec:
+        return self._calls.first(calls, partial(self.wait_for, is_in_first=True))
+
+    def wait_for(
+        self, name: str, timeout: Until | None, *, is_typed: bool, needs_value: bool, is_in_first: bool = False
+    ) -> WaitSpec:
         spec = self._calls.wait_for(name, timeout, Packed)
+        which_signal = (name,) if is_in_first else ()
 
         async def resolve(key: Json) -> Any:
             assert spec.resolve is not None
             value = await spec.resolve(key)
             if is_typed:  # inside the wait, so that a retry by an operator takes the next signal
-                await self._invoker.invoke(Function.CHECK, value)
+                await self._invoker.invoke(Function.CHECK, value, *which_signal)
             return value
 
         return replace(spec, resolve=resolve, needs_value=needs_value)

@@ -4,6 +4,7 @@
     archive_blobs(digest, key)          the blobs that each row refers to
     archive_links(task, link, since)    the conversation or parent of each task that has one; 0.2.0 ignores it
     archive_open(asked, task, ...)      an `OpenTask` for each open row; 0.2.0 ignores it
+    archive_terms(term, since, task)    one search term for each attribute of a task: see `attribute_index.py`
     archive_head(one, data, sum)        totals and cursors, replaced by every batch
 
 The journal's thread writes them. Readers use read-only connections of their own, which WAL mode never blocks.
@@ -31,7 +32,7 @@ from actonce.core.errors import JournalFailed
 from actonce.core.journal import checksum
 from actonce.storage.archive_rows import TASK_PREFIX, is_task_key, subject
 from actonce.storage.open_tasks import task_digest
-from actonce.storage.sqlite import damage_marker
+from actonce.storage.sqlite import attribute_index, damage_marker
 from actonce.storage.sqlite.connection import open_read_only
 from actonce.storage.sqlite.open_reads import OpenReads
 from actonce.storage.sqlite.statements import insert_rows
@@ -58,6 +59,7 @@ LATER_SCHEMA = (
     "CREATE INDEX IF NOT EXISTS archive_open_due ON archive_open (kind, due_ms, asked, task)",
     "CREATE INDEX IF NOT EXISTS archive_open_turns ON archive_open (conversation, asked, task)",
     f"CREATE INDEX IF NOT EXISTS archive_open_signals ON archive_open (stamp, task) WHERE awaits = '{AWAITS_SIGNAL}'",
+    *attribute_index.SCHEMA,
 )
 
 # Damage can change the type of a value. The casts turn that into a row that fails its checksum.
@@ -76,7 +78,7 @@ def create_tables(db: sqlite3.Connection) -> None:
 
 
 def create_later_tables(db: sqlite3.Connection) -> None:
-    """Add the indexes of links and of open rows, which an archive of release 0.2.0 lacks."""
+    """Add the indexes of links, open rows and attributes, which the archive of an earlier release may lack."""
     for statement in LATER_SCHEMA:
         db.execute(statement)
 
@@ -90,6 +92,7 @@ def write_batch(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
     links = [(row.key.encode(), row.link.encode(), row.stamp) for row in rows if row.link]
     insert_rows(db, "INSERT OR REPLACE INTO archive_links", links)
     _index_open_rows(db, batch)
+    attribute_index.write(db, batch)
     if db.execute("SELECT 1 FROM archive_blobs LIMIT 1").fetchone():
         replaced = [(write.row.key.encode(),) for write in batch.writes]
         db.executemany("DELETE FROM archive_blobs WHERE key = ?", deleted + replaced)
@@ -216,6 +219,12 @@ class SqliteArchive:
             parameters += [after[0], after[1].encode()]
         sql = f"SELECT {COLUMNS} FROM {source} ORDER BY since {direction}, task {direction} LIMIT ?"
         return [to_row(values) for values in self._query(sql, [*parameters, limit])]
+
+    def with_terms(self, terms: Sequence[bytes], before: Position, limit: int) -> list[ArchiveRow]:
+        keys = attribute_index.search(self._query, terms, before, limit)
+        marks = ",".join("?" * len(keys))
+        sql = f"SELECT {COLUMNS} FROM archive WHERE key IN ({marks}) ORDER BY stamp DESC, key DESC"
+        return [to_row(values) for values in self._query(sql, keys)]
 
     def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...], limit: int) -> list[OpenTask]:
         return list(map(OpenTask._make, self._query(open_tasks_query(order, len(start)), [*start, limit])))

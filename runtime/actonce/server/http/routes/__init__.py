@@ -8,7 +8,7 @@ import pkgutil
 
 from actonce.server.http.route import Route, RouteTable
 
-ORDER = ("tasks", "bulk", "webhooks", "effects", "memory", "monitoring", "administration", "tokens")
+ORDER = ("tasks", "calls", "bulk", "webhooks", "effects", "memory", "monitoring", "administration", "tokens")
 """The order of the subjects in OpenAPI and the manual. A module that is not named here follows them."""
 
 

@@ -1,0 +1,103 @@
+"""`ctx.first`: one wait with several parts, of which the first to be ready ends it. Pure.
+
+It records two steps, as any wait does. The first holds the earliest deadline of its parts, and whose that is. The
+second holds the wake-up that has won, from which a replay tells the part. Nothing else about the parts is recorded, so
+a deploy may add a part to the wait of an open task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+
+from actonce.core.errors import ConfigError
+from actonce.core.signal_names import AWAITS_CALL, CALL, CALLS_VERSION
+from actonce.features.replay.recorded import FIRST, FIRST_WITH_APPROVAL
+from actonce.features.waits.service import FIRST_OF, SLEEP, TASK_END, OpenWait, Outcome
+from actonce.features.waits.signals import SIGNAL
+from actonce.features.waits.specs import Until, WaitSpec, deadline_rule
+from actonce.features.waits.task_ends import name_of_gather
+from actonce_crdt import Json, Signal
+
+PARTS_MAX = 32
+"""Each part is a condition that all replicas store and check."""
+
+
+def gather_spec(tasks: Sequence[str], timeout: Until | None) -> WaitSpec:
+    """A gather as a part of `ctx.first`. It only waits, and the caller then gathers the results."""
+    return WaitSpec(source=TASK_END, name=name_of_gather(tasks), call="ctx.gather", timeout=timeout, tasks=tuple(tasks))
+
+
+def first_spec(parts: Mapping[str, WaitSpec], is_approval: Callable[[str], bool]) -> WaitSpec:
+    """The wait behind `Context.first`.
+
+    Raises:
+        ConfigError: the parts cannot race each other.
+    """
+    if len(parts) > PARTS_MAX:
+        raise ConfigError(f"ctx.first was given {len(parts):,} waits; the limit is {PARTS_MAX} waits")
+    awaited = [(part.source, part.name) for part in parts.values() if part.source != SLEEP]
+    if len(set(awaited)) < len(awaited):
+        raise ConfigError("ctx.first was given two waits for the same signal, call or tasks: leave one out")
+    approvals = [part for part in parts.values() if part.source == SIGNAL and is_approval(part.name)]
+    if len(approvals) > 1:
+        raise ConfigError("ctx.first was given two approvals, but a task can ask only one question at a time")
+    spec = WaitSpec(source=FIRST_OF, name="", call=FIRST, timeout=None, version=CALLS_VERSION, parts=parts)
+    if not approvals:
+        return spec
+    # To a chat and to a replay, the whole wait is that approval, so that an answer counts only for its question.
+    [approval] = approvals
+    return replace(
+        spec,
+        source=SIGNAL,
+        name=approval.name,
+        label=FIRST_WITH_APPROVAL + approval.name,
+        on_entry=approval.on_entry,
+        before_begin=approval.before_begin,
+    )
+
+
+class Race:
+    """The parts of one `ctx.first`."""
+
+    def __init__(self, spec: WaitSpec) -> None:
+        """Raises `ConfigError` if the timeout of a part is invalid."""
+        self._spec = spec
+        self._parts = spec.parts
+        self._deadline_rules = {
+            keyword: deadline_rule(part.timeout) for keyword, part in spec.parts.items() if part.timeout is not None
+        }
+        self.typed_signals = [part.name for part in spec.parts.values() if part.needs_value]
+
+    def earliest_deadline(self, since_ms: int) -> tuple[int, str]:
+        """The deadline of the whole wait, and the keyword of the part that has it; 0 and "" if there is none."""
+        deadlines = [(rule(since_ms), keyword) for keyword, rule in self._deadline_rules.items()]
+        return min(deadlines, key=lambda deadline: deadline[0], default=(0, ""))
+
+    def with_parts(self, wait: OpenWait, due: str) -> OpenWait:
+        """Give the open wait its parts. They share its deadline, so only the sleep that is `due` first matters."""
+        parts = [
+            replace(wait, source=part.source, name=part.name, tasks=part.tasks)
+            for keyword, part in self._parts.items()
+            if part.source != SLEEP or keyword == due
+        ]
+        return replace(wait, parts=tuple(parts))
+
+    async def keyword_of_winner(
+        self, outcome: Outcome, due: str, read_signal: Callable[[Json], Awaitable[Signal]]
+    ) -> str | None:
+        """The keyword of the part that has ended the wait, or None if there is no such part any more."""
+        if outcome is None:
+            return due if due in self._parts else None
+        wakeup = outcome[0]
+        if isinstance(wakeup, list):  # see `TaskEnds.offer`; that of a signal or a call is the key of its entry
+            winner = (TASK_END, wakeup[0])
+        elif (stored_name := (await read_signal(wakeup)).name).startswith(CALL):
+            winner = (AWAITS_CALL, stored_name.removeprefix(CALL))
+        else:
+            winner = (SIGNAL, stored_name)
+        return next((keyword for keyword, part in self._parts.items() if (part.source, part.name) == winner), None)
+
+    def approval_has_lost_to(self, winner: WaitSpec) -> bool:
+        """Whether one of the parts is an approval, and the winner is another."""
+        return self._spec.source == SIGNAL and (winner.source, winner.name) != (SIGNAL, self._spec.name)
