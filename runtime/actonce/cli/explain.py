@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from actonce.cli import show
+from actonce.cli.attributes import attribute_texts
 from actonce.cli.client import Client, part
 from actonce.cli.lines import cell, print_json, print_lines
 from actonce.cli.options import cell_option, client_options
@@ -50,6 +51,7 @@ def _story_page(facts: dict[str, Any]) -> Iterator[str]:
     else:
         yield from _summary(facts)
     yield from _wait_reasons(facts)
+    yield from _attributes(facts)
     yield ""
     name_width = max((len(line["replica"] or "") for line in facts["plain_story"]), default=0)
     for line in facts["plain_story"]:
@@ -71,6 +73,7 @@ def _internals_page(facts: dict[str, Any]) -> Iterator[str]:
     yield from _wait_reasons(facts)
     yield from (f"view     {view}" for view in facts["views"])
     yield from facts["guard"]
+    yield from _attributes(facts)
     yield ""
     yield from facts["story"]
     if facts["notes"]:
@@ -93,6 +96,11 @@ def _wait_reasons(facts: dict[str, Any]) -> Iterator[str]:
     for effect in facts.get("takes_result", ()):  # release 0.7.0 reports none
         command = f"actonce doubts resolve {shlex.quote(effect)} --posted --result JSON"
         yield f"advice   if it has failed for lack of the right result, run `{command}`, and retry it"
+
+
+def _attributes(facts: dict[str, Any]) -> Iterator[str]:
+    for text in attribute_texts(facts.get("attributes", {})):  # release 0.8.0 reports none
+        yield f"has      {text}"
 
 
 def _traceback(facts: dict[str, Any]) -> Iterator[str]:

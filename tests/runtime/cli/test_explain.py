@@ -25,6 +25,7 @@ async def explain(tmp_path, monkeypatch):
     @agent.task("order")
     async def order(ctx, payload):
         await ctx.step("price", lambda: 40)
+        ctx.set_attributes(total=40, note="a\x1b[31m\nb\u202e", stage="priced")
         raise NonRetryable("no \x1b[31mstock")
 
     async def run(*options, is_terminal):
@@ -60,3 +61,9 @@ async def test_a_replica_that_tells_no_story_has_its_entries_shown(explain, monk
     get = Client.get
     monkeypatch.setattr(Client, "get", lambda client, path, query=None: get(client, path))
     assert "Z a finished step 'price' (epoch " in await explain(is_terminal=True)
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+async def test_each_attribute_has_one_line_of_visible_text(explain, is_terminal):
+    page = await explain(is_terminal=is_terminal)
+    assert 'has      note="a\\u001b[31m\\nb\\u202e"\nhas      stage=priced\nhas      total=40\n' in page

@@ -30,6 +30,7 @@ export function taskFilters(route, first) {
       labelledBox(route, "error", "Error", { placeholder: "contains" }),
       labelledBox(route, "user", "User"),
       labelledBox(route, "conversation", "Conversation", { pattern: ".+/.+", placeholder: "KIND/KEY" }),
+      labelledBox(route, "where", "Attributes", { placeholder: "NAME=VALUE" }),
       selectBox(route, "within", "Submitted", PERIODS, { since: null }),
       timeBox(route, "since", "After", { within: null }),
       timeBox(route, "until", "Before"),

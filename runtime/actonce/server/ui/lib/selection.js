@@ -2,6 +2,7 @@
 
 import { ApiError } from "./api.js";
 import { app } from "./app.js";
+import { readWhere } from "./attributes.js";
 
 /** The parameters that select tasks, each with its title. */
 export const FILTERS = {
@@ -14,6 +15,7 @@ export const FILTERS = {
   error_group: "Error",
   user: "User",
   conversation: "Conversation",
+  where: "Attributes",
   search: "Key or id starts with",
   cell: "Cell",
 };
@@ -33,9 +35,11 @@ export function readFilter({ cursor, ...filter }) {
   return filter;
 }
 
-/** The query for the API, in which an age is written with its unit. */
-export function queryOf({ within, ...filter }) {
-  return within ? { ...filter, since: `${within}s` } : filter;
+/** The query for the API, in which an age is written with its unit, and attributes are JSON. */
+export function queryOf({ within, where, ...query }) {
+  if (within) query.since = `${within}s`;
+  if (where) query.where = JSON.stringify(Object.fromEntries(readWhere(where)));
+  return query;
 }
 
 /** Whether a filter names some tasks. A cell alone stands for all of its tasks. */

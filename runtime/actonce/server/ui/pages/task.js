@@ -1,5 +1,6 @@
 // One task: its state, its timeline, its values, and what an operator can do about it.
 
+import { attributeCard } from "../components/attributes.js";
 import { eventValue, withValue } from "../components/event-values.js";
 import { eventList, isInternal, usageText } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
@@ -55,6 +56,7 @@ export function view({ explained, timeline, doubts }, route) {
     reason && requests.length === 0 && h("div", { key: "reason" }, callout("info", prose(reason))),
     requests.length > 0 && card("Needs you", { flush: true }, requests),
     card(null, {}, summary(timeline, outcome)),
+    attributeCard(explained.attributes),
     card("Timeline", {}, lanes(timeline.events, isFinished)),
     h(
       "div",
