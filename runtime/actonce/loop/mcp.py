@@ -1,21 +1,81 @@
 """Offers the tools of an MCP server to the loop."""
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from functools import partial
-from typing import Any
+import copy
+import json
+import logging
+from collections import Counter
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal, get_args
+from weakref import WeakKeyDictionary
 
-from actonce import ConfigError, Context, Effect, SinkUnknown, idempotency_key, needs_extra
+from actonce import (
+    ConfigError,
+    Context,
+    Effect,
+    SinkRefused,
+    SinkUnknown,
+    Step,
+    idempotency_key,
+    is_outage,
+    needs_extra,
+)
+from actonce.core.outage_errors import outage_wait_s
 from actonce.integrations.effects import CONFIRMED
-from actonce.loop.tools import CRASHED, FinalToolError, Tool, ToolError, with_schema
+from actonce.loop import notices
+from actonce.loop.approvals import approve
+from actonce.loop.mcp_results import readable
+from actonce.loop.names import short_digest
+from actonce.loop.tools import CRASHED, FinalToolError, Tool, ToolError, running_tool, with_schema
+
+if TYPE_CHECKING:
+    from actonce.loop.mcp_connection import Connection
+
+Approver = Literal["user", "operator"]
+Descriptions = dict[str, list[Any]]
+"""The description and the schema of each tool, by its server's name for it."""
+
+PATIENCE_S = 30.0
+"""How long a server may take to connect or to answer a check, if the turn can go on or try again without it."""
+DOWN = "This tool is not available now, because its server is down. Go on without it, and say so if that matters."
+NOT_APPROVED = "The call was not approved, and has not run. Tell the user so, and do not try again."
 
 _ERROR = "mcp error"
 """The key under which a result with `isError` is recorded."""
 
+log = logging.getLogger("actonce.handlers")
+
+_blocks: WeakKeyDictionary[Context, Counter[str]] = WeakKeyDictionary()
+"""How many blocks each attempt has opened, by the digest of their tools' names."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Declared:
+    """What the program has said of one tool."""
+
+    name: str
+    """The server's name for it."""
+    full_name: str
+    """With the prefix. Its calls are recorded under this name."""
+    effect: Effect | None
+    """None for a read."""
+    approver: Approver | None
+    errors_are_refusals: bool
+    is_optional: bool
+
 
 @asynccontextmanager
 async def mcp_tools(
-    ctx: Context, client: Any, *, effects: Sequence[str | Effect] = (), reads: Sequence[str] = ()
+    ctx: Context,
+    client: Any,
+    *,
+    effects: Sequence[str | Effect] = (),
+    reads: Sequence[str] = (),
+    approvals: Mapping[str, Approver] | None = None,
+    errors_are_refusals: Sequence[str] = (),
+    prefix: str = "",
+    optional: bool = False,
 ) -> AsyncIterator[list[Tool]]:
     """Connect to an MCP server for an `async with` block, and yield the named tools for `run_turn`.
 
@@ -23,6 +83,10 @@ async def mcp_tools(
         client: a new `mcp.Client`, which is not connected yet.
         effects: the tools that act, each as a name or as an `Effect` of that name.
         reads: the tools that are safe to repeat.
+        approvals: who must approve each call of a tool, as in `{"send_mail": "user", "refund": "operator"}`.
+        errors_are_refusals: the effects that have changed nothing if they report an error. The model may try again.
+        prefix: goes before each tool's name, for two servers that use the same names.
+        optional: if the server is down, the model is told so, and the turn goes on. Otherwise that is an outage.
 
     Raises:
         ConfigError: an argument is invalid, or the server lacks a named tool.
@@ -30,22 +94,37 @@ async def mcp_tools(
     with needs_extra("mcp"):
         from mcp import Client
 
+        from actonce.loop.mcp_connection import connecting
+
     if not isinstance(ctx, Context):
         raise ConfigError("mcp_tools takes the context of an async handler first")
     if not isinstance(client, Client):
         raise ConfigError(f"mcp_tools needs an mcp.Client, as in Client(URL), not a {type(client).__name__}")
+    if type(prefix) is not str:
+        raise ConfigError('prefix must be a text, as in prefix="crm_"')
+    if type(optional) is not bool:
+        raise ConfigError("optional must be a bool, as in optional=True")
     chosen = _by_name(effects, reads)
-    try:
-        async with client:
-            described = await _list_tools(client)
-            if missing := chosen.keys() - described.keys():
-                raise ConfigError(f"the MCP server has no tools named {sorted(missing)}, only {sorted(described)}")
-            yield [_tool(client, name, effect, *described[name]) for name, effect in chosen.items()]
-    except ExceptionGroup as group:  # the client's task groups would hide an error such as `NonRetryable`
-        error: Exception = group
-        while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
-            error = error.exceptions[0]
-        raise error from error.__cause__
+    approvers = {} if approvals is None else approvals
+    _check_options(chosen, approvers, errors_are_refusals)
+    declared = [
+        _Declared(
+            name=name,
+            full_name=prefix + name,
+            effect=effect,
+            approver=approvers.get(name),
+            errors_are_refusals=name in errors_are_refusals,
+            is_optional=optional,
+        )
+        for name, effect in chosen.items()
+    ]
+    async with connecting(client) as connection:
+        try:
+            described = await _recorded_descriptions(ctx, connection, declared, is_optional=optional)
+        except Exception:  # `run_turn` has not begun, so a messenger's user would hear nothing of the failure
+            ctx._set_notice(f"I could not finish my answer. {notices.PARTLY_DONE}")
+            raise
+        yield [_tool(connection, tool, described.get(tool.name)) for tool in declared]
 
 
 def _by_name(effects: Sequence[str | Effect], reads: Sequence[str]) -> dict[str, Effect | None]:
@@ -59,42 +138,148 @@ def _by_name(effects: Sequence[str | Effect], reads: Sequence[str]) -> dict[str,
     return chosen
 
 
-async def _list_tools(client: Any) -> dict[str, tuple[str, dict[str, Any]]]:
-    """Return each tool's description and schema. This is no step, so that a deploy may add or remove a server."""
-    pages = [await client.list_tools()]
-    while pages[-1].next_cursor:
-        pages.append(await client.list_tools(cursor=pages[-1].next_cursor))
-    return {one.name: (one.description or "", one.input_schema) for page in pages for one in page.tools}
+def _check_options(chosen: dict[str, Effect | None], approvals: object, errors_are_refusals: object) -> None:
+    """A misspelled name must not let a tool run without its approval."""
+    if not isinstance(approvals, Mapping) or any(by not in get_args(Approver) for by in approvals.values()):
+        raise ConfigError('approvals must name "user" or "operator" for each tool, as in {"send_mail": "user"}')
+    if isinstance(errors_are_refusals, str) or not isinstance(errors_are_refusals, Collection):
+        raise ConfigError('errors_are_refusals must be a list of names, as in ["edit_file"]')
+    for option, names in (("approvals", approvals), ("errors_are_refusals", errors_are_refusals)):
+        if unknown := [name for name in names if name not in chosen]:
+            raise ConfigError(f"{option} names {unknown}, but effects and reads name only {sorted(chosen)}")
 
 
-def _tool(client: Any, name: str, effect: Effect | None, description: str, schema: dict[str, Any]) -> Tool:
+async def _recorded_descriptions(
+    ctx: Context, connection: "Connection", declared: list[_Declared], *, is_optional: bool
+) -> Descriptions:
+    """Return what the task's first run has learned of the tools, so that a replay offers the same, and needs no server.
+
+    There are none if an optional server was down.
+    """
+    full_names = sorted(tool.full_name for tool in declared)
+
+    async def describe() -> Any:
+        try:
+            listed = await connection.list_tools(PATIENCE_S if is_optional else None)
+        except Exception as error:
+            if not is_optional or isinstance(error, RuntimeError):  # the SDK's error for a client that was used before
+                raise
+            log.warning("an optional MCP server is down, so the turn goes on without %s", full_names, exc_info=error)
+            return {}
+        found = {tool.name: [tool.description or "", tool.input_schema] for tool in listed}
+        if missing := {tool.name for tool in declared} - found.keys():
+            raise ConfigError(f"the MCP server has no tools named {sorted(missing)}, only {sorted(found)}")
+        return {tool.name: found[tool.name] for tool in declared}
+
+    async def describe_as_text() -> str:
+        return json.dumps(await describe())  # a schema may be deeper, and its numbers larger, than a stored value's
+
+    # A deploy may add or remove a server or a tool. A replay may leave out a step with a key, and the patch lets a task
+    # that is past this point go on without the record.
+    digest = short_digest(json.dumps(full_names))
+    described: Descriptions
+    if ctx.in_step or running_tool.get() or not ctx.patched(f"mcp tools {digest}"):
+        described = await describe()
+    else:
+        blocks = _blocks.setdefault(ctx, Counter())
+        blocks[digest] += 1
+        step = Step("mcp tools", key=f"{digest}-{blocks[digest]}")
+        described = json.loads(await ctx.step(step, describe_as_text))
+    if described and not connection.has_begun:
+        with suppress(Exception):  # the program may use its client in the block. A call that needs it reports the error
+            await connection.list_tools(PATIENCE_S)
+    return described
+
+
+def _tool(connection: "Connection", declared: _Declared, described: list[Any] | None) -> Tool:
+    """Make the function for `run_turn`. That of a server which is down keeps its name, and tells the model so."""
+    from actonce.loop.mcp_schemas import ToolSchema
+
+    description, server_schema = described or (DOWN, {"type": "object"})
+    schema = ToolSchema(server_schema)
+
+    async def tool(ctx: Context, /, **given: Any) -> object:
+        # A call that an earlier run has begun may have acted, so it must get its own outcome.
+        if described is None and ctx.patched(f"mcp server down {short_digest(declared.full_name)}"):
+            raise ToolError(DOWN)
+        arguments = schema.for_server(given)
+        if declared.approver is not None:
+            await _get_approval(ctx, declared.approver, declared.full_name, arguments)
+        if declared.effect is None:
+            outcome = await _read(ctx, connection, declared, arguments)
+        else:
+            outcome = await _act(ctx, connection, declared, declared.effect, arguments)
+        if isinstance(outcome, dict) and _ERROR in outcome:
+            if declared.effect is None or declared.errors_are_refusals:
+                raise ToolError(outcome[_ERROR])
+            raise FinalToolError(f"{CRASHED}\n{outcome[_ERROR]}")  # MCP does not say whether the tool has acted first
+        return outcome
+
+    tool.__name__ = declared.full_name
+    is_read = declared.effect is None
+    return with_schema(tool, description + schema.remark, schema.offered, objection=schema.objection, is_read=is_read)
+
+
+async def _get_approval(ctx: Context, approver: Approver, name: str, arguments: dict[str, Any]) -> None:
+    question = f"Run {name} with {json.dumps(arguments, ensure_ascii=False)}?"
+    if not await approve(ctx, question, by=approver):
+        raise ToolError(NOT_APPROVED)
+
+
+# The identity of a recorded call covers its arguments, and the texts and numbers that its `send` has captured. In
+# release 0.8.0 that was only the tool's name, so all else must stay inside objects.
+
+
+async def _read(ctx: Context, connection: "Connection", declared: _Declared, arguments: dict[str, Any]) -> Any:
+    name = declared.name
+
     async def send(arguments: dict[str, Any]) -> Any:
-        meta = None if effect is None else {"actonce/idempotency-key": idempotency_key()}
-        result = await client.call_tool(name, arguments, meta=meta)
-        parts = (getattr(one, "resource", one) for one in result.content)
-        text = "\n".join(getattr(one, "text", "(a file that you cannot see)") for one in parts)
-        if result.is_error and effect is not None and not effect.atomic:
-            raise SinkUnknown(f"the MCP tool has failed: {text}")
-        return {_ERROR: text} if result.is_error else text or result.structured_content or "(an empty result)"
+        try:
+            result = await connection.read(name, arguments, PATIENCE_S if declared.is_optional else None)
+        except Exception as error:
+            if not (declared.is_optional and is_outage(error)):
+                raise
+            log.warning("an optional MCP server is down, so the turn goes on without %s", name, exc_info=error)
+            return {_ERROR: DOWN}
+        return {_ERROR: readable(result)} if result.is_error else readable(result)
 
-    async def tool(ctx: Context, /, **arguments: Any) -> object:
-        outcome = await (ctx.step(name, send, arguments) if effect is None else ctx.effect(effect, send, arguments))
-        if isinstance(outcome, dict) and _ERROR in outcome:  # MCP does not say whether the tool has acted first
-            raise ToolError(outcome[_ERROR]) if effect is None else FinalToolError(f"{CRASHED}\n{outcome[_ERROR]}")
-        if outcome is None and effect is not None and effect.on_doubt == "skip":
-            raise FinalToolError(CRASHED)
-        return CONFIRMED if outcome is None else outcome
-
-    tool.__name__ = name
-    return with_schema(tool, description, schema, objection=partial(_objection, schema), is_read=effect is None)
+    return await ctx.step(declared.full_name, send, arguments)
 
 
-def _objection(schema: dict[str, Any], arguments: dict[str, Any]) -> str:
-    """Say what is wrong with the arguments. A server may drop an unknown one, or report a wrong one with `isError`."""
-    from jsonschema.validators import validator_for
-    from referencing import Registry
+async def _act(
+    ctx: Context, connection: "Connection", declared: _Declared, effect: Effect, arguments: dict[str, Any]
+) -> Any:
+    from actonce.loop.mcp_connection import Unsent
 
-    names_all = "properties" in schema and schema.keys().isdisjoint(("allOf", "anyOf", "oneOf", "if", "$ref"))
-    closed = {"additionalProperties": False, **schema} if names_all else schema
-    validator = validator_for(schema)(closed, registry=Registry())  # the default registry would fetch a `$ref`
-    return "; ".join(f"{error.json_path}: {error.message}" for error in validator.iter_errors(arguments))
+    name = declared.name
+    options = copy.copy(effect)
+    options.name = declared.full_name
+    # An agent that does not pause would take a resend that is unsent for proof that the first call has not run either.
+    may_be_resend = not ctx._pauses and (effect.on_doubt == "resend" or bool(effect.dedupe_window_s))
+    if declared.is_optional and not may_be_resend:
+        options.refusals = (*effect.refusals, Unsent)
+
+    async def send(arguments: dict[str, Any]) -> Any:
+        limit_s = PATIENCE_S if options.timeout_s is None else min(PATIENCE_S, options.timeout_s / 2)
+        try:
+            result = await connection.act(name, arguments, idempotency_key(), limit_s)
+        except Unsent as unsent:
+            if Unsent in options.refusals:
+                raise
+            wait_s = outage_wait_s(unsent)
+            raise SinkRefused(str(unsent), wait_s or None, permanent=wait_s is None) from unsent
+        if not result.is_error:
+            return readable(result)
+        if not options.atomic and not declared.errors_are_refusals:
+            raise SinkUnknown(f"the MCP tool has failed: {readable(result)}")
+        return {_ERROR: readable(result)}
+
+    await connection.prepare(PATIENCE_S)
+    try:
+        outcome = await ctx.effect(options, send, arguments)
+    except Unsent as unsent:
+        log.warning("the turn goes on without %s, whose server is optional: %s", name, unsent)
+        raise ToolError(f"The call has not run. {DOWN}") from None
+    if outcome is None and options.on_doubt == "skip":
+        raise FinalToolError(CRASHED)
+    return CONFIRMED if outcome is None else outcome

@@ -24,6 +24,7 @@ from actonce import (
     is_outage,
 )
 from actonce.integrations.past_calls import CallLog
+from actonce.loop.names import accepted_names
 from actonce.loop.schemas import inline_references
 
 Tool = Callable[..., Awaitable[object]]
@@ -66,6 +67,8 @@ class _Signature(NamedTuple):
     """Says what is wrong with the arguments for which `expected` has no field, if anything."""
     is_read: bool = False
     """The tool is known to change nothing, so its turn can wait out an outage, or go on after another error."""
+    has_odd_name: bool = False
+    """Some providers would refuse its name, so the model gets another."""
 
 
 _signatures: WeakKeyDictionary[Tool, _Signature] = WeakKeyDictionary()
@@ -88,20 +91,29 @@ def sent_at(ctx: Context) -> datetime:
 def with_schema(
     tool: Tool, description: str, schema: dict[str, Any], *, objection: Callable[[dict[str, Any]], str], is_read: bool
 ) -> Tool:
-    """Describe a tool by a JSON schema, in place of its docstring and annotations."""
-    _signatures[tool] = _Signature(_Arguments, _describe(tool, description, schema), objection, is_read)
+    """Describe a tool by a JSON schema, in place of its docstring and annotations. It may have any name."""
+    has_odd_name = bool(accepted_names([tool.__name__]))
+    _signatures[tool] = _Signature(_Arguments, _describe(tool, description, schema), objection, is_read, has_odd_name)
     return tool
 
 
 def describe_all(tools: Sequence[Tool]) -> list[dict[str, Any]]:
     """Describe the tools to a model, by their names, docstrings and annotations. Raises `ConfigError`."""
     described: dict[str, dict[str, Any]] = {}
+    odd_names = []
     for tool in tools:
         if not inspect.iscoroutinefunction(tool) or not hasattr(tool, "__name__"):
             raise ConfigError(f"the tool {tool!r} must be an `async def`: it can run sync code with ctx.step")
         if tool.__name__ in described:
-            raise ConfigError(f"two tools are named {tool.__name__!r}: rename one")
-        described[tool.__name__] = _signature(tool).described
+            raise ConfigError(f"two tools are named {tool.__name__!r}: rename one, or give mcp_tools a prefix=")
+        signature = _signature(tool)
+        described[tool.__name__] = signature.described
+        if signature.has_odd_name:
+            odd_names.append(tool.__name__)
+    renamed = accepted_names(described) if odd_names else {}
+    for name in odd_names:
+        function = described[name]["function"] | {"name": renamed[name]}
+        described[name] = described[name] | {"function": function}
     return list(described.values())
 
 
@@ -119,7 +131,7 @@ async def call_tool(
     emit({"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)})
 
     async def run() -> list[object]:
-        tool = next((one for one in tools if one.__name__ == name), None)
+        tool = next((one for one in tools if one.__name__ == name), None) or _renamed_tool(tools, name)
         if tool is None:
             return list(Result(_shortened(f"There is no tool named {name}."), failed=True))
         with ctx._watching_tool(tool):
@@ -131,6 +143,12 @@ async def call_tool(
         returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=result.failed)
     emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": result.failed})
     return result
+
+
+def _renamed_tool(tools: Sequence[Tool], called: str) -> Tool | None:
+    """Find the tool that a model knows by another name. Its own name stays valid, since stored calls may hold it."""
+    renamed = accepted_names([tool.__name__ for tool in tools])
+    return next((tool for tool in tools if renamed.get(tool.__name__) == called), None)
 
 
 async def _result_of(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> Result:
