@@ -145,6 +145,7 @@ FIELDS: dict[str, tuple[Rule, ...]] = {
     "policy": (maybe(is_key), flag, stamp, flag, maybe(is_key), flag),
     "ticket": (maybe(is_key), flag, number, count, count, flag),
     "origin": (maybe(is_key), flag, is_key),
+    "attributes": (maybe(is_key), flag, count, blob, blob),
     "erase": (maybe(is_key), flag, is_key, stamp, stamp, *[pairs(is_name, stamp, 1024)] * 4),
     "trace": (maybe(is_key), flag, is_key, maybe(is_key)),
     "turn": (maybe(is_key), flag, is_key, stamp, maybe(is_key), count),

@@ -5,6 +5,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from actonce_crdt import (
+    Attributes,
     Cancel,
     Cell,
     CellLayout,
@@ -119,6 +120,10 @@ def tickets(keys=task_keys):
 
 def origins(keys=task_keys):
     return st.builds(Origin, keys, stamps, names, task_keys, st.just(False), st.sampled_from(["k/c", "k/d"]))
+
+
+def attributes(keys=task_keys, epochs=small):
+    return st.builds(Attributes, keys, stamps, names, task_keys, st.just(False), epochs, blobs, blobs)
 
 
 def erasures():
@@ -278,6 +283,7 @@ task_records = st.one_of(
     policies(),
     tickets(),
     origins(),
+    attributes(),
 )
 effect_records = st.one_of(intents(), receipts(), doubts())
 quota_records = st.one_of(gifts(), shares(), lapses(), cools())

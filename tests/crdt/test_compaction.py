@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from actonce_crdt import (
+    Attributes,
     Cancel,
     Change,
     Claim,
@@ -327,6 +328,7 @@ GOES = {
     Policy,
     Ticket,
     Origin,
+    Attributes,
     Seal,
     Proposal,
 }

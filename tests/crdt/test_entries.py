@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from actonce_crdt import (
     COUNT_MAX,
     ENTRY_BYTES_MAX,
+    Attributes,
     Cancel,
     Cell,
     CellLayout,
@@ -111,6 +112,7 @@ EXAMPLES: list[tuple[Record, tuple[object, ...]]] = [
     (Policy("t", 2, "a", "t", True, 7, True, "g", False), ("policy", "t", 2, "a", "t", True, 7, True, "g", False)),
     (Ticket("t", 2, "a", "t", True, 1, 0, 3, False), ("ticket", "t", 2, "a", "t", True, 1, 0, 3, False)),
     (Origin("t", 2, "a", "t", False, "k/c"), ("origin", "t", 2, "a", "t", False, "k/c")),
+    (Attributes("t", 2, "a", "t", False, 3, b"v", b"p"), ("attributes", "t", 2, "a", "t", False, 3, b"v", b"p")),
     (
         Erase("e:s", 2, "a", "", True, "k/c", 1, 1, (("a", 2),), (), (("b", 0),), ()),
         ("erase", "e:s", 2, "a", "", True, "k/c", 1, 1, (("a", 2),), (), (("b", 0),), ()),

@@ -34,6 +34,7 @@ from actonce_crdt import (
 )
 
 from .records import (
+    attributes,
     cancels,
     claims,
     dones,
@@ -61,10 +62,12 @@ task_states = st.builds(
     st.none() | reopens(ONE),
     st.lists(grants(ONE), max_size=3).map(lambda found: joined(*found).grants if found else ()),
     st.lists(releases(ONE), max_size=3).map(lambda found: joined(*found).releases if found else ()),
+    submitted_attributes=st.none() | attributes(ONE, epochs=st.just(0)),
+    attributes=st.none() | attributes(ONE, epochs=st.integers(1, 3)),
 ).map(lambda state: task.join(state, TaskState()))  # in the form that joins have
 task_records_of_one = st.one_of(
     *(tasks(ONE), claims(ONE), tries(ONE), dones(ONE), passes(ONE)),
-    *(cancels(ONE), reopens(ONE), grants(ONE), releases(ONE)),
+    *(cancels(ONE), reopens(ONE), grants(ONE), releases(ONE), attributes(ONE)),
 )
 roster_states = st.lists(rosters(ONE), max_size=4).map(lambda found: decided(*found))
 effect_states = st.builds(EffectState, st.none() | intents(ONE), st.none() | receipts(ONE), st.none() | doubts(ONE))

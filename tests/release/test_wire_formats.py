@@ -87,6 +87,7 @@ ENTRIES = (
     actonce_crdt.Erase("e:s", 1, "a", "t", True, "k/c", 2, 3, (("a", 4),), (("a", 5),), (("a", 6),), (("a", 7),)),
     actonce_crdt.Policy("t", 1, "a", "t", True, 2, True, "g", False),
     actonce_crdt.Ticket("t", 1, "a", "t", True, 2, 3, 4, False),
+    actonce_crdt.Attributes("t", 1, "a", "t", False, 2, b"v", b"p"),
 )
 """One of each entry type from version 2 on."""
 
