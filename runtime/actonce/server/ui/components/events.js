@@ -1,7 +1,7 @@
 // The events of a task as a list. Each opens to show its input, value and traceback.
 
 import { h } from "../lib/dom.js";
-import { absolute, bytes, capitalize, duration, number, stepTitle } from "../lib/format.js";
+import { absolute, awaitedText, bytes, capitalize, duration, number, stepTitle } from "../lib/format.js";
 import { toneOf } from "../lib/states.js";
 import { eventValue, prefetch } from "./event-values.js";
 import { icon } from "./icons.js";
@@ -10,6 +10,14 @@ import { replica } from "./widgets.js";
 
 const INTERNAL = ["note", "wake", "unload"];
 const VALUE_TITLES = { submit: "Payload", step: "Result", post: "Body", receipt: "Receipt", outcome: "Outcome" };
+
+/** A call to the task, and each kind of reply to it, by the `call_part` of its event. */
+const CALL_PARTS = {
+  request: { tone: "wait", verb: "Received", valueTitle: "Value" },
+  answer: { tone: "good", verb: "Answered", valueTitle: "Answer" },
+  refusal: { tone: "warn", verb: "Refused", valueTitle: "Reason" },
+  closure: { tone: "plain", verb: "Ended without answering", valueTitle: "Value" },
+};
 
 const KINDS = {
   submit: ["plain", () => "Submitted"],
@@ -25,7 +33,7 @@ const KINDS = {
   receipt: ["teal", () => "Posted"],
   doubt: ["warn", () => "Effect in doubt"],
   resolution: ["teal", () => "Effect resolved"],
-  wait: ["wait", ({ name }) => (name === "sleep" ? "Sleeps" : `Waits for ${name}`)],
+  wait: ["wait", (event) => (event.name === "sleep" ? "Sleeps" : `Waits for ${awaitedText(event)}`)],
   wake: ["wait", () => "Woke up"],
   unload: ["wait", () => "Unloaded"],
   signal: ["wait", ({ name }) => `Signal ${name}`],
@@ -39,11 +47,13 @@ export function isInternal(event) {
 }
 
 export function eventTitle(event) {
+  if (event.call_part) return `${CALL_PARTS[event.call_part].verb} call ${event.call_name}`;
   return KINDS[event.type]?.[1](event) ?? "Note";
 }
 
 export function eventTone(event) {
   if (event.error) return "bad";
+  if (event.call_part) return CALL_PARTS[event.call_part].tone;
   return event.type === "outcome" ? toneOf(event.name) : (KINDS[event.type]?.[0] ?? "plain");
 }
 
@@ -71,6 +81,7 @@ function detail(event) {
 function more(task, event, { withInternals, actionOf }) {
   const section = (title, content) =>
     content && h("section", { key: title, "aria-label": title }, h("h3", null, title), content);
+  const valueTitle = CALL_PARTS[event.call_part]?.valueTitle ?? VALUE_TITLES[event.type] ?? "Value";
   const remark = !event.value_bytes && !event.traceback_bytes && detail(event);
   return h(
     "div",
@@ -81,7 +92,7 @@ function more(task, event, { withInternals, actionOf }) {
       [absolute(event.at_unix_s), withInternals ? event.text : remark].filter(Boolean).join(": "),
     ),
     section("Input", eventValue(task, event, "input")),
-    section(VALUE_TITLES[event.type] ?? "Value", eventValue(task, event)),
+    section(valueTitle, eventValue(task, event)),
     section("Traceback", eventValue(task, event, "traceback")),
     actionOf(event),
   );

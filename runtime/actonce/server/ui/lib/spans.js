@@ -1,6 +1,6 @@
 // Turns the events of `/timeline` into spans of time: who held the task, its steps, its posts and its waits.
 
-import { stepTitle } from "./format.js";
+import { awaitedText, stepTitle } from "./format.js";
 
 const ENDS_WAIT = ["wait", "wake", "claim", "takeover", "outcome", "cancel"];
 const BY_THE_HANDLER = [
@@ -47,7 +47,7 @@ export function spansOf(events, isFinished) {
         "wait",
         index,
         nextIndex(index, (one) => ENDS_WAIT.includes(one.type)),
-        `waits: ${event.name}`,
+        `waits: ${awaitedText(event)}`,
       );
     }
     if (event.epoch !== null && event.type !== "note") previous.set(event.replica, index);
