@@ -14,6 +14,7 @@ from actonce.cli.attributes import attribute_texts
 from actonce.cli.client import Client, part
 from actonce.cli.lines import cell, print_json, print_lines
 from actonce.cli.options import cell_option, client_options
+from actonce.cli.token_usage import usage_lines
 from actonce.core.times import moment
 
 
@@ -52,6 +53,7 @@ def _story_page(facts: dict[str, Any]) -> Iterator[str]:
         yield from _summary(facts)
     yield from _wait_reasons(facts)
     yield from _attributes(facts)
+    yield from usage_lines(facts)
     yield ""
     name_width = max((len(line["replica"] or "") for line in facts["plain_story"]), default=0)
     for line in facts["plain_story"]:

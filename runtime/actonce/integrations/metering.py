@@ -24,6 +24,8 @@ from actonce.integrations.handler_loop import run_async, run_blocking
 
 CHARS_PER_TOKEN = 4
 OUTPUT_TOKENS_ESTIMATE = 500
+UNKNOWN_MODEL = "(unnamed)"
+"""For a model that tells no name. Outside a chat, only the tokens of a call with a name are counted."""
 
 _HTTP_PACKAGES = ("httpx", "httpx2")
 _MARK = "__actonce_metered__"
@@ -153,6 +155,15 @@ class Meter:
         if context._is_unsent(error):
             self._spend.unsent()
         await self._release(error)
+
+
+def name_of(model: object) -> str:
+    """Return the name by which a framework's model object asks its provider. Each class has its own attribute."""
+    for attribute in ("model_name", "model", "model_id", "deployment_name"):
+        name = getattr(model, attribute, None)
+        if isinstance(name, str) and name:
+            return name
+    return UNKNOWN_MODEL
 
 
 def _by_unit(input_tokens: int, output_tokens: int) -> dict[str, int]:

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 from typing import Any
+from weakref import WeakKeyDictionary
 
-from openai import APIError, AsyncOpenAI, AsyncStream
+from openai import APIError, APIStatusError, AsyncOpenAI, AsyncStream
 
 from actonce import Context
 from actonce.integrations.metering import Meter
@@ -13,6 +14,9 @@ from actonce.loop.history import Exchange, size, with_text
 from actonce.loop.model import Request, time_of
 from actonce.loop.refusals import Refused, notice_for
 from actonce.loop.stream import Message, read_stream
+
+_without_usage: WeakKeyDictionary[AsyncOpenAI, set[str]] = WeakKeyDictionary()
+"""The models of each client whose server has said that it cannot report usage. It is not asked for that again."""
 
 
 async def send(
@@ -35,18 +39,23 @@ async def send(
     elif request.tools and request.must_call:
         body["tool_choice"] = "required"
     counts_tokens = request.quota is not None and ctx.quota_limits(request.quota).keys() != {"requests"}
-    if counts_tokens:
-        body.setdefault("stream_options", {"include_usage": True})
+    model = fields["model"]
+    if "stream_options" not in fields and model not in _without_usage.get(client, ()):
+        body["stream_options"] = {"include_usage": True}
+    elif fields.get("stream_options") is None:
+        body.pop("stream_options", None)
     while True:
         try:
             async with Meter(request.quota, prompt_chars=size(messages) if counts_tokens else 0) as meter:
                 chunks = await _post(client, body)
                 if counts_tokens:  # which come last
-                    return await read_stream(ctx, chunks, meter)
-            return await read_stream(ctx, chunks, meter)
+                    return await read_stream(ctx, chunks, meter, model)
+            return await read_stream(ctx, chunks, meter, model)
         except APIError as error:
             if error.code == "tool_use_failed":  # Groq checks a call's arguments itself
                 raise BadCall(error.message) from error
+            if _blames_usage(error) and "stream_options" in body:
+                _without_usage.setdefault(client, set()).add(model)
             amended = _amend(body, error)
             if amended == body:
                 raise Refused(error, notice_for(error)) from error
@@ -64,9 +73,15 @@ def _amend(body: dict[str, Any], error: APIError) -> dict[str, Any]:
     """Return the body with other fields if that may cure this error, or as it is."""
     if "reasoning_content" in error.message:  # DeepSeek needs it in every answer, also in a reminder
         return {**body, "messages": list(map(_with_reasoning, body["messages"]))}
-    if notice_for(error) == notices.REFUSED:  # not all servers can report their usage
+    if _blames_usage(error) or notice_for(error) == notices.REFUSED:  # not all servers say which field they refuse
         return {name: value for name, value in body.items() if name != "stream_options"}
     return body
+
+
+def _blames_usage(error: APIError) -> bool:
+    """Whether the server refuses to report its usage. An error within a stream comes too late for that."""
+    names_field = "stream_options" in error.message or "include_usage" in error.message
+    return names_field and isinstance(error, APIStatusError)
 
 
 def _with_reasoning(message: Message) -> Message:

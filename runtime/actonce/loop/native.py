@@ -15,6 +15,7 @@ from pydantic_ai.direct import model_request_stream
 from pydantic_ai.models import Model, ModelRequestParameters
 
 from actonce import Context
+from actonce.features.steps.token_counts import TokenCounts
 from actonce.integrations.metering import Meter, WholeStreams
 from actonce.integrations.past_calls import NO_TEXT
 from actonce.loop.endings import check_ending
@@ -23,7 +24,7 @@ from actonce.loop.members import members_of
 from actonce.loop.model import Request, Send, time_of
 from actonce.loop.native_errors import as_refusal
 from actonce.loop.spares import Spares
-from actonce.loop.stream import Message
+from actonce.loop.stream import Message, report_usage
 
 
 def sender(model: Model, silence_s: float | None) -> Send:
@@ -51,7 +52,9 @@ async def send(
     async def ask(asked: Model) -> Message:
         async with Meter(request.quota, prompt_chars=chars, has_fallback=spares is not None) as meter:
             response = await _stream(ctx, asked, request, messages, spares)
-            meter.used(input_tokens=response.usage.input_tokens, output_tokens=response.usage.output_tokens)
+            usage = response.usage
+            counts = TokenCounts(usage.input_tokens, usage.cache_read_tokens, usage.output_tokens)
+            report_usage(ctx, meter, _answerer(model, spares).model_name, counts)
         return _as_message(response)
 
     try:
@@ -61,6 +64,13 @@ async def send(
         if spares is not None and spares.has_silent_member:
             refusal.wait_longer = spares.wait_longer
         raise refusal from error
+
+
+def _answerer(model: Model, spares: Spares | None) -> Model:
+    """Return the member that has answered the latest request."""
+    if spares is None or spares.asked is None:
+        return members_of(model)[0]
+    return spares.asked.model
 
 
 async def _stream(

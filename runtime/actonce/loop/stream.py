@@ -7,7 +7,8 @@ from typing import Any
 from openai import APIError, AsyncStream
 
 from actonce import Context
-from actonce.integrations.metering import Meter
+from actonce.features.steps.token_counts import TokenCounts, read_counts
+from actonce.integrations.metering import UNKNOWN_MODEL, Meter
 from actonce.loop.endings import Incomplete, check_ending
 
 Message = dict[str, Any]
@@ -16,18 +17,18 @@ Message = dict[str, Any]
 TAIL_BYTES = 32
 
 
-async def read_stream(ctx: Context, chunks: AsyncStream[Any], meter: Meter) -> Message:
+async def read_stream(ctx: Context, chunks: AsyncStream[Any], meter: Meter, model: str) -> Message:
     """Return the model's message. It keeps the provider's reasoning fields, which must go back with a tool call."""
     said: Message = {"role": "assistant"}
     text = ""
     calls: list[dict[str, Any]] = []
     finish_reason = ""
     has_declined = False
+    usage = None
     tail = _keep_tail(chunks.response)
     try:
         async for chunk in chunks:
-            if usage := chunk.get("usage"):
-                _report(meter, usage)
+            usage = chunk.get("usage") or usage  # some servers give the sum so far with each chunk
             for choice in chunk.get("choices") or []:
                 finish_reason = choice.get("finish_reason") or finish_reason
                 delta = choice.get("delta") or {}
@@ -42,6 +43,8 @@ async def read_stream(ctx: Context, chunks: AsyncStream[Any], meter: Meter) -> M
         if finish_reason != "length":  # which OpenRouter follows with an error
             raise
     finally:
+        if usage:  # a cut or withheld answer is billed too
+            report_usage(ctx, meter, model, read_counts(usage))
         await chunks.close()
     is_done = (text or calls) and tail.rstrip().endswith((b"\ndata: [DONE]", b"\ndata:[DONE]"))
     if not (finish_reason or is_done):  # the client raises nothing if the connection just closes
@@ -69,10 +72,12 @@ def _keep_tail(response: Any) -> bytearray:
     return tail
 
 
-def _report(meter: Meter, usage: dict[str, Any]) -> None:
-    """Charge the provider's count of tokens. Gemini and xAI count their reasoning only in the total."""
-    sent, received, total = (int(usage.get(f"{part}_tokens") or 0) for part in ("prompt", "completion", "total"))
-    meter.used(input_tokens=sent, output_tokens=max(received, total - sent))
+def report_usage(ctx: Context, meter: Meter, model: str, counts: TokenCounts) -> None:
+    """Charge the provider's count of tokens to the quota, and store it with the model's step."""
+    sent, cached, received = counts
+    meter.used(input_tokens=sent, output_tokens=received)
+    with ctx.observe("model") as call:
+        call.used(input_tokens=sent, cached_tokens=cached, output_tokens=received, model=model or UNKNOWN_MODEL)
 
 
 def _text_of(ctx: Context, content: str | list[dict[str, Any]] | None) -> str:

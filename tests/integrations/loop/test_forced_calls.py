@@ -53,4 +53,6 @@ def test_a_server_that_refuses_to_force_a_call_is_asked_without_that(kind, words
 
     provider = kind()
     provider.script = script
-    assert (say(run_agent(agent_of(provider)), "Hello"), len(provider.bodies)) == ("Fine.", 2)
+    assert say(run_agent(agent_of(provider)), "Hello") == "Fine."
+    # A refusal that names no field is also tried without `stream_options`.
+    assert [is_forced(body) for body in provider.bodies if "stream_options" in body] == [True, False]

@@ -19,6 +19,7 @@ from actonce.core.errors import storable, told
 from actonce.core.values.typed import Packed
 from actonce.features.steps.errors import is_control
 from actonce.features.steps.inputs import INPUT_BYTES_MAX, cut_text, shrink
+from actonce.features.steps.token_counts import as_count, fields_of, read_counts
 from actonce_crdt import Note, pack_value, unpack_value
 
 TRACEBACK_BYTES_MAX = 8_192
@@ -35,7 +36,6 @@ _PACKAGE = re.escape(str(Path(__file__).parents[2]))
 _RUNTIME_FILE = rf"{_PACKAGE}.(?:core|engine|features|server)\b|.*\banyio.(?:_backends|to_thread)\b"
 _NOISE = re.compile(rf'^  File "(?:{_RUNTIME_FILE}).*\n(?:    .*\n)*|^ +[~^]+\n', re.MULTILINE)
 """The runtime's own frames, and the carets below a line, which point elsewhere once a page wraps it."""
-_USAGE_NAMES = (("input_tokens", "output_tokens"), ("prompt_tokens", "completion_tokens"))
 
 
 class Began(NamedTuple):
@@ -56,12 +56,15 @@ class Ended(NamedTuple):
     error: str
     traceback: str
     is_interrupted: bool
+    model: str
+    """The name of the model that has used the tokens, or ""."""
+    cached_tokens: int
 
 
 class Observation:
     """The `with` block of `Context.observe`. One that is made without arguments records nothing."""
 
-    __slots__ = ("_began", "_report", "_usage")
+    __slots__ = ("_began", "_cached_tokens", "_model", "_report", "_usage")
 
     def __init__(
         self, report: Callable[[object, Began | Ended], None] | None = None, began: Began | None = None
@@ -69,45 +72,62 @@ class Observation:
         self._report = report
         self._began = began
         self._usage: dict[str, int] | None = None
+        self._model = ""
+        self._cached_tokens = 0
 
     def __enter__(self) -> Self:
         if self._report is not None and self._began is not None:
             self._report((os.getpid(), id(self)), self._began)
         return self
 
-    def used(self, *, input_tokens: int | None = None, output_tokens: int | None = None) -> None:
-        """State the call's token usage. What is not a count is ignored."""
-        if self._report is not None:
-            stated = {"input_tokens": input_tokens, "output_tokens": output_tokens}
-            counts = {name: one for name, one in stated.items() if type(one) is int and 0 < one < 2**53}
-            self._usage = counts or self._usage
+    def used(
+        self,
+        *,
+        input_tokens: int | None = None,
+        output_tokens: int | None = None,
+        cached_tokens: int | None = None,
+        model: str | None = None,
+    ) -> None:
+        """State the call's token usage. What is not a count is ignored.
 
-    def returned(self, response: object) -> None:
+        Args:
+            cached_tokens: the part of the input that was read from the provider's cache.
+            model: the model's name, under which `explain` and the metrics count the tokens.
+        """
+        if self._report is None:
+            return
+        counts = {}
+        if sent := as_count(input_tokens):
+            counts["input_tokens"] = sent
+        if received := as_count(output_tokens):
+            counts["output_tokens"] = received
+        if counts:
+            self._usage = counts
+            self._cached_tokens = as_count(cached_tokens)
+            self._model = model if isinstance(model, str) else ""
+
+    def returned(self, response: object, *, model: str | None = None) -> None:
         """Take the token usage from the `usage` or `usage_metadata` of a model's response, if it has any."""
         if self._report is None:
             return
         with suppress(Exception):
-            plain = unpack_value(response.data) if isinstance(response, Packed) else response
-            usage = _member(plain, "usage") or _member(plain, "usage_metadata")
-            for read, written in _USAGE_NAMES:
-                self.used(input_tokens=_member(usage, read), output_tokens=_member(usage, written))
+            field = fields_of(unpack_value(response.data) if isinstance(response, Packed) else response)
+            if usage := field("usage") or field("usage_metadata"):
+                sent, cached, received = read_counts(usage)
+                self.used(input_tokens=sent, cached_tokens=cached, output_tokens=received, model=model)
 
     def __exit__(self, kind: object, error: BaseException | None, frames: object) -> None:
         if self._report is None or isinstance(error, GeneratorExit):  # it is being collected, in any thread
             return
-        if error is None or is_control(error):
-            ended = Ended(self._usage, "", "", is_interrupted=error is not None)
-        else:
-            text = cut_text(told(error), _ERROR_BYTES_MAX)
-            ended = Ended(self._usage, text, traceback_of(error), is_interrupted=False)
+        text = trace = ""
+        is_interrupted = error is not None and is_control(error)
+        if error is not None and not is_interrupted:
+            text, trace = cut_text(told(error), _ERROR_BYTES_MAX), traceback_of(error)
+        ended = Ended(self._usage, text, trace, is_interrupted, self._model, self._cached_tokens)
         self._report((os.getpid(), id(self)), ended)
 
 
 UNOBSERVED = Observation()
-
-
-def _member(value: object, name: str) -> Any:
-    return value.get(name) if isinstance(value, dict) else getattr(value, name, None)
 
 
 class CallLog:

@@ -1,14 +1,15 @@
 """The counters and histograms of one process. Any thread may update or read them.
 
 Label values come only from the agent's declarations and from enums, so the number of series is fixed. Each exists from
-the start, because Prometheus cannot see an increase in a series that is born with its first event.
+the start, because Prometheus cannot see an increase in a series that is born with its first event. The exception
+is the names of models, which nothing declares. Their number is limited.
 """
 
 from __future__ import annotations
 
 import threading
 from bisect import bisect_left
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import product
@@ -18,6 +19,10 @@ OTHER_KIND = "(other)"
 """Stands for the kinds that this replica does not declare."""
 FUNCTION_SINK = "(function)"
 """Stands for all calls of `ctx.effect`, whose names are not declared."""
+MODELS_MAX = 50
+OTHER_MODEL = "(other)"
+"""Stands for the models after the first `MODELS_MAX`. A program may take a model's name from its users."""
+UNNAMED_MODEL = "(unnamed)"
 
 
 class Outcome(StrEnum):
@@ -73,10 +78,10 @@ class Counts:
         self._values = dict.fromkeys(product(*labels.values()), 0)
         self._lock = threading.Lock()
 
-    def add(self, *values: str) -> None:
-        """Count one event."""
+    def add(self, *values: str, amount: int = 1) -> None:
+        """Count one event, or so many."""
         with self._lock:
-            self._values[values] = self._values.get(values, 0) + 1
+            self._values[values] = self._values.get(values, 0) + amount
 
     def read(self) -> dict[tuple[str, ...], int]:
         """A copy, by label values."""
@@ -132,10 +137,24 @@ class Meters:
         self.post_errors = Counts(sink=all_sinks)
         self.doubts = Counts(sink=all_sinks)
         self.spare_answers = Counts(reason=SpareReason)
+        self.model_tokens = Counts(kind=(), model=(), type=())
+        self._models: set[str] = set()
+        self._models_lock = threading.Lock()
         self.start_delay = Histogram("kind", self.kinds)
         self.attempt_duration = Histogram("kind", self.kinds)
         self.step_duration = Histogram("kind", self.kinds)
         self.post_duration = Histogram("sink", all_sinks)
+
+    def count_tokens(self, kind: str, model: str, usage: Mapping[str, int], *, cached: int) -> None:
+        """Count the tokens of one model call, in a task of this kind."""
+        with self._models_lock:
+            if len(self._models) < MODELS_MAX:
+                self._models.add(model)
+            model_label = (model or UNNAMED_MODEL) if model in self._models else OTHER_MODEL
+        labels = (self.kind_label(kind), model_label)
+        self.model_tokens.add(*labels, "input", amount=usage.get("input_tokens", 0))
+        self.model_tokens.add(*labels, "cached", amount=cached)
+        self.model_tokens.add(*labels, "output", amount=usage.get("output_tokens", 0))
 
     def kind_label(self, kind: str) -> str:
         """The label value for a task kind."""

@@ -25,10 +25,12 @@ from langchain_core.messages import BaseMessage, convert_to_messages
 from langchain_core.outputs import ChatGeneration, LLMResult
 
 from actonce import Observation
+from actonce.features.steps.token_counts import TokenCounts, read_counts
 from actonce.integrations.langgraph.calls import answer_key, current_node
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.records import Call
 from actonce.integrations.langgraph.values import digest
+from actonce.integrations.metering import name_of
 from actonce.integrations.refusals import ProviderCall
 
 _MESSAGE_FIELDS = ("type", "role", "name", "content", "tool_calls", "tool_call_id")
@@ -62,6 +64,7 @@ class _ModelCall:
         self._key = answer_key(run, config, request)
         self._node = config.get("metadata", {}).get("langgraph_node")
         self._observation = Observation()
+        self._model_name = ""
         self.recorded: LLMResult | None = None
         with run.session.lock:
             record = run.thread.calls.get(self._key)
@@ -78,15 +81,17 @@ class _ModelCall:
         if self._run.is_behind and not self._run.is_on_loop():
             self._run.context.from_thread(self._run.flush)
 
-    def observe(self, prompts: _Prompts) -> Observation:
-        """The block around the request and `finish`, which shows the call in the dashboard."""
+    def observe(self, model: BaseChatModel, prompts: _Prompts, options: dict[str, Any]) -> Observation:
+        """The block around the request and `finish`, which shows the call in the dashboard and counts its tokens."""
+        bound_name = options.get("model")
+        self._model_name = bound_name if isinstance(bound_name, str) and bound_name else name_of(model)
         self._observation = self._run.context.observe("model", lambda: {"node": self._node, **_shown(prompts)})
         return self._observation
 
     def finish(self, result: LLMResult) -> None:
         """Record the answer, unless the graph's serializer refuses it: the node may need only a part of it."""
         run = self._run
-        self._observation.used(**_usage(result))
+        self._observation.used(**_usage(result), model=self._model_name)
         with run.session.lock, suppress(TypeError):
             ref = run.session.values.add(_pack(result), run.serde)
             record = Call(thread=run.thread.id, checkpoint=self._checkpoints[""], key=self._key, result=ref)
@@ -132,7 +137,8 @@ def _shown_message(message: BaseMessage) -> dict[str, Any]:
 def _usage(result: Any) -> dict[str, int]:
     """Each choice for a prompt states the usage of the whole request."""
     usages = [getattr(choices[0].message, "usage_metadata", None) or {} for choices in result.generations if choices]
-    return {name: sum(usage.get(name) or 0 for usage in usages) for name in ("input_tokens", "output_tokens")}
+    sums = map(sum, zip(*map(read_counts, usages), strict=True))
+    return dict(zip(TokenCounts._fields, sums, strict=False))
 
 
 def _request(method: str, model: BaseChatModel, prompts: _Prompts, options: dict[str, Any]) -> bytes:
@@ -184,7 +190,7 @@ def _recording_generate(generate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         call.begin_blocking()
-        with call.observe(messages), ProviderCall():
+        with call.observe(self, messages, options), ProviderCall():
             result = generate(self, messages, stop, callbacks, **options)
             call.finish(result)
         return result
@@ -204,7 +210,7 @@ def _recording_agenerate(agenerate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         await call.begin()
-        with call.observe(messages), ProviderCall():
+        with call.observe(self, messages, options), ProviderCall():
             result = await agenerate(self, messages, stop, callbacks, **options)
             call.finish(result)
         return result
@@ -225,7 +231,8 @@ def _recording_stream(stream: Callable[..., Any]) -> Callable[..., Any]:
             return
         call.begin_blocking()
         seen = []
-        with call.observe(prompts), ProviderCall(), closing(stream(self, input, config, **options)) as chunks:
+        observing = call.observe(self, prompts, options)
+        with observing, ProviderCall(), closing(stream(self, input, config, **options)) as chunks:
             for chunk in chunks:
                 seen.append(chunk)
                 yield chunk
@@ -249,7 +256,7 @@ def _recording_astream(astream: Callable[..., Any]) -> Callable[..., Any]:
                 model = call.playbacks(self)[0]
         seen = []
         checking = nullcontext() if live is None else ProviderCall()
-        with Observation() if live is None else live.observe(prompts), checking:
+        with Observation() if live is None else live.observe(self, prompts, options), checking:
             async with aclosing(astream(model, input, config, **options)) as chunks:
                 async for chunk in chunks:
                     seen.append(chunk)

@@ -1,4 +1,4 @@
-"""Shows the requests of an SDK model in the dashboard."""
+"""Shows the requests of an SDK model in the dashboard, and counts their tokens."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from actonce import Context
+from actonce.integrations.metering import name_of
 from actonce.integrations.refusals import ProviderCall
 
 
@@ -26,7 +27,7 @@ class ObservedModel:
         """As `Model.get_response`."""
         with ProviderCall(), self._context.observe("model", self._shown(*args, **kwargs)) as observation:
             response = await self._model.get_response(*args, **kwargs)
-            observation.returned(response)
+            observation.returned(response, model=name_of(self._model))
         return response
 
     async def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
@@ -37,7 +38,7 @@ class ObservedModel:
             try:
                 async for event in stream:
                     if event.type == "response.completed":  # the SDK may not read on
-                        observation.returned(event.response)
+                        observation.returned(event.response, model=name_of(self._model))
                         observing.close()
                     yield event
             finally:

@@ -24,7 +24,7 @@ from actonce.integrations.effects import guarding_tool, is_effect
 from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
-from actonce.integrations.pydantic_ai.observed import observe, response_in
+from actonce.integrations.pydantic_ai.observed import observe, report_usage
 from actonce.integrations.pydantic_ai.state import ToolChanges, deps_of, share_usage
 from actonce.integrations.refusals import ProviderCall
 
@@ -136,6 +136,11 @@ class StepBackend(JournalCallableOperationBackend[Any]):
 
         if running_context().in_step:
             outer = outer_call(run)
+            if outer is None and config.is_model_call:
+                with observe(params) as observation:
+                    result = await recording()
+                    report_usage(observation, params, result)
+                return result
             if outer is None or not (config.is_model_call or hasattr(params, "tool_args")):
                 return await recording()
             return await run_substep(name, recording, outer_call=outer, run=run, params=params, changes=changes)
@@ -172,7 +177,7 @@ async def run_step(
         has_run = True
         with observe(params) as observation, guarding():
             result = await body()
-            observation.returned(response_in(params, result))
+            report_usage(observation, params, result)
         return result
 
     try:

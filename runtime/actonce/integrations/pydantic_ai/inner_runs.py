@@ -14,7 +14,7 @@ from pydantic_ai import FunctionToolset, RunContext
 
 from actonce.integrations.pydantic_ai.keys import current_attempt, digest
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
-from actonce.integrations.pydantic_ai.observed import observe, response_in
+from actonce.integrations.pydantic_ai.observed import observe, report_usage
 from actonce.integrations.pydantic_ai.state import ToolChanges, deps_of
 from actonce.integrations.twins import state_of, traits_of
 
@@ -42,7 +42,7 @@ async def run_substep(
         snapshot = deps_of(run).watch.snapshot()
         with observe(params) as observation:
             live.append(await body())
-            observation.returned(response_in(params, live[0]))
+            report_usage(observation, params, live[0])
         if snapshot.changes() or (changes is not None and changes.notes):
             return None
         return json.dumps(live[0]) if state_of(run.deps, function) == before else None

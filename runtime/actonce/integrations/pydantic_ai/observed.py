@@ -9,6 +9,7 @@ from typing import Any
 from pydantic_ai import ModelMessage, ModelResponse
 
 from actonce import Observation
+from actonce.integrations.metering import UNKNOWN_MODEL
 from actonce.integrations.pydantic_ai.keys import running_context
 
 _ROLES = {"system-prompt": "system", "user-prompt": "user", "tool-return": "tool", "retry-prompt": "retry"}
@@ -23,9 +24,12 @@ def observe(params: Any) -> Observation:
     return Observation()
 
 
-def response_in(params: Any, result: Any) -> Any:
-    """The model's response in the serialized result of an operation, if there is one. A stream's may be wrapped."""
-    return result.get("response", result) if hasattr(params, "messages") and isinstance(result, dict) else None
+def report_usage(observation: Observation, params: Any, result: Any) -> None:
+    """State the tokens of the model's response in the serialized result of an operation, if there is one."""
+    if hasattr(params, "messages") and isinstance(result, dict):
+        response = result.get("response", result)  # a stream's may be wrapped
+        if isinstance(response, dict):  # only the response tells which member of a `FallbackModel` has answered
+            observation.returned(response, model=response.get("model_name") or UNKNOWN_MODEL)
 
 
 def _request(params: Any) -> dict[str, Any]:

@@ -133,6 +133,7 @@ def _events(meters: Meters) -> Iterator[str]:
     yield _counter("post_errors", "Tries on this replica that a sink refused or left unconfirmed.", meters.post_errors)
     yield _counter("doubts", "Posts that this replica found in doubt, however that was resolved.", meters.doubts)
     yield _counter("spare_answers", "Requests of the agent loop that a spare model answered.", meters.spare_answers)
+    yield _counter("model_tokens", "Tokens of model calls here. The input includes the cached.", meters.model_tokens)
 
 
 def _durations(meters: Meters) -> Iterator[str]:

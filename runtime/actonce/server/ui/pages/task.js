@@ -13,6 +13,7 @@ import {
 } from "../components/requests.js";
 import { optionsButton, retryButton, rewindButton } from "../components/retry.js";
 import { cancelButton, deadLetterButtons } from "../components/task-actions.js";
+import { usageCard } from "../components/token-usage.js";
 import { errorView, isPlaceholder, valueView } from "../components/value.js";
 import { badge, callout, card, facts, heading, link, prose, replica, time } from "../components/widgets.js";
 import { get, pathOf } from "../lib/api.js";
@@ -57,6 +58,7 @@ export function view({ explained, timeline, doubts }, route) {
     requests.length > 0 && card("Needs you", { flush: true }, requests),
     card(null, {}, summary(timeline, outcome)),
     attributeCard(explained.attributes),
+    usageCard(explained.usage),
     card("Timeline", {}, lanes(timeline.events, isFinished)),
     h(
       "div",
