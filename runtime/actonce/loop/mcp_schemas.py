@@ -40,7 +40,7 @@ class ToolSchema:
     def __init__(self, schema: Schema) -> None:
         self._checked = copy.deepcopy(schema)
         self._skips_patterns = _remove_foreign_patterns(self._checked)
-        whole = inline_references(self._checked)  # a copy
+        whole = inline_references(copy.deepcopy(self._checked))
         self.offered = _as_one_object(whole, whole, ())
         """What the model gets. It may allow more than the server does."""
         rules = {keyword: whole[keyword] for keyword in REFUSED_AT_TOP if keyword in whole}
