@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 
-def find_node():
+def find_node(*modules):
     program = shutil.which("node")
-    check = "require.resolve('@ag-ui/client'), require.resolve('ai')"
+    check = ", ".join(f"require.resolve('{module}')" for module in ("@ag-ui/client", "ai", *modules))
     if program is None or subprocess.run([program, "-e", check], check=False).returncode:
         is_expected = os.environ.get("CI") and not os.environ.get("ACTONCE_WITHOUT_NODE")
         (pytest.fail if is_expected else pytest.skip)("node is not on the PATH, or the clients are not on NODE_PATH")
