@@ -59,7 +59,7 @@ def first_answer(bot):
 def progress(bot):
     _, _, kind, payload, _, key = command("several-agents", "actonce submit survey")
     assert bot.submit(kind, json.loads(payload), key=key).result() == ["All about herons", "All about owls"]
-    assert bot.memory(command("several-agents", "actonce memory get")[-1]) == "2 of 2"
+    assert bot.task(command("several-agents", "actonce explain")[-1]).attributes() == {"progress": "2 of 2"}
 
 
 SCENARIOS = [gathered_workers, sub_agent, first_answer, progress]
@@ -85,6 +85,6 @@ def test_a_failed_child_does_not_win(agent, run_agent):
 def test_progress_is_readable_while_its_task_runs(agent, run_agent):
     bot = run_agent(agent)
     seen = []
-    bot.at("before step model#2", lambda: seen.append(bot.memory("progress/survey/birds")))
+    bot.at("before step model#2", lambda: seen.append(bot.task("survey/birds").attributes()))
     progress(bot)
-    assert seen == ["1 of 2"]
+    assert seen == [{"progress": "1 of 2"}]
