@@ -51,6 +51,30 @@ def mark(path):
         return file.tell()
 
 
+@both("haggle")
+async def haggle(ctx, _):
+    ctx.set_attributes(stage="open")
+    child = await ctx.spawn("haggle-sync" + "-inline" * ("-inline" in ctx.task), None, attributes={"parent": ctx.task})
+    won = []
+    for _ in range(2):
+        name, value = await ctx.first(ask=ctx.next_call("ask"), offer=ctx.wait_for("offer", returns=Price))
+        if name == "ask":
+            await value.answer(Price(Decimal(value.value)))
+        won.append([name, repr(value)])
+    await ctx.signal(child, "offer", Price(Decimal(1)))
+    ctx.set_attributes(stage="gathering")
+    return [*won, await ctx.first(sold=ctx.gather(child), late=ctx.sleep("1h"))]
+
+
+@both("haggle-sync")
+def haggle_sync(ctx, _):
+    ctx.set_attributes(offer=str(ctx.wait_for("offer", returns=Price).amount))
+    ctx.next_call("ask").refuse("too low")
+    call = ctx.next_call("ask")
+    call.answer(call.value)
+    return ctx.signal(ctx.task, "echo")
+
+
 def double(price: Price) -> Price:
     return Price(price.amount * 2)
 

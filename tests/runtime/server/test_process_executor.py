@@ -20,7 +20,7 @@ from tests.runtime.harness import Lab, run
 from tests.runtime.server import process_agent
 from tests.runtime.server.process_agent import Price, agent, posts
 
-from actonce import LAN, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
+from actonce import LAN, CallRefused, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
 from actonce.server.process import attempt
 from actonce.server.process.link import Callback
 from actonce.server.process.messages import Function, Invoke
@@ -95,6 +95,24 @@ async def test_the_whole_context_behaves_as_it_does_inline(tmp_path):
             assert await anext(aiter(turn.stream())) == "listening"
         await replica.submit("chat", Price(Decimal(2)))
         assert await turn.result(WAIT_S) == ["one", repr(Price(Decimal(2)))]
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", ["haggle", "haggle-inline"])
+async def test_attributes_calls_signals_and_first_work_as_they_do_inline(tmp_path, kind):
+    async with start(tmp_path) as replica, asyncio.timeout(WAIT_S):
+        handle = await replica.submit(kind, None)
+        assert await handle.call("ask", "2") == {"amount": "2"}
+        await handle.signal("offer", PRICE)
+        [row] = await replica.tasks(where={"parent": handle.id})
+        child = replica.handle(row["task"])
+        with pytest.raises(CallRefused, match="too low"):
+            await child.call("ask")
+        assert await child.attributes() == {"parent": handle.id, "offer": "1"}
+        assert await child.call("ask", b"bytes") == b"bytes"
+        assert await handle.result() == [["ask", "IncomingCall('ask', '2')"], ["offer", repr(PRICE)], ["sold", [True]]]
+        assert await handle.attributes() == {"stage": "gathering"}
 
 
 @pytest.mark.slow

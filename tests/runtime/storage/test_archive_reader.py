@@ -160,3 +160,35 @@ def test_the_index_of_open_rows_follows_writes_and_deletions(bench):
 def test_small_rows_leave_out_large_and_absent_ones(bench):
     bench.commit(row("small"), row("other"), replace(row("large"), data=b"\0data!"))
     assert bench.reader.small_rows(["large", "absent", "small"], 5) == {"small": (b"sum", b"\0data")}
+
+
+def with_terms(key, stamp, *terms):
+    return replace(row(key, stamp=stamp), search_terms=terms)
+
+
+def test_rows_are_found_by_all_their_search_terms_newest_first(bench):
+    bench.commit(with_terms("a", 1, b"x", b"y"), with_terms("b", 2, b"x"), with_terms("c", 2, b"y", b"x"), row("d"))
+    reader, newest = bench.reader, (NEVER, "")
+    assert keys(reader.with_terms([b"x"], newest, 9)) == ["c", "b", "a"]
+    assert keys(reader.with_terms([b"x"], (2, "c"), 1)) == ["b"]
+    assert keys(reader.with_terms([b"x", b"y"], newest, 9)) == ["c", "a"]
+    assert reader.with_terms([b"x", b"z"], newest, 9) == []
+
+    bench.commit(with_terms("a", 1, b"z"), row("b", stamp=2), deletes=("c",))
+    assert reader.with_terms([b"x"], newest, 9) == reader.with_terms([b"y"], newest, 9) == []
+    assert keys(reader.with_terms([b"z"], newest, 9)) == ["a"]
+
+
+def test_a_search_for_two_common_terms_reads_few_other_rows(bench):
+    wanted = {0, 511, 512, 1_300, 2_999}
+
+    def terms_of(number):
+        return (b"x", b"y") if number in wanted else (b"xy"[number % 2 :][:1],)
+
+    bench.commit(*(with_terms(f"t{number}", number, *terms_of(number)) for number in range(3_000)))
+    stamps, before = [], (NEVER, "")
+    while page := bench.reader.with_terms([b"x", b"y"], before, 2):
+        stamps += [found.stamp for found in page]
+        before = (page[-1].stamp, page[-1].key)
+    assert [stamp for stamp in stamps if stamp in wanted] == sorted(wanted, reverse=True)
+    assert len(stamps) <= len(wanted) + 6

@@ -46,13 +46,16 @@ def parse_arguments():
     parser.add_argument("--members", choices=("a", "abc", "abw", "abcde"), help="the mesh, in which w is a witness")
     parser.add_argument("--older-modes", action="store_true", help="use a lenient agent that does not pause")
     parser.add_argument("--uneven", action="store_true", help="add far members, blobs, roster changes and deploys")
+    parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="repeat and print this trial of the first program")
     return parser.parse_args()
 
 
 def subject_of(arguments, seed):
-    return Subject.draw(seed, members=arguments.members, older_modes=arguments.older_modes, uneven=arguments.uneven)
+    return Subject.draw(
+        seed, members=arguments.members, older_modes=arguments.older_modes, uneven=arguments.uneven, cart=arguments.cart
+    )
 
 
 def command_for(arguments, seed, number):
@@ -65,6 +68,8 @@ def command_for(arguments, seed, number):
         words.append("--older-modes")
     if arguments.uneven:
         words.append("--uneven")
+    if arguments.cart:
+        words.append("--cart")
     return " ".join(words)
 
 

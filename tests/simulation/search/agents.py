@@ -88,6 +88,8 @@ def make_agent(mesh, world):
         agent.sink(service, ServiceSink(mesh.services, world, service))
     if program.chore:
         mesh.chore_tasks.declare(agent, world, handlers["chore"])
+    if program.cart:
+        mesh.cart_tasks.declare(agent, world, handlers["ask"])
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None
 
     async def run_turn(number, ctx):

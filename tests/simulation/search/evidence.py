@@ -101,6 +101,12 @@ class Evidence:
     """The commands that a member acknowledged although the majority could not hear of them."""
     false_failures: list[str] = field(default_factory=list)
     """The errors that handlers got for actions that happened."""
+    replies: dict[str, list] = field(default_factory=lambda: defaultdict(list))
+    """By item, each different reply that a cart's customer got."""
+    sizes: dict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
+    """By process, the sizes that the cart's attribute showed, in their order."""
+    attributes: dict[str, dict] = field(default_factory=dict)
+    """By replica, the cart's attributes at the end."""
     victims: set[str] = field(default_factory=set)
     """The replicas that a fault has struck."""
 

@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from tests.runtime.harness import Lab, dice
 from tests.simulation.search.agents import CONVERSATION, make_agent
+from tests.simulation.search.cart_tasks import CartTasks
 from tests.simulation.search.changes import Changes
 from tests.simulation.search.chore_tasks import ChoreTasks
 from tests.simulation.search.chores import READS
@@ -74,6 +75,7 @@ class Mesh(Lab):
         self.users = Users(self)
         self.operator = Operator(self)
         self.chore_tasks = ChoreTasks(self)
+        self.cart_tasks = CartTasks(self)
         self.changes = Changes(self)
         self.network.slow_peers_s |= setup.delays_s
         self.lagging = setup.lagging
@@ -107,14 +109,13 @@ class Mesh(Lab):
         self.background.append(self.loop.create_task(work, context=contextvars.Context()))
         return self.background[-1]
 
-    async def post(self, name, path, body=None):
-        """Send an HTTP request to a member. Return the body of its answer, or None unless it has succeeded in time."""
+    async def request(self, name, path, body=None):
+        """Send an HTTP request to a member. Return its response, or None unless that has come in time."""
         if not self.is_awake(name):
             return None
         world = self.world(name)
         request = HttpRequest("POST", path, {}, HEADERS, json.dumps(body).encode() if body else b"", True)
         self.note(f"{name} is asked: {path} {body or ''}")
-        cut = self.faults.cut_around(name)
         try:
             async with asyncio.timeout(PATIENCE_S):
                 response = await self.apis[name](request)
@@ -124,7 +125,13 @@ class Mesh(Lab):
         self.note(f"{name} answers {path}: {response.status} {response.body.decode().strip()}")
         if response.status == 500:
             self.failures.append(self.log[-1])
-        answer = json.loads(response.body) if response.status < 300 else None
+        return response
+
+    async def post(self, name, path, body=None):
+        """As `request`, but return the body of the answer, or None unless it has succeeded."""
+        cut = self.faults.cut_around(name)
+        response = await self.request(name, path, body)
+        answer = json.loads(response.body) if response is not None and response.status < 300 else None
         if answer and cut and cut is self.faults.cut_around(name) and acknowledges_command(path, answer):
             self.evidence.minority_answers.append(self.log[-1])
         return answer
@@ -160,7 +167,7 @@ class Mesh(Lab):
         self.faults.is_armed = True
         if self.setup.changes_roster or self.setup.deployed_guard:
             self.in_background(self.changes.run())
-        await asyncio.gather(self.run_turns(), self.chore_tasks.run())
+        await asyncio.gather(self.run_turns(), self.chore_tasks.run(), self.cart_tasks.run())
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)
         await self.wait(lambda: all(work.done() for work in self.background))
@@ -172,6 +179,7 @@ class Mesh(Lab):
         await asyncio.sleep(SETTINGS.tick_s)  # for corrections of memory, and archiving
         await self.quiet(self.limit_s)
         await self.wait(lambda: not self.lacking_blobs())
+        await self.cart_tasks.look_back()
 
     async def run_turns(self):
         program = self.program

@@ -15,6 +15,7 @@ import itertools
 import random
 from dataclasses import dataclass
 
+from tests.simulation.search.carts import Cart
 from tests.simulation.search.chores import Chore, draw_chore
 from tests.simulation.search.setups import SERVICES
 
@@ -159,6 +160,8 @@ class Program:
     """The keys of waiting tasks that a turn may cancel."""
     bystanders: tuple[Bystander, ...] = ()
     chore: Chore | None = None
+    cart: Cart | None = None
+    """A program with a cart has nothing else."""
     numbers_attempts: bool = False
     """Whether the attempts of a retry loop have different bodies."""
     gives_up: bool = False

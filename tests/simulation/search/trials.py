@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from tests.runtime.harness import run
 from tests.simulation.search import items
+from tests.simulation.search.carts import draw_cart, judge_cart
 from tests.simulation.search.evidence import Difference, Evidence
 from tests.simulation.search.known import KNOWN
 from tests.simulation.search.mesh import Mesh
@@ -51,8 +52,8 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, older_modes=False, uneven=False):
-        program = Generator(seed, pauses=not older_modes).program()
+    def draw(cls, seed, *, members=None, older_modes=False, uneven=False, cart=False):
+        program = Program(cart=draw_cart(seed)) if cart else Generator(seed, pauses=not older_modes).program()
         setup = draw_setup(seed, members=members, older_modes=older_modes)
         return cls(program, make_uneven(setup, seed) if uneven else setup, seed)
 
@@ -131,6 +132,8 @@ class Subject:
             return trial.breakdowns
         if self.setup.deployed_guard:
             return [*repeated_actions(trial.evidence), *compare_replicas(trial.evidence)]
+        if self.program.cart:
+            return list(judge_cart(trial.evidence))
         given = (self.program, self.setup, trial.evidence)
         found = judge_history(*given) + broken_promises(*given)
         verdict = self.chore_verdict(trial)

@@ -25,12 +25,14 @@ class Users:
         self.closed = set()
         """The keys of the tasks that have ended, and that nobody will retry."""
 
-    async def send_task(self, kind, key, payload=None, *, only_at=None):
+    async def send_task(self, kind, key, payload=None, *, only_at=None, attributes=None):
         """Submit a task until a member acknowledges it. Like a proxy, leave out those that are down or cut off."""
         mesh = self.mesh
         if only_at is None:
             self.await_result(key, f"{kind}/{key}")
         body = {"kind": kind, "key": key, "payload": payload or key}
+        if attributes:
+            body["attributes"] = attributes
         while True:
             for name in only_at or mesh.rng.sample(mesh.reachable(), len(mesh.reachable())):
                 if answer := await mesh.post(name, "/submit", body):
