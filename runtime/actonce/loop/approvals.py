@@ -7,7 +7,7 @@ from actonce import ConfigError, Context, NonRetryable, StepsChanged, WaitTimeou
 from actonce.features.chats.operator_approvals import OPERATOR_APPROVAL
 from actonce.features.chats.questions import DEFAULT_QUESTION, digest
 from actonce.features.steps.options import ValueStep, keyed_name
-from actonce.features.waits.api import check_deadline
+from actonce.features.waits.specs import check_deadline
 from actonce.loop.tools import Unanswered, running_tool
 
 EXPIRED = "Nobody approved this call in time."
