@@ -46,9 +46,9 @@ def _read_expiry(context: click.Context, option: click.Parameter, text: str) -> 
     multiple=True,
     required=True,
     metavar="SCOPE",
-    help="read: see everything, change nothing. submit: submit and signal tasks, and get results and streams by task "
-    "id; use chats and mint their tokens. chat: do what the end users of chats may do, and mint their tokens. "
-    "hook:PATH: send to that webhook. admin: everything. May be repeated, or a list with commas.",
+    help="read: see everything, change nothing. submit: submit, signal and call tasks, and get results, streams "
+    "and attributes by task id; use chats and mint their tokens. chat: do what the end users of chats may do, and mint "
+    "their tokens. hook:PATH: send to that webhook. admin: everything. May be repeated, or a list with commas.",
 )
 @click.option("--name", default="", metavar="TEXT", help="Who or what the token is for.")
 @click.option(

@@ -74,8 +74,14 @@ class Request:
         """Raises if no replica would read it from a connection."""
         if len(self.body) > REQUEST_BYTES_MAX:
             raise PayloadTooLarge(f"{len(self.body):,} bytes to send; a replica reads at most {REQUEST_BYTES_MAX:,}")
-        if len(self.target) > TARGET_CHARS_MAX:
-            raise PayloadInvalid(f"{self.target[:40]}...: no task or name is that long")
+        if len(self.target) <= TARGET_CHARS_MAX:
+            return
+        if "where" in self.query:
+            raise PayloadInvalid(
+                f"the filters take {len(self.target):,} characters in a URL; the limit is {TARGET_CHARS_MAX:,} "
+                "characters: search by fewer attributes"
+            )
+        raise PayloadInvalid(f"{self.target[:40]}...: no task or name is that long")
 
     @property
     def target(self) -> str:

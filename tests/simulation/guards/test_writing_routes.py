@@ -38,6 +38,7 @@ MINTING = {"POST /conversation-tokens", "POST /user-tokens"}
 HELLO = {"id": "m", "role": "user", "content": "hi", "parts": [{"type": "text", "text": "hi"}]}
 NEED_CODE = {
     "POST /submit": ("/submit", {"kind": "pay", "key": "new"}),
+    "POST /submit-with-attributes": ("/submit-with-attributes", {"kind": "pay", "key": "to", "attributes": {"a": 1}}),
     "POST /hook/{path}": ("/hook/orders", {"id": "7"}),
     "POST /schedules": ("/schedules", {"name": "new", "kind": "pay", "every": "1h"}),
     "POST /conversation-tokens": ("/conversation-tokens", {"kind": "reply", "conversation": "ada"}),
@@ -100,7 +101,8 @@ class Shop(Lab):
         """Start the mesh. Return a valid request for each writing route, with a subject of its own."""
         await self.form()
         await self.sure(lambda: all(len(engine.electorate.in_reach()) == 3 for engine in self.live()))
-        tasks = dict.fromkeys(("retry", "rewind", "drop", "bulk"), "fail") | {"signal": "", "cancel": "", "1": "doubt"}
+        tasks = dict.fromkeys(("retry", "rewind", "drop", "bulk"), "fail") | {"1": "doubt"}
+        tasks |= dict.fromkeys(("signal", "call", "cancel"), "")
         for key, how in tasks.items():
             await self.given("POST", "/submit", {"kind": "pay", "key": key, "payload": how})
         for name in ("pause", "resume", "delete"):
@@ -118,6 +120,7 @@ class Shop(Lab):
         ]
         requests = NEED_CODE | {
             "POST /signal": ("/signal", {"task": "pay/signal", "name": "go"}),
+            "POST /call": ("/call", {"task": "pay/call", "name": "add", "key": "k", "wait": 0}),
             "POST /cancel/{task}": ("/cancel/pay/cancel", {}),
             "POST /retry/{task}": ("/retry/pay/retry", {}),
             "POST /rewind/{task}": ("/rewind/pay/rewind", {"accept_differences": True}),

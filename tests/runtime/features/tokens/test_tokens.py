@@ -82,6 +82,7 @@ def test_each_scope_opens_its_routes_and_no_others(secret):
         chats |= {"GET ai-sdk", "POST ai-sdk", "GET chat-reminders"}
         chats |= {"POST user-tokens", "DELETE user-tokens", "POST chat-title", "DELETE chat"}
         submits = chats | {"POST submit", "GET result", "GET stream"}
+        submits |= {"POST submit-with-attributes", "POST call", "GET attributes"}
         assert len(everything) > 30
         assert mesh.admitted(await mesh.create("admin")) == everything
         assert mesh.admitted(await mesh.create("read")) == reads
