@@ -24,8 +24,8 @@ def layout_of(client: Client) -> Layout:
 
 def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) -> list[Row]:
     """As `Client.rows`. If there are several cells, each row names its own, and one that is down fails the command."""
-    if query.keys() & {"user", "error", "error_group"} or (path == "/dead" and "conversation" in query):
-        with explaining_refusals():  # release 0.5.0 would ignore these filters at `path`
+    if query.keys() & {"user", "error", "error_group", "where"} or (path == "/dead" and "conversation" in query):
+        with explaining_refusals():  # an earlier release would ignore these filters at `path`
             rows = client.run(select(client.session, path.removeprefix("/"), query, limit=limit))
         client.note_damage(bool(client.answer["damaged"]))
         return rows
@@ -49,17 +49,22 @@ def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) ->
 
 @contextmanager
 def explaining_refusals() -> Iterator[None]:
-    """Name the cure if a selection fails because a cell is down, or a replica is of an earlier release."""
+    """Name the cure if a request fails because a cell is down, or a replica is of an earlier release."""
     try:
         yield
     except Refused as refused:
-        if str(refused).startswith("no such page"):
+        if is_from_older_release(refused):
             raise Failure(
                 "the replica runs an older release that cannot do this: upgrade it, or use that release's command"
             ) from None
         if refused.status != 503 or not str(refused).startswith("cell "):
             raise
         raise Failure(f"{refused}. Use --cell NAME for each of the other cells") from None
+
+
+def is_from_older_release(refused: Refused) -> bool:
+    """Whether the replica lacks the route or the filter. Its own message would only list those that it has."""
+    return str(refused).startswith(("no such page", "'where' is no filter"))
 
 
 def _identity(row: Row) -> tuple[str, str | None]:

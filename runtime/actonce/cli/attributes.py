@@ -7,7 +7,38 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+import click
+
+from actonce.core.attributes import check_attributes
+from actonce.core.errors import ActonceError
+
+SUMMARY_CHARS_MAX = 100
 _PLAIN_TEXT = re.compile(r'[^\s"]+')
+
+
+def parse_attributes(ctx: click.Context, param: click.Parameter, pairs: tuple[str, ...]) -> dict[str, str] | None:
+    """The callback of a repeatable option NAME=VALUE. Each value stays text, so that "007" keeps its zeros."""
+    attributes: dict[str, str] = {}
+    for pair in pairs:
+        name, equals_sign, value = pair.partition("=")
+        if not equals_sign:
+            raise click.BadParameter(f"{pair!r:.80}: write NAME=VALUE, such as customer=acme")
+        if name in attributes:
+            raise click.BadParameter(f"{name!r:.80} is given twice, but an attribute has only one value")
+        attributes[name] = value
+    try:
+        check_attributes(attributes)
+    except ActonceError as error:
+        raise click.BadParameter(str(error)) from None
+    return attributes or None
+
+
+def attribute_summary(attributes: Mapping[str, Any]) -> str | None:
+    """As many attributes as fit into a cell of a table, or None if there are none."""
+    summary = " ".join(attribute_texts(attributes))
+    if len(summary) > SUMMARY_CHARS_MAX:
+        return f"{summary[:SUMMARY_CHARS_MAX]}... ({len(attributes)} in all)"
+    return summary or None
 
 
 def attribute_texts(attributes: Mapping[str, Any]) -> list[str]:

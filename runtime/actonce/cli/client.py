@@ -24,7 +24,7 @@ from actonce.client.router import READY, GaveUp, Problem, Router
 from actonce.client.session import Session
 from actonce.client.sync_client import SyncClientHandle
 from actonce.core.errors import ActonceError, ConfigError
-from actonce.core.http_protocol import DAMAGED_HEADER, JSON, MSGPACK, ROWS_MAX, SLOT_HEADER
+from actonce.core.http_protocol import DAMAGED_HEADER, JSON, MSGPACK, ROWS_MAX, SLOT_HEADER, SUBMIT_WITH_ATTRIBUTES
 from actonce_crdt.packing import pack_extended
 from actonce_transports.address import Address
 
@@ -49,15 +49,25 @@ class BrokenOff(NoAnswer):
 
 
 class Refused(ActonceError):
-    """A replica answered with an error. `in_doubt`: the request may be carried out nevertheless."""
+    """A replica answered with an error. `in_doubt`: the request may be carried out nevertheless.
+
+    `error` is what a Python client would raise. It tells apart the errors that share a status.
+    """
 
     def __init__(
-        self, reason: str, status: int, answer: dict[str, Any] | None = None, *, in_doubt: bool = False
+        self,
+        reason: str,
+        status: int,
+        answer: dict[str, Any] | None = None,
+        *,
+        in_doubt: bool = False,
+        error: ActonceError | None = None,
     ) -> None:
         super().__init__(reason)
         self.status = status
         self.answer = answer or {}
         self.in_doubt = in_doubt
+        self.error = error
 
 
 class Client(BlockingOperations[SyncClientHandle]):
@@ -150,10 +160,11 @@ class Client(BlockingOperations[SyncClientHandle]):
 
     def post_task(self, body: dict[str, Any]) -> Any:
         """`post` for /submit. Give the body a key if there are several addresses."""
+        path = SUBMIT_WITH_ATTRIBUTES if "attributes" in body else "/submit"  # where release 0.8.0 would drop them
         if "conversation" not in body:
-            return self.post("/submit", body, repeatable=True)
+            return self.post(path, body, repeatable=True)
         # Release 0.1.0 refuses msgpack. In JSON it would ignore the field, and run the turn out of order.
-        return self.send(Request(method="POST", path="/submit", body=pack_extended(body), content_type=MSGPACK)).value
+        return self.send(Request(method="POST", path=path, body=pack_extended(body), content_type=MSGPACK)).value
 
     def delete(self, path: str) -> Any:
         """Like `post`, for a DELETE request."""
@@ -192,7 +203,7 @@ class Client(BlockingOperations[SyncClientHandle]):
             reason = str(problem.error if problem.status == 415 else problem)
             if problem.status == 401 and self._has_secret:
                 reason = f"the replica at {problem.address} has a different secret from the one in --secret-file"
-            return Refused(reason, problem.status, problem.answer, in_doubt=gave_up.in_doubt)
+            return Refused(reason, problem.status, problem.answer, in_doubt=gave_up.in_doubt, error=problem.error)
         faults = {one.fault for one in gave_up.problems if isinstance(one, network.NoAnswer)}
         if faults == {Fault.NOT_CONNECTED}:
             reason = nobody_answers(self.addresses)

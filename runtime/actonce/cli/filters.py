@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Sequence
 from functools import partial, wraps
@@ -9,6 +10,7 @@ from typing import Any
 
 import click
 
+from actonce.cli.attributes import parse_attributes
 from actonce.cli.options import Decorator
 from actonce.core.filters import DESCRIPTIONS, Filters, read_filter_time
 
@@ -18,6 +20,20 @@ def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None, 
         return None if text is None else read_filter_time(text, time.time(), acts=acts)
     except ValueError as error:
         raise click.BadParameter(f"{text!r}: {error}") from None
+
+
+def _parse_where(ctx: click.Context, param: click.Parameter, pairs: tuple[str, ...]) -> str | None:
+    wanted = parse_attributes(ctx, param, pairs)
+    return None if wanted is None else json.dumps(wanted)
+
+
+_where_option = click.option(
+    "--where",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=_parse_where,
+    help="Only tasks with this attribute. If it is repeated, they must have all of them.",
+)
 
 
 def filter_options(states: Sequence[str], state_help: str, *, of_tasks: bool = True, acts: bool = False) -> Decorator:
@@ -40,6 +56,9 @@ def filter_options(states: Sequence[str], state_help: str, *, of_tasks: bool = T
         click.option("--until", metavar="TIME", callback=parse_moment, help="Only tasks submitted before TIME."),
     ]
     for name, description in DESCRIPTIONS.items() if of_tasks else ():
+        if name == "where":
+            options.append(_where_option)
+            continue
         metavar = {"user": "USER", "conversation": "KIND/KEY"}.get(name, "TEXT")
         options.append(click.option(f"--{name.replace('_', '-')}", metavar=metavar, help=description))
 

@@ -35,6 +35,7 @@ commands.add_section(
     ("submit.submit", "Submit a task of KIND with a JSON payload."),
     ("stream.stream", "Print the events that TASK emits, until it ends."),
     ("signal.signal", "Send a signal to a task."),
+    ("call.call", "Call a task, and print its answer."),
     ("hook.hook", "Print the URL and authorization header of a webhook."),
     ("mcp.mcp", "Serve the agent as MCP tools on stdio."),
 )
@@ -83,8 +84,8 @@ commands.add_section(
 def main() -> None:
     """The entry point.
 
-    Exit status: 0 success; 1 failure, with the reason on stderr; 2 wrong usage; 3 a submission was accepted but its
-    outcome is not known yet; 130 Ctrl-C.
+    Exit status: 0 success; 1 failure, with the reason on stderr; 2 wrong usage; 3 a submission or a call was
+    accepted but its outcome is not known yet; 130 Ctrl-C. The help of a command names any others.
     """
     guard_output()
     gc.disable()  # imports make many permanent objects, and collections over them take an eighth of the start

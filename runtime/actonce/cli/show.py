@@ -13,6 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from actonce.cli.all_cells import all_rows
+from actonce.cli.attributes import attribute_summary
 from actonce.cli.client import Client
 from actonce.cli.console import make_console
 from actonce.cli.filters import filter_options, rows_option
@@ -54,10 +55,14 @@ def status(at: str, secret_file: Path | None, as_json: bool) -> None:
 @click.command(epilog="Example: actonce tasks --state running --limit 20")
 @filter_options(
     TASK_STATES,
-    "Only tasks in this state. open: not claimed yet. held: waiting for a time, a signal or other tasks. "
+    "Only tasks in this state. open: not claimed yet. held: waiting for a time, a signal, a call or other tasks. "
     "waiting: failed and due for a retry. set aside: quarantined after repeatedly crashing its process.",
 )
-@click.option("--waiting-for", type=click.Choice(WAIT_TYPES), help="Only tasks whose handler is in such a wait.")
+@click.option(
+    "--waiting-for",
+    type=click.Choice(WAIT_TYPES),
+    help="Only tasks whose handler is in such a wait. task: a gather inside `ctx.first`.",
+)
 @rows_option
 @cell_option
 @client_options
@@ -66,7 +71,8 @@ def tasks(
 ) -> None:
     """List tasks, newest first.
 
-    Each row shows the state, the claimant, the number of retries and the result.
+    Each row shows the state, the claimant, the number of retries and the result. A terminal and --json also get the
+    attributes.
     """
     if waiting_for is not None:
         query["waiting_for"] = waiting_for
@@ -114,10 +120,15 @@ def print_tasks(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json:
     """As `print_rows`, with a column for the conversation if any of the tasks is a turn.
 
     Tab-separated lines that end with a cell get none, since scripts find the cell by its position from either end.
+    For the same reason, only a terminal gets a column for attributes.
     """
     has_turns = not as_json and any(row.get("conversation") for row in rows)
     if has_turns and (on_terminal() or "cell" not in rows[0]):
         columns = (*columns, "conversation")
+    is_table = on_terminal() and not as_json
+    if is_table and any(row.get("attributes") for row in rows):  # release 0.8.0 reports none
+        columns = (*columns, "attributes")
+        rows = [{**row, "attributes": attribute_summary(row.get("attributes", {}))} for row in rows]
     print_rows(rows, columns, as_json)
 
 

@@ -30,7 +30,7 @@ def signal(task: str, name: str, value: str, key: str | None, at: str, secret_fi
     """
     parsed = parse_json(value, "VALUE")
     client = Client(at, secret_file)
-    awaited = _awaited_signals(client, task)  # first, because this signal may move the task on to its next wait
+    awaited = awaited_names(client, task, "signal")  # first, because this signal may move the task to its next wait
     is_new = client.signal(task, name, parsed, key=key)
     if as_json:
         print_json({"task": task, "name": name, "new": is_new})
@@ -47,11 +47,11 @@ def signal(task: str, name: str, value: str, key: str | None, at: str, secret_fi
         )
 
 
-def _awaited_signals(client: Client, task: str) -> list[str]:
-    """The names of the signals that the task waits for now, if we can learn them."""
+def awaited_names(client: Client, task: str, wait_type: str) -> list[str]:
+    """The names of the signals or calls that the task waits for now, if we can learn them."""
     try:
         facts = client.explain(task) or {}
     except ActonceError:  # a token may be allowed to send signals but not to read, and other errors recur in the send
         return []
     waits = facts.get("waiting_for", ())  # release 0.1.0 reports none
-    return list(dict.fromkeys(wait["name"] for wait in waits if wait["type"] == "signal"))
+    return list(dict.fromkeys(wait["name"] for wait in waits if wait["type"] == wait_type))

@@ -9,6 +9,8 @@ from typing import Any
 import anyio
 import click
 
+from actonce.cli.all_cells import is_from_older_release
+from actonce.cli.attributes import parse_attributes
 from actonce.cli.client import BrokenOff, Client, Refused
 from actonce.cli.durations import DurationRange
 from actonce.cli.failure import Failure
@@ -69,6 +71,14 @@ class TryLater(Failure):
 @click.option("--not-before", metavar="TIME", help="Start no earlier than this, such as 2026-11-21T09:00:00+01:00.")
 @click.option(
     "--after", multiple=True, metavar="TASK", help="Start only after this task has a result; may be repeated."
+)
+@click.option(
+    "--attribute",
+    "attributes",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=parse_attributes,
+    help="Give the task an attribute, by which `actonce tasks --where` finds it. VALUE is text. May be repeated.",
 )
 @client_options
 def submit(
@@ -149,6 +159,8 @@ def _post(client: Client, body: dict[str, Any], *, patient: bool) -> Any:
             overloaded = "retry_after_s" in refused.answer
             if refused.in_doubt and (not patient if overloaded else is_generated):
                 raise Failure(f"{refused}{doubt}") from None
+            if "attributes" in body and is_from_older_release(refused):
+                raise Failure("the replica runs an older release that cannot store attributes: upgrade it") from None
             if not overloaded:
                 raise
             if not patient:
