@@ -4,6 +4,7 @@
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { setbacks } from "../lib/states.js";
+import { attributeTags } from "./attributes.js";
 import { eventValue } from "./event-values.js";
 import { heldButton } from "./retry.js";
 import { deadLetterButtons, doubtButtons, lateResultButton, signalButtons } from "./task-actions.js";
@@ -23,14 +24,14 @@ export function isOperatorQuestion(event) {
   return event.type === "step" && isOperatorApproval(event.name);
 }
 
-function block({ key, title, details, values, actions }) {
+function block({ key, title, details, tags, values, actions }) {
   return h(
     "article",
     { class: "request", key, "data-row": true },
     h(
       "header",
       null,
-      h("div", null, h("div", { class: "title" }, title), h("p", { class: "muted" }, details)),
+      h("div", null, h("div", { class: "title" }, title), h("p", { class: "muted" }, details), tags),
       h("div", { class: "actions" }, actions),
     ),
     values.length > 0 &&
@@ -128,6 +129,7 @@ export function deadLetterRequest(row) {
     key: `${row.task} ${row.cell}`,
     title: [taskName(row), badge(row.state), row.continued && badge("chat has gone on", "warn")],
     details: ["Ended ", time(row.ended), details.filter(Boolean).map((text) => ` · ${text}`)],
+    tags: attributeTags(row),
     values: row.error === null ? [] : [["Error", errorView(row.error)]],
     actions: deadLetterButtons(row.task, row.cell),
   });

@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import { duration, seconds } from "../lib/format.js";
 import { setbacks, stateOf } from "../lib/states.js";
+import { attributeTags } from "./attributes.js";
 import { taskName, turnLink } from "./turn.js";
 import { preview } from "./value.js";
 import { badge, none, replica, table, time } from "./widgets.js";
@@ -18,7 +19,7 @@ function detail(row) {
 }
 
 const COLUMNS = [
-  { title: "Task", class: "lead", cell: taskName },
+  { title: "Task", class: "lead", cell: (row) => [taskName(row), attributeTags(row)] },
   { title: "State", cell: (row) => badge(stateOf(row)) },
   { title: "Replica", cell: (row) => replica(row.claimed_by) },
   { title: "Submitted", cell: (row) => time(row.submitted) },

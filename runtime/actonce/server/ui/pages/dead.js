@@ -38,7 +38,7 @@ export function frame(route, content, data) {
 export function view({ rows, next, filter, grouped }, route) {
   if (grouped.total === 0 && !grouped.isPartial && rows.length === 0) {
     const nothing = isNarrowed(filter)
-      ? empty("search", "No dead letter matches", "A kind, a user and a conversation must match exactly.")
+      ? empty("search", "No dead letter matches", "A kind, user, conversation or attribute must match exactly.")
       : empty("check", "No dead letters", "Tasks that have failed for good appear here.");
     return card(null, {}, nothing);
   }

@@ -5,7 +5,7 @@ import { filterLink, searchBox } from "../components/filters.js";
 import { taskFilters } from "../components/task-filters.js";
 import { taskTable } from "../components/task-table.js";
 import { card, empty, heading, pager } from "../components/widgets.js";
-import { cell, get, getPage } from "../lib/api.js";
+import { ApiError, cell, get, getPage } from "../lib/api.js";
 import { app } from "../lib/app.js";
 import { h } from "../lib/dom.js";
 import { number, sum } from "../lib/format.js";
@@ -20,6 +20,10 @@ export async function load({ params }) {
   const query = { ...queryOf(filter), cursor: params.cursor, limit: PAGE_ROWS };
   if (!filter.search) return { filter, ...(await get("select/tasks", query)) };
   const { rows, next } = await getPage("tasks", query);
+  // Behind a proxy, a replica of release 0.8.0 may answer. It refuses the filter on the other route, but not here.
+  if (filter.where && rows.some((row) => !row.attributes)) {
+    throw new ApiError(409, "the replica runs an older release that cannot search by attributes");
+  }
   return { filter, next, rows: rows.map((row) => ({ ...row, cell: filter.cell })) };
 }
 
@@ -83,6 +87,7 @@ function nothing(route, next) {
   if (Object.keys(route.params).length === 0) {
     return empty("tasks", "No tasks yet", "Submit one with `actonce submit KIND PAYLOAD`, and it appears here.");
   }
+  if (route.params.where) return empty("search", "No task matches", "The value of each attribute must match exactly.");
   const hint = "A search matches the start of a key such as `order-7`, or of an id such as `refund/order-7`.";
   return empty("search", "No task matches", hint);
 }
