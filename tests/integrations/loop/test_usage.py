@@ -5,6 +5,7 @@ from tests.integrations.loop.bots import agent_of, say
 from tests.integrations.loop.providers import PROVIDERS, Anthropic, Client, Refusal, need
 from tests.integrations.loop.test_spares import breaking, fallback
 
+from actonce import TaskFailed
 from actonce.engine.queries import Queries
 
 pytestmark = pytest.mark.slow
@@ -78,6 +79,16 @@ def test_a_cut_answer_counts(make_provider, run_agent):
     bot = run_agent(agent_of(provider, on_incomplete="notice"))
     task = bot.submit("job", "Hello")
     task.result()
+    assert usage_of(bot, task) == [row(provider, 1)]
+
+
+def test_an_answer_that_fails_the_task_counts(run_agent):
+    provider = caching(Client())
+    provider.ending = provider.CUT
+    bot = run_agent(agent_of(provider))
+    task = bot.submit("job", "Hello")
+    with pytest.raises(TaskFailed):
+        task.result()
     assert usage_of(bot, task) == [row(provider, 1)]
 
 
