@@ -250,8 +250,15 @@ def without_native(message: Message) -> Message:
 
 def size(messages: list[Message]) -> int:
     """Count the characters of the messages."""
-    photos = sum(_is_photo(part) for message in messages for part in parts_of(message))
-    return len(json.dumps([without_photos(one) for one in messages], ensure_ascii=False)) + photos * PHOTO_CHARS
+    plain = []
+    photos = 0
+    for message in messages:
+        if isinstance(message.get("content"), str):  # nearly all are, and every turn measures the whole chat
+            plain.append(message)
+        else:
+            plain.append(without_photos(message))
+            photos += sum(map(_is_photo, parts_of(message)))
+    return len(json.dumps(plain, ensure_ascii=False)) + photos * PHOTO_CHARS
 
 
 def without_photos(message: Message) -> Message:
