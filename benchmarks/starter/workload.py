@@ -71,7 +71,8 @@ class Model:
 
     async def stream(self, request: bytes) -> AsyncIterator[bytes]:
         """Yield the server-sent events that answer a request's body."""
-        messages = json.loads(request)["messages"]
+        body = json.loads(request)
+        messages = body["messages"]
         asked = next(one["content"] for one in reversed(messages) if one["role"] == "user")
         person, number = map(int, asked.split()[:2])
         role = messages[-1]["role"]
@@ -87,6 +88,8 @@ class Model:
                 yield _event({"content": piece})
                 await asyncio.sleep(PIECE_INTERVAL_S)
             yield _event({}, "stop")
+        if "stream_options" in body:
+            yield _usage_event()
         yield b"data: [DONE]\n\n"
 
     def check(self, turns: int) -> None:
@@ -101,6 +104,11 @@ def _tool_call(person: int, number: int) -> dict[str, Any]:
     else:
         function = {"name": "remind", "arguments": json.dumps({"text": "Stretch", "in_seconds": DAY_S})}
     return {"index": 0, "id": f"call_{number}", "type": "function", "function": function}
+
+
+def _usage_event() -> bytes:
+    usage = {"prompt_tokens": 1200, "completion_tokens": 40, "prompt_tokens_details": {"cached_tokens": 1024}}
+    return f"data: {json.dumps({'choices': [], 'usage': usage})}\n\n".encode()
 
 
 def _event(delta: dict[str, Any], finish_reason: str | None = None) -> bytes:

@@ -12,9 +12,9 @@ BUDGETS = {
     "guarded turn: journal appends that are awaited": 3.3,
     "guarded turn: messages: Kept": 1.4,
     # A turn of the generated app with its page open, summed over three replicas, beyond their ticks and heartbeats.
-    "generated app: calls in Actonce": 28_400,
-    "generated app: bytes of journal rows": 24_400,
-    "generated app: bytes of messages": 18_100,
+    "generated app: calls in Actonce": 28_900,
+    "generated app: bytes of journal rows": 25_600,
+    "generated app: bytes of messages": 18_850,
     # Its three guarded replicas, with nothing to do.
     "generated app: calls in Actonce in an idle second": 9_750,
     # What each further piece of its answer adds, at 50 pieces a second, with the libraries that Actonce calls.
