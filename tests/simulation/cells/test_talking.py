@@ -221,6 +221,23 @@ def test_a_handler_signals_and_labels_tasks_of_another_cell(own, other):
 
 
 @parted
+def test_a_signal_finds_a_turn_whose_key_has_the_slot_of_the_sender(own, other):
+    """The sender has its slot from its key, but the turn from its conversation."""
+    key = next(key for key in map(str, itertools.count()) if slot_of(key) == slot_of(f"job/{own}"))
+
+    async def handler(ctx):
+        return await ctx.signal(f"cart/{key}", "pay")
+
+    async def scenario(shop):
+        client = shop.client("a")
+        cart = await client.submit("cart", None, key=key, conversation=other)
+        job = await client.submit("job", None, key=key)
+        assert (await job.result(), await cart.result()) == (True, [])
+
+    run(scenario, handler)
+
+
+@parted
 def test_a_signal_waits_for_a_cell_that_is_down(own, other):
     async def handler(ctx):
         await ctx.sleep(3)
