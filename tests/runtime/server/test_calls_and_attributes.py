@@ -107,10 +107,8 @@ async def open_desk(caller, **options):
 
 async def until_one_waits(replica):
     with anyio.fail_after(WAIT_S):
-        while True:
-            if any(row["waiting_for"] for row in await replica.tasks()):
-                return
-            await anyio.sleep(0.01)
+        while not any(row["waiting_for"] for row in await replica.tasks()):
+            await anyio.lowlevel.checkpoint()
 
 
 async def ask(desk, verb, value=None, key=None):
