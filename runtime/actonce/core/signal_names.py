@@ -12,6 +12,8 @@ CALLS_VERSION: Final = 7
 """The first mesh version with calls. A replica of an earlier release would never wake a task for one."""
 AWAITS_CALL: Final = "call"
 """The type of a wait for a call."""
+AWAITS_ANY: Final = "first"
+"""The type of a `ctx.first` as a whole, which any new signal or call wakes. Reports show only its parts."""
 
 CALL: Final = "\x01"
 ANSWER: Final = "\x02"

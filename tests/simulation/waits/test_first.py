@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from dataclasses import dataclass
+from datetime import timedelta
 
 import pytest
 from tests.agents import new_agent
@@ -110,6 +111,21 @@ def test_a_handler_that_gathers_many_children_is_unloaded_and_woken_rarely():
     assert runs.pop(task.id) == 3
 
 
+@pytest.mark.parametrize(("sent_after", "winner"), [("30m", "bid"), ("90m", "closed")])
+def test_a_deadline_that_has_passed_beats_a_later_signal(sent_after, winner):
+    async def auction(ctx, _):
+        deadline = await ctx.now() + timedelta(hours=1)
+        await ctx.sleep("2h")
+        name, _ = await ctx.first(bid=ctx.wait_for("bid"), closed=ctx.sleep(deadline))
+        return name
+
+    with Harness(shop(auction)) as bot:
+        task = bot.submit("order")
+        bot.skip(sent_after)
+        task.signal("bid")
+        assert task.result(within="2h") == winner
+
+
 def test_the_winner_raises_its_own_error():
     async def fussy(ctx, _):
         with pytest.raises(WaitTimeout, match="no signal 'waiver' came within 60 s"):
@@ -169,6 +185,7 @@ def test_a_deploy_adds_a_wait_to_an_open_task():
     with Harness(cart_with("remove")) as bot:
         task = bot.submit("order")
         task.call("remove")
+        bot.skip("1h")  # so that the code without "add" has unloaded it
         bot.deploy(cart_with("add", "remove"))
         assert [task.call("add"), task.call("remove")] == [2, 3]
         assert task.result() == ["remove", "add", "remove"]

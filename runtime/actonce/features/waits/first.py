@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
 from actonce.core.errors import ConfigError
-from actonce.core.signal_names import AWAITS_CALL, CALL, CALLS_VERSION
+from actonce.core.signal_names import AWAITS_ANY, AWAITS_CALL, CALL, CALLS_VERSION
 from actonce.features.replay.recorded import FIRST, FIRST_WITH_APPROVAL
-from actonce.features.waits.service import FIRST_OF, SLEEP, TASK_END, OpenWait, Outcome
+from actonce.features.waits.service import SLEEP, TASK_END, OpenWait, Outcome
 from actonce.features.waits.signals import SIGNAL
 from actonce.features.waits.specs import Until, WaitSpec, deadline_rule
 from actonce.features.waits.task_ends import name_of_gather
@@ -42,7 +42,7 @@ def first_spec(parts: Mapping[str, WaitSpec], is_approval: Callable[[str], bool]
     approvals = [part for part in parts.values() if part.source == SIGNAL and is_approval(part.name)]
     if len(approvals) > 1:
         raise ConfigError("ctx.first was given two approvals, but a task can ask only one question at a time")
-    spec = WaitSpec(source=FIRST_OF, name="", call=FIRST, timeout=None, version=CALLS_VERSION, parts=parts)
+    spec = WaitSpec(source=AWAITS_ANY, name="", call=FIRST, timeout=None, version=CALLS_VERSION, parts=parts)
     if not approvals:
         return spec
     # To a chat and to a replay, the whole wait is that approval, so that an answer counts only for its question.
@@ -81,7 +81,7 @@ class Race:
             for keyword, part in self._parts.items()
             if part.source != SLEEP or keyword == due
         ]
-        return replace(wait, parts=tuple(parts))
+        return replace(wait, parts=(*parts, replace(wait, source=AWAITS_ANY, name="")))
 
     async def keyword_of_winner(
         self, outcome: Outcome, due: str, read_signal: Callable[[Json], Awaitable[Signal]]
