@@ -15,8 +15,8 @@ from actonce.loop.model import Request, time_of
 from actonce.loop.refusals import Refused, notice_for
 from actonce.loop.stream import Message, read_stream
 
-_without_usage: WeakKeyDictionary[AsyncOpenAI, set[str]] = WeakKeyDictionary()
-"""The models of each client whose server has said that it cannot report usage. It is not asked for that again."""
+_takes_options: WeakKeyDictionary[AsyncOpenAI, dict[str, bool]] = WeakKeyDictionary()
+"""By client and model, whether the server has taken `stream_options`, or has refused that field by its name."""
 
 
 async def send(
@@ -40,7 +40,8 @@ async def send(
         body["tool_choice"] = "required"
     counts_tokens = request.quota is not None and ctx.quota_limits(request.quota).keys() != {"requests"}
     model = fields["model"]
-    if "stream_options" not in fields and model not in _without_usage.get(client, ()):
+    takes_options = _takes_options.setdefault(client, {})
+    if "stream_options" not in fields and takes_options.get(model, True):
         body["stream_options"] = {"include_usage": True}
     elif fields.get("stream_options") is None:
         body.pop("stream_options", None)
@@ -48,6 +49,8 @@ async def send(
         try:
             async with Meter(request.quota, prompt_chars=size(messages) if counts_tokens else 0) as meter:
                 chunks = await _post(client, body)
+                if "stream_options" in body:
+                    takes_options[model] = True
                 if counts_tokens:  # which come last
                     return await read_stream(ctx, chunks, meter, model)
             return await read_stream(ctx, chunks, meter, model)
@@ -55,8 +58,8 @@ async def send(
             if error.code == "tool_use_failed":  # Groq checks a call's arguments itself
                 raise BadCall(error.message) from error
             if _blames_usage(error) and "stream_options" in body:
-                _without_usage.setdefault(client, set()).add(model)
-            amended = _amend(body, error)
+                takes_options[model] = False
+            amended = _amend(body, error, takes_options=takes_options.get(model))
             if amended == body:
                 raise Refused(error, notice_for(error)) from error
             body = amended
@@ -69,11 +72,12 @@ async def _post(client: AsyncOpenAI, body: dict[str, Any]) -> AsyncStream[object
     )
 
 
-def _amend(body: dict[str, Any], error: APIError) -> dict[str, Any]:
+def _amend(body: dict[str, Any], error: APIError, *, takes_options: bool | None) -> dict[str, Any]:
     """Return the body with other fields if that may cure this error, or as it is."""
     if "reasoning_content" in error.message:  # DeepSeek needs it in every answer, also in a reminder
         return {**body, "messages": list(map(_with_reasoning, body["messages"]))}
-    if _blames_usage(error) or notice_for(error) == notices.REFUSED:  # not all servers say which field they refuse
+    may_refuse_options = takes_options is None and notice_for(error) == notices.REFUSED  # not all name the field
+    if takes_options is False or may_refuse_options:
         return {name: value for name, value in body.items() if name != "stream_options"}
     return body
 
