@@ -14,8 +14,10 @@ _CACHED_FIELDS = (
     "prompt_cache_hit_tokens",  # DeepSeek
     "cached_tokens",  # Moonshot and Together
 )
-_LANGCHAIN_CACHED_FIELDS = ("cache_read", "priority_cache_read", "flex_cache_read")
-"""LangChain puts OpenAI's service tier before the name."""
+_CACHED_DETAILS = (
+    "cached_tokens",  # OpenAI
+    "cache_read",  # LangChain
+)
 
 
 class TokenCounts(NamedTuple):
@@ -42,7 +44,7 @@ def read_counts(usage: object) -> TokenCounts:
     received = as_count(field("completion_tokens") or field("output_tokens"))
     if sent:  # Gemini and xAI count their reasoning only in the total
         received = max(received, total - sent)
-    in_details = map(fields_of(details), ("cached_tokens", *_LANGCHAIN_CACHED_FIELDS))
+    in_details = map(fields_of(details), _CACHED_DETAILS)
     cached = next(filter(None, (*in_details, *map(field, _CACHED_FIELDS))), 0)
     return TokenCounts(sent, as_count(cached), received)
 

@@ -25,7 +25,6 @@ from langchain_core.messages import BaseMessage, convert_to_messages
 from langchain_core.outputs import ChatGeneration, LLMResult
 
 from actonce import Observation
-from actonce.features.steps.token_counts import TokenCounts, read_counts
 from actonce.integrations.langgraph.calls import answer_key, current_node
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.records import Call
@@ -37,6 +36,8 @@ _MESSAGE_FIELDS = ("type", "role", "name", "content", "tool_calls", "tool_call_i
 """Without `id`, which is random."""
 _TRACING_OPTIONS = ("tags", "metadata", "run_name", "run_id")
 _ROLES = {"human": "user", "ai": "assistant", "AIMessageChunk": "assistant"}
+_CACHE_READS = ("cache_read", "priority_cache_read", "flex_cache_read")
+"""LangChain puts OpenAI's service tier before the name."""
 
 _Prompts = Sequence[Sequence[BaseMessage]]
 
@@ -137,8 +138,9 @@ def _shown_message(message: BaseMessage) -> dict[str, Any]:
 def _usage(result: Any) -> dict[str, int]:
     """Each choice for a prompt states the usage of the whole request."""
     usages = [getattr(choices[0].message, "usage_metadata", None) or {} for choices in result.generations if choices]
-    sums = map(sum, zip(*map(read_counts, usages), strict=True))
-    return dict(zip(TokenCounts._fields, sums, strict=False))
+    counts = {name: sum(usage.get(name) or 0 for usage in usages) for name in ("input_tokens", "output_tokens")}
+    details = [usage.get("input_token_details") or {} for usage in usages]
+    return counts | {"cached_tokens": sum(detail.get(name) or 0 for detail in details for name in _CACHE_READS)}
 
 
 def _request(method: str, model: BaseChatModel, prompts: _Prompts, options: dict[str, Any]) -> bytes:
