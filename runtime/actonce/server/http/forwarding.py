@@ -15,7 +15,7 @@ from actonce.client.failures import public_error
 from actonce.client.network import NoAnswer, Response
 from actonce.client.router import GaveUp
 from actonce.core.errors import ActonceError, NeedsUpgrade, NotSettled
-from actonce.core.http_protocol import LAYOUT_HEADER, SLOT_HEADER, WHERE_HEADER
+from actonce.core.http_protocol import ERROR_HEADER, LAYOUT_HEADER, SLOT_HEADER, SUBMIT_WITH_ATTRIBUTES, WHERE_HEADER
 from actonce.core.world import nothing
 from actonce.server.http.budget import Reservation
 from actonce.server.http.responses import response_to
@@ -31,6 +31,9 @@ _OF_BROWSER = {"origin", "sec-fetch-site"}
 """Only the replica that a page has called can judge them."""
 _PASS_LEAVING_ON = ("/v1/chat/completions",)
 """There the other cell must know if a client leaves before the answer, to recognize its retry."""
+_LISTINGS_OF_TASKS = ("/tasks", "/dead")
+"""There, a cell of release 0.8.0 ignores the filter `where`."""
+_PATHS_AFTER_0_8 = (SUBMIT_WITH_ATTRIBUTES, "/call", "/attributes/")
 _BROKEN_OFF = "the conversation has moved or its replica has failed, and the turn goes on: read its answer again"
 
 
@@ -59,7 +62,7 @@ async def answer_in_cell(
     headers = dict(response.headers)
     if (layout := visit.slots.layout) is not None:
         headers[LAYOUT_HEADER] = f"{layout.epoch}.{layout.revision}"
-    if "where" in request.query:
+    if _is_search(request):
         headers[WHERE_HEADER] = "1"
     if visit.slot is not None:
         headers.setdefault(SLOT_HEADER, str(visit.slot))
@@ -94,10 +97,12 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
             raise NotSettled("the client has closed its connection")
     except GaveUp as gave_up:
         raise NotSettled(f"cell {to.cell}: {public_error(gave_up, advice='see whether it was')}") from None
-    if "where" in query and answer.status == 200 and WHERE_HEADER not in answer.headers:
+    has_ignored_filter = _is_search(request) and answer.status == 200 and WHERE_HEADER not in answer.headers
+    lacks_path = answer.status == 404 and ERROR_HEADER not in answer.headers  # an unknown task would name NoSuchTask
+    if has_ignored_filter or (lacks_path and forwarded.path.startswith(_PATHS_AFTER_0_8)):
         if answer.stream is not None:
             await answer.stream.close()
-        raise NeedsUpgrade(f"cell {to.cell} runs an earlier release, which cannot search by attributes: upgrade it")
+        raise NeedsUpgrade(f"cell {to.cell} runs an earlier release, which has no attributes or calls: upgrade it")
     headers = {name: value for name, value in answer.headers.items() if name not in _OF_CONNECTION}
     if answer.stream is None:
         return HttpResponse(answer.status, answer.value, headers)
@@ -106,6 +111,11 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
         return HttpResponse(answer.status, headers=headers, stream=await _begun(_relayed(answer.stream)))
     parts = await _begun(_whole_events(answer.stream, errors))
     return HttpResponse(answer.status, headers=headers, stream=parts, on_leave=nothing)  # watches the socket
+
+
+def _is_search(request: HttpRequest) -> bool:
+    """Elsewhere, as in the address of a webhook, a parameter of this name is the caller's own."""
+    return "where" in request.query and request.path in _LISTINGS_OF_TASKS
 
 
 async def _begun(parts: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
