@@ -31,6 +31,25 @@ def temporary_rig(fixtures):
         yield rig
 
 
+def leave_attributes_and_calls(rig):
+    """Leave a finished, a failed and an open cart, each with three calls, and a task that races its child."""
+
+    def call(task, name, key, value=None, wait=30):
+        return rig.call("a", "/call", {"task": task, "name": name, "key": key, "value": value, "wait": wait})[0]
+
+    for key in ("finished", "failed", "open"):
+        task = rig.submit(f"cart/{key}", key == "failed", attributes={"customer": "acme", "draft": True})["task"]
+        assert call(task, "add", "answered", "tea") == 200
+        assert call(task, "add", "refused", "tea") == 409
+        assert call(task, "total", "open", wait=0) == 200
+        if key != "open":
+            rig.submit(f"close/{key}", task)
+            rig.outcome(task)
+    assert call("cart/failed", "total", "open") == 409  # this closes the call
+    rig.submit("race/1")
+    rig.until("the race", lambda: rig.get("a", "/explain/race/1")["waiting_for"])
+
+
 def run_workload(rig):
     """Leave finished, failed, paused, delayed, cancelled, erased, half-done and in-doubt tasks, and an archive."""
     rig.start("a", "--new", "--roster=a,b,c", KIT_MAKING="1")
@@ -51,6 +70,7 @@ def run_workload(rig):
         rig.outcome(f"talk/{user}-1")
     rig.post("a", "/erasures/talk/bo", {})
     rig.until("the erasure", lambda: not rig.get("a", "/erasures/talk/bo")["pending"])
+    leave_attributes_and_calls(rig)
     for name in NAMES:
         rig.outcome(rig.submit(f"bulk/{name}", LARGE_VALUE, at=name)["task"])
     rig.post("b", "/control", {"mode": "pause", "kind": "paused", "reason": "kept for later"})
