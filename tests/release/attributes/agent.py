@@ -1,7 +1,6 @@
 """An agent for release 0.8.0 and for this one. Only a replica that has attributes declares the kinds that need them."""
 
 import asyncio
-import itertools
 from pathlib import Path
 
 from actonce import Agent, CallableSink, Context, NeedsUpgrade
@@ -86,11 +85,13 @@ async def account(ctx, _):
 
 
 async def busy(ctx, _):
-    """It keeps running, and setting attributes, with a call that it has taken and never answers."""
+    """It runs until it is stopped, and then sets one more attribute. It never answers the call that it has taken."""
     call = await ctx.next_call("hold")
-    for number in itertools.count():
-        ctx.set_attributes(held=call.value, number=number)
-        await asyncio.sleep(0.05)
+    ctx.set_attributes(held=call.value)
+    try:
+        await asyncio.Event().wait()
+    finally:
+        ctx.set_attributes(dropped=call.value)
 
 
 @agent.task("filler")

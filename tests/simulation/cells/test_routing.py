@@ -4,27 +4,21 @@ import asyncio
 import itertools
 import json
 from collections import Counter
-from contextlib import suppress
-from types import SimpleNamespace
 from urllib.parse import quote
 
 import anyio
 import pytest
 from tests.agents import new_agent
 from tests.simulation.cells.chatting import MOVING, STAYING
-from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
-from tests.simulation.cells.network import SimNetwork
+from tests.simulation.cells.deployment import AGENT
+from tests.simulation.cells.two_cells import ADMIN, TwoCells
 from tests.simulation.chats.keeping import holders
 
 from actonce import NonRetryable, StreamReset
 from actonce.client.cells import CellSession
-from actonce.client.http_backend import HttpBackend
-from actonce.client.network import Message
-from actonce.client.operations import Operations, TaskOperations
 from actonce.client.session import Session
 from actonce.core.cells import Phase, slot_of
 from actonce.core.errors import ConfigError, NotConfirmed, NotSettled, WrongState
-from actonce.core.http_protocol import http_token
 from actonce.core.user_keys import user_prefix
 from actonce.features.cells.split import Split
 from actonce.lab.sim.cluster import simulate
@@ -33,19 +27,14 @@ from actonce.server.http.chats.messages import ACTED_NOTICE
 from actonce.server.http.chats.retries import Attempt
 from actonce.server.http.visit import Hop, Visit
 from actonce_transports import HttpRequest
-from actonce_transports.address import parse_address
 
 ADA, BOB = MOVING[:2]
 EVE = STAYING[0]
-ADMIN = http_token(SECRET)
 
 
-class Site(Deployment):
-    """The replicas a and b are the home cell, and d and e the second."""
-
+class Site(TwoCells):
     def __init__(self, **options):
         super().__init__(self._agent, **options)
-        self.network = SimNetwork(self, "user")
         self.tasks = set()
         self.failing = set()
 
@@ -73,33 +62,6 @@ class Site(Deployment):
         agent.chat("open", history="client")
         agent.webhook("events", kind="chat", id_field="text")
         return agent
-
-    async def begin(self, *, split=True):
-        self.home = await self.add("home", "ab")
-        self.two = await self.add("two", "de")
-        if split:
-            await self.split()
-        return self
-
-    def client(self, name, session=Session):
-        http = HttpBackend.from_options(f"{name}:1", secret=SECRET, timeout_s=15, network=self.network)
-        return Operations(session(http), TaskOperations)
-
-    async def open(self, name, line, body=None, token=ADMIN):
-        method, target = line.split()
-        headers = {"content-type": "application/json", "authorization": f"Bearer {token}"}
-        data = b"" if body is None else json.dumps(body).encode()
-        return await self.network.send(Message(parse_address(f"{name}:1"), method, target, headers, data, 1, 100))
-
-    async def http(self, name, line, body=None, token=ADMIN):
-        """One request, which is never repeated."""
-        response = await self.open(name, line, body, token)
-        answer = SimpleNamespace(status=response.status, text="")
-        while (part := await response.read()) is not None:
-            answer.text += part.decode()
-        with suppress(ValueError):
-            answer.json = json.loads(answer.text)
-        return answer
 
     async def complete(self, name, text, *, model="chat", **more):
         body = {"model": model, "messages": [{"role": "user", "content": text}], **more}

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+from dataclasses import replace
 from urllib.parse import quote
 
 import anyio
@@ -10,15 +11,14 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import dice
 from tests.simulation.cells.deployment import AGENT
-from tests.simulation.cells.test_handlers import FORGETFUL
-from tests.simulation.cells.test_routing import Site
+from tests.simulation.cells.two_cells import TwoCells
 
 from actonce import CallRefused, NonRetryable
 from actonce.client.cells import CellSession
 from actonce.client.session import Session
 from actonce.core.cells import HOME_SLOT, slot_of
 from actonce.core.errors import KeyReused, NoSuchTask, NotSettled, WrongState
-from actonce.core.settings import LAN
+from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.lab.sim.cluster import simulate
 
 
@@ -31,16 +31,17 @@ def people(slots):
 
 HERE = next(people(range(120)))
 AWAY, ALSO_AWAY = itertools.islice(people(range(130, 256)), 2)
+FORGETFUL = replace(EAGER_ARCHIVE, retention_s=5.0, forget_after_s=10.0, unload_after_s=0.5)
 parted = pytest.mark.parametrize(("own", "other"), [(HERE, AWAY), (AWAY, HERE)], ids=["from home", "to home"])
 REPLICAS = {HERE: "ab", AWAY: "de"}
 """Those of each person's cell, after the split."""
 
 
-class Shop(Site):
+class Shop(TwoCells):
     """A `job` runs the test's handler. All kinds but that are for it to talk to."""
 
     def __init__(self, handler, **options):
-        super().__init__(**options)
+        super().__init__(self._agent, **options)
         self.handler = handler
         self.attempts = set()
 
