@@ -22,9 +22,10 @@ def rig(tmp_path):
         yield rig
 
 
-def start(rig, program, stage=0):
+def start(rig, program, stage=0, name="a"):
     path = os.pathsep.join([*program.roots.values(), str(ROOT)])
-    rig.start("a", "--new", program=program, KIT_STAGE=str(stage), PYTHONPATH=path)
+    flags = [] if rig.processes else ["--new"]
+    rig.start(name, *flags, join=list(rig.processes), program=program, KIT_STAGE=str(stage), PYTHONPATH=path)
     rig.wait_for_route("/readyz")
 
 
@@ -40,6 +41,11 @@ def assert_paid_once(rig, task):
 
 def test_open_turns_go_on_through_upgrades_and_a_rollback(rig):
     old = old_release("0.7.0")
+    start(rig, old, name="b")
+    start(rig, CURRENT)
+    rig.stop("b")  # it is remembered, so it holds the mesh version back
+    rig.wait_for_route("/readyz")
+    rig.stop("a")
     for stage, (program, held) in enumerate([(old, 4), (CURRENT, 8), (old, 4), (CURRENT, 0)]):
         rig.kill()
         start(rig, program, stage)

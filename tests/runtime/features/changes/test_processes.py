@@ -63,7 +63,8 @@ def test_a_buffer_is_restored_in_the_replica_and_in_a_worker(tmp_path):
 @pytest.mark.parametrize("order", ["upgrade", "rollback"])
 def test_a_task_with_a_buffer_stops_if_release_7_runs_a_part_of_it(tmp_path, order):
     first, second = (old_release("0.7.0"), CURRENT) if order == "upgrade" else (CURRENT, old_release("0.7.0"))
-    plain, buffer = taken_over(tmp_path, ["change/plain", "change/buffer"], first=first, second=second)
+    tasks = ["change/plain", "change/buffer"]
+    plain, buffer = taken_over(tmp_path, tasks, first=first, second=second, is_mixed=order == "rollback")
     assert (plain, "a rerun cannot repeat" in buffer) == (PLAIN, True)
 
 
