@@ -36,7 +36,7 @@ class IncomingCall:
 
     @eager
     def answer(self, result: object = None) -> Coroutine[Any, Any, None]:
-        """Give the caller this result. A replay does not send it again, and in an exact agent it must have the same.
+        """Give the caller this result. A replay does not send it again, and stops if it has another.
 
         Raises:
             WrongState: the handler has already answered or refused this call.

@@ -74,6 +74,11 @@ class Children:
         known = [done for done in map(self._inbox.outcome, tasks) if done is not None]
         return known if len(known) == len(tasks) else None
 
+    def is_any_open(self, tasks: Sequence[str]) -> bool:
+        """Whether one of these tasks is known here, and has no outcome."""
+        states = map(self._ledger.task, tasks)
+        return any(state.task is not None and state.done is None for state in states)
+
     def gather(
         self, run: Run, tasks: Sequence[str], exits: Exits, reply: Callable[[list[Done] | str], None]
     ) -> Callable[[], None]:

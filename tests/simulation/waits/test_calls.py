@@ -21,10 +21,11 @@ from actonce.features.waits.calls import TaskCalls
 from actonce.testing import Harness, explore
 
 PRICES = {"tea": 4, "cake": 3}
+BOTH_REPLAY_MODES = pytest.mark.parametrize("replay", ["exact", "lenient"])
 
 
-def shop(handler, **options):
-    agent = new_agent("shop")
+def shop(handler, replay="exact", **options):
+    agent = new_agent("shop", replay=replay)
     agent.task("cart", **options)(handler)
 
     @agent.task("loader")
@@ -214,7 +215,8 @@ def test_calls_count_towards_the_limit_of_signals_but_replies_do_not(monkeypatch
             task.call("add", "tea")
 
 
-def test_an_exact_replay_that_would_answer_otherwise_stops():
+@BOTH_REPLAY_MODES
+def test_a_replay_that_would_answer_otherwise_stops(replay):
     def release(factor):
         async def counter(ctx, _):
             call = await ctx.next_call("add")
@@ -222,7 +224,7 @@ def test_an_exact_replay_that_would_answer_otherwise_stops():
             await ctx.wait_for("close")
             return call.value * factor
 
-        return shop(counter)
+        return shop(counter, replay=replay)
 
     with Harness(release(1)) as bot:
         task = bot.submit("cart")
@@ -235,10 +237,79 @@ def test_an_exact_replay_that_would_answer_otherwise_stops():
         assert (task.result(), task.call("add", 40, key="a")) == (80, 40)
 
 
+@BOTH_REPLAY_MODES
+@pytest.mark.parametrize("moment", ["during", "after"])
+def test_a_task_never_ships_what_it_has_refused_before_a_crash(replay, moment):
+    def release(is_in_stock):
+        async def order(ctx, _):
+            call = await ctx.next_call("buy")
+            await (call.answer("yes") if is_in_stock else call.refuse("sold out"))
+            return is_in_stock
+
+        return shop(order, replay=replay)
+
+    with Harness(release(is_in_stock=False)) as bot:
+        task = bot.submit("cart")
+        bot.deploy(release(is_in_stock=True), at=f"{moment} step ctx.reply buy")
+        with pytest.raises(CallRefused):
+            task.call("buy")
+        with pytest.raises(TaskFailed, match="other input"):
+            task.result()
+
+
+def test_a_step_that_runs_again_cannot_give_another_answer():
+    prices = [40, 80, 80, 80]
+
+    async def quote(ctx, _):
+        call = await ctx.next_call("quote")
+
+        async def answer():
+            await call.answer(price := prices.pop(0))
+            if price == 40:
+                raise OSError("down")
+            return price
+
+        return await ctx.step("quote", answer)
+
+    with Harness(shop(quote)) as bot:
+        task = bot.submit("cart")
+        assert task.call("quote") == 40
+        with pytest.raises(TaskFailed, match="another reply"):
+            task.result(within="1h")
+
+
+@BOTH_REPLAY_MODES
+@pytest.mark.parametrize("new_price", [40, 80])
+def test_a_retry_from_an_earlier_step_serves_calls_again_and_sends_nothing_twice(replay, new_price):
+    price, is_broken = [40], [True]
+
+    async def quote(ctx, _):
+        quoted = await ctx.step("price", price.copy)
+        call = await ctx.next_call("quote")
+        await ctx.signal("loader/1", "crate", quoted)
+        await call.answer(quoted)
+        if is_broken:
+            raise NonRetryable("broken")
+        return quoted
+
+    with Harness(shop(quote, replay=replay)) as bot:
+        loader, task = bot.submit("loader", key=1), bot.submit("cart")
+        assert task.call("quote", key="a") == [40]
+        price[:], is_broken[:] = [new_price], []
+        task.retry(from_step="price", void_answers=True)
+        if new_price != 40:
+            with pytest.raises(TaskFailed, match="--accept-differences") as stop:
+                task.result()
+            assert "unreadable" not in str(stop.value)
+            task.retry(accept_differences=True)
+        loader.signal("crate", None)
+        assert (task.result(), task.call("quote", key="a"), loader.result()) == ([new_price], [40], [[40]])
+
+
 # Signals from handlers
 
 
-def delivery(second_crate):
+def delivery(second_crate, replay="exact"):
     async def deliver(ctx, _):
         loader = await ctx.spawn("loader", None)
         await ctx.signal(loader, "crate", "apples")
@@ -248,7 +319,7 @@ def delivery(second_crate):
         [loaded] = await ctx.gather(loader)
         return [loaded, await ctx.signal(loader, "crate", "too late")]
 
-    return shop(deliver)
+    return shop(deliver, replay=replay)
 
 
 @pytest.mark.slow
@@ -261,10 +332,11 @@ def test_each_signal_of_a_handler_arrives_once_whichever_fault_strikes():
     assert "give each a key" not in str(explored)
 
 
-def test_an_exact_replay_that_would_send_another_value_stops():
-    with Harness(delivery("pears")) as bot:
+@BOTH_REPLAY_MODES
+def test_a_replay_that_would_send_another_value_stops(replay):
+    with Harness(delivery("pears", replay)) as bot:
         task = bot.submit("cart")
-        bot.deploy(delivery("plums"))
+        bot.deploy(delivery("plums", replay))
         bot.skip("2h")
         with pytest.raises(TaskFailed, match="other input"):
             task.result()

@@ -221,6 +221,78 @@ def test_an_approval_among_the_waits_counts_only_for_its_question():
         assert task.result() == ["answer", True, 80]
 
 
+def asks_once_for(amount):
+    async def refund(ctx, _):
+        await ctx.post("room", f"Refund {amount}?")
+        while True:
+            name, value = await ctx.first(answer=ctx.wait_for("approval"), status=ctx.next_call("status"))
+            if name == "answer":
+                return [value, amount]
+            await value.answer("open")
+
+    return shop(refund)
+
+
+@pytest.mark.parametrize("new_amount", [40, 4000])
+def test_a_question_that_has_lost_a_race_still_binds_its_answer(new_amount):
+    with Harness(asks_once_for(40)) as bot:
+        task = bot.submit("order")
+        bot.skip("1h")
+        bot.deploy(asks_once_for(new_amount))
+        assert [task.call("status") for _ in range(2)] == ["open", "open"]
+        task.signal("approval", True)
+        if new_amount == 40:
+            assert task.result() == [True, 40]
+        else:
+            with pytest.raises(TaskFailed, match="would ask something else"):
+                task.result()
+
+
+def test_voided_answers_include_an_unread_yes():
+    price, is_broken = [40], [True]
+
+    async def refund(ctx, _):
+        await ctx.post("room", f"Refund {await ctx.step('price', price.copy)}?")
+        await ctx.first(answer=ctx.wait_for("approval"), withdrawn=ctx.wait_for("withdrawn"))
+        await ctx.sleep("1h")
+        if is_broken:
+            raise NonRetryable("broken")
+
+    with Harness(shop(refund)) as bot:
+        task = bot.submit("order")
+        for manager in ("ann", "bob"):
+            task.signal("approval", True, key=manager)
+        bot.skip("2h")
+        price[:], is_broken[:] = [4000], []
+        task.retry(from_step="price", void_answers=True)
+        bot.skip("2h")
+        assert (task.state, bot.posts()) == ("held", ["Refund [40]?", "Refund [4000]?"])
+
+
+def test_the_race_begins_again_if_a_failed_child_is_retried_with_its_parent():
+    async def parent(ctx, _):
+        return await ctx.first(paid=ctx.gather(await ctx.spawn("payment", None)), stop=ctx.wait_for("stop"))
+
+    with Harness(shop(parent)) as bot:
+        task = bot.submit("order")
+        [payment] = bot.tasks("payment")
+        payment.signal("money", -1)
+        bot.skip("1h")
+        payment.retry(from_step="ctx.wait_for money", void_answers=True)
+        task.retry()
+        task.signal("stop")
+        assert task.result() == ["stop", None]
+
+
+def test_a_turn_cannot_race_a_later_turn_of_its_conversation():
+    async def turn(ctx, is_first):
+        if is_first:
+            await ctx.first(later=ctx.gather(await ctx.spawn("order", False)), stop=ctx.wait_for("stop"))
+
+    with Harness(shop(turn, conversation=lambda _: "ada")) as bot, pytest.raises(TaskFailed, match="a later turn"):
+        bot.submit("order", True).result(within="1h")
+
+
 def test_waits_race_in_parallel_branches():
     async def branches(ctx, _):
         async def branch(name):

@@ -15,7 +15,7 @@ from actonce.core.errors import WrongState
 from actonce.features.effects.function_sink import SINK_PREFIX
 from actonce.features.replay.conflicts import Conflict, Situation
 from actonce.features.replay.history import History
-from actonce.features.replay.records import CHILD, EFFECT, POST, Group
+from actonce.features.replay.records import CHILD, EFFECT, POST, STEP, Group
 from actonce.features.replay.stand_ins import objection
 from actonce.features.steps.inputs import capture, shrink
 from actonce.features.steps.rewinds import RewindRequest, history_of, plan_repeats
@@ -36,7 +36,7 @@ ACTIONS_IN_ERROR = 2
 
 
 class ShownAction(TypedDict):
-    """A post with its sink, an effect with its name, or a child with its kind.
+    """A post with its sink, an effect with its name, a child with its kind, or a step that has sent a signal.
 
     `state` is "finished", "in doubt", "refused" or "new". A new action has no id. Long input is shortened.
     """
@@ -82,7 +82,7 @@ def _stop_of(conflict: Conflict) -> Stop:
     earlier = conflict.earlier[:KEYS_MAX]
     if (new := conflict.new) is None:
         return Stop(conflict.situation.value, earlier)
-    return Stop(conflict.situation.value, earlier, new.type, new.target, new.place, new.input, _shown_input(new.body))
+    return Stop(conflict.situation.value, earlier, new.type, new.target, new.place, new.input, shown_input(new.body))
 
 
 def past_of(ledger: Ledger, task: str, spec: TaskSpec | None) -> Past:
@@ -136,7 +136,7 @@ def _line(action: ShownAction) -> str:
     return f"  {action['state']}: {Group(action['type'], action['target'], '')}{key}, with {text}"
 
 
-def _shown_input(stored: bytes) -> Any:
+def shown_input(stored: bytes) -> Any:
     """Values under names such as "password" are hidden, as in the recorded inputs of steps."""
     if parse_ref(stored) is not None:
         return "[a large value]"
@@ -154,7 +154,7 @@ def _actions(ledger: Ledger, history: History) -> dict[str, ShownAction]:
             state = "finished"
         its_type = EFFECT if intent.sink.startswith(SINK_PREFIX) else POST
         target = intent.sink.removeprefix(SINK_PREFIX)
-        shown = ShownAction(id=key, type=its_type, target=target, state=state, input=_shown_input(intent.body))
+        shown = ShownAction(id=key, type=its_type, target=target, state=state, input=shown_input(intent.body))
         found.append((intent.stamp, key, shown))
     for record in history.records.values():
         if record.group.type != CHILD or record.id in history.stand_ins:
@@ -162,9 +162,14 @@ def _actions(ledger: Ledger, history: History) -> dict[str, ShownAction]:
         for key in history.keys_so_far(record.id):
             child = ledger.task(key).task  # None if it was forgotten, or is in another cell
             if child is not None or (key == history.key_of(record) and record.has_acted):
-                payload = _shown_input(pack_value("[unknown]") if child is None else child.payload)
+                payload = shown_input(pack_value("[unknown]") if child is None else child.payload)
                 shown = ShownAction(id=key, type=CHILD, target=record.group.target, state="finished", input=payload)
                 found.append((record.began[1], key, shown))
+    for label, note in history.sent.items():
+        if (record := history.records.get(label)) is not None:
+            sent = unpack_value(note.result)
+            shown = ShownAction(id=label, type=STEP, target=record.group.target, state="finished", input=sent)
+            found.append((note.stamp, label, shown))
     return {key: shown for _, key, shown in sorted(found, key=lambda entry: entry[:2])}
 
 

@@ -48,7 +48,9 @@ class WaitSpec:
     check_answer: Callable[[OpenWait], None] | None = None
     """Runs before the handler gets an answer, also in a replay. It may raise `Divergence`."""
     is_withdrawn: Callable[[Json], Awaitable[bool]] | None = None
-    """Whether the sender of a recorded wake-up was told that the task has ended without using it."""
+    """Whether a recorded wake-up counts no more after a retry, as a call whose caller has given up."""
+    check: Callable[[], Awaitable[None]] | None = None
+    """Runs before the wait is first recorded, and raises if it could never end."""
     parts: Mapping[str, WaitSpec] = field(default_factory=dict)
     """For `ctx.first`: its waits, by their keywords."""
     tasks: tuple[str, ...] = ()

@@ -5,7 +5,7 @@ import { capitalize, count } from "../lib/format.js";
 import { valueView } from "./value.js";
 import { badge, callout, prose } from "./widgets.js";
 
-const TYPES = { post: "Post to", effect: "Effect", child: "Child of kind" };
+const TYPES = { post: "Post to", effect: "Effect", child: "Child of kind", step: "Step" };
 const TONES = { finished: "good", "in doubt": "warn", refused: "bad", new: "info" };
 const SITUATIONS = {
   "other input": "It has stopped, because it now gives other input to an action that it has already made.",
