@@ -8,7 +8,7 @@ from actonce.features.chats.operator_approvals import OPERATOR_APPROVAL
 from actonce.features.chats.questions import DEFAULT_QUESTION, digest
 from actonce.features.steps.options import ValueStep, keyed_name
 from actonce.features.waits.specs import check_deadline
-from actonce.loop.tools import Unanswered, running_tool
+from actonce.loop.tools import Unanswered, denials, running_tool
 
 EXPIRED = "Nobody approved this call in time."
 STAFF_ASKED = "I have asked our staff to approve this."
@@ -42,12 +42,18 @@ async def approve(
     """
     if by not in ("user", "operator"):
         raise ConfigError(f'by must be "user" or "operator", not {by!r}')
+    is_approved = False
     try:
         if by == "operator":
-            return await _ask_operator(ctx, question or DEFAULT_QUESTION, limit=timeout)
-        return await _ask_user(ctx, question, limit=timeout)
+            is_approved = await _ask_operator(ctx, question or DEFAULT_QUESTION, limit=timeout)
+        else:
+            is_approved = await _ask_user(ctx, question, limit=timeout)
     except WaitTimeout:
         raise Unanswered(EXPIRED) from None
+    finally:
+        if not is_approved:
+            denials.get([]).append(question)
+    return is_approved
 
 
 async def _ask_user(ctx: Context, question: str, *, limit: Timeout) -> bool:

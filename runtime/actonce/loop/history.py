@@ -8,9 +8,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from itertools import pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
-from actonce import ConfigError, Context, Conversation
+from actonce import ConfigError, Context, Conversation, MemoryFull, MemoryInvalid
 from actonce.integrations.past_calls import NO_TEXT, NOT_FINISHED, CallLog
 from actonce.loop import notices
 from actonce.loop.stream import Message
@@ -47,6 +47,17 @@ class EarlierCalls:
     """Their messages in a chat whose page sends the history. The page shows all of them as one answer."""
 
 
+class FailedCall(NamedTuple):
+    """A call of `run_turn` in this attempt that has called tools, and has then raised."""
+
+    key: str
+    message: Message
+    exchange: Exchange
+    is_in_conversation: bool
+    is_listed: bool
+    """The conversation holds it under `EXCHANGES`."""
+
+
 class _NoLog(CallLog):
     """Notes nothing, so that neither the next turn nor the chat's user reads of an aside's tool calls."""
 
@@ -59,8 +70,15 @@ class History:
     """The messages that lead up to a turn. Without `earlier` it is an aside's, which has only its own message."""
 
     def __init__(
-        self, ctx: Context, message: str | Mapping[str, Any], *, model: str, earlier: EarlierCalls | None
+        self,
+        ctx: Context,
+        message: str | Mapping[str, Any],
+        *,
+        model: str,
+        earlier: EarlierCalls | None,
+        failed: list[FailedCall],
     ) -> None:
+        self._failed = failed
         payload: Mapping[str, Any] = message if isinstance(message, Mapping) else {"text": message}
         self._from_page: list[Message] = payload.get("messages") or []
         if not (self._from_page or isinstance(payload.get("text"), str)):
@@ -117,9 +135,7 @@ class History:
     def remember(self, turn: list[Message]) -> None:
         """Store the model's messages of this turn, after those of the unfinished turns before it."""
         if self.conversation is not None:
-            for task, exchange in self._unfinished.items():
-                self._store(self.conversation, task, exchange)
-            self._unfinished.clear()
+            self._store_unfinished(self.conversation)
             own = list(map(without_native, self.rewrite(turn)))
             if self._from_page:
                 self._store(self.conversation, self.task, [self.new, *self._extend_page_answer(own)])
@@ -127,6 +143,38 @@ class History:
                 self._store(self.conversation, self._key, [self.new, *own], sender=self._sender)
             if self._sender:
                 self._remember_sender(self.conversation)
+
+    def remember_failure(self, work: list[Message]) -> None:
+        """Keep the tool calls of a call that raises, in the form of an unfinished turn.
+
+        If the task fails too, these writes are dropped, and the next turn reads the notes of `calls` instead.
+        """
+        key = f"{self.task} failed call {len(self._failed)}"
+        turn = [*portable(work, key), {"role": "assistant", "content": NOT_FINISHED}]
+        is_listed = False
+        with suppress(MemoryFull, MemoryInvalid):  # the handler must get the call's own error
+            if work:
+                self.remember(turn)
+                is_listed = self._uses_list()
+            elif self.conversation is not None:
+                self._store_unfinished(self.conversation)  # after this task's success, no turn would recall them
+        if work:
+            exchange = [self._signed(self.new, self._sender), *turn]
+            self._failed.append(FailedCall(key, self.new, exchange, self.conversation is not None, is_listed))
+
+    def _uses_list(self) -> bool:
+        return self.conversation is not None and not self._from_page
+
+    def _must_add(self, failed: FailedCall) -> bool:
+        """Whether this call reads a failed one, and does not find it among the conversation's exchanges."""
+        if failed.is_in_conversation and self.conversation is not None:
+            return not (failed.is_listed and self._uses_list())
+        return failed.message == self.new  # another message may be for another customer
+
+    def _store_unfinished(self, conversation: Conversation) -> None:
+        for task, exchange in self._unfinished.items():
+            self._store(conversation, task, exchange)
+        self._unfinished.clear()
 
     def _extend_page_answer(self, own: list[Message]) -> list[Message]:
         """Return the messages of all calls so far. An earlier one may have had another model."""
@@ -158,6 +206,9 @@ class History:
 
     def earlier(self) -> Iterator[tuple[str, Exchange]]:
         """Yield the exchanges before the new message, newest first. Each has a key that later turns give it too."""
+        for failed in reversed(self._failed):
+            if self._must_add(failed):
+                yield failed.key, failed.exchange
         named = {one.get("turn") for one in self._from_page}
         yield from ((task, exchange) for task, exchange in reversed(self._unfinished.items()) if task not in named)
         for key, (request, *rest) in self._sent_by_page() if self._from_page else self._stored():

@@ -10,15 +10,16 @@ from actonce import Context, NonRetryable, QuotaSpent
 from actonce.loop import answers, notices
 from actonce.loop.answers import AnswerType, InvalidAnswer
 from actonce.loop.endings import Incomplete
-from actonce.loop.history import History, as_json_object, without_native
+from actonce.loop.history import History, as_json_object, calls_of, without_native
 from actonce.loop.model import Request, Send, ask_model
 from actonce.loop.refusals import Refused
-from actonce.loop.series import Names, Series
+from actonce.loop.series import MODEL_STEP, NATIVE_STEP, Names, Series
 from actonce.loop.stream import Message
 from actonce.loop.tools import Tool, call_tool
 from actonce.loop.window import Window
 
 LAST_ROUND = "(You can call no more tools in this turn. If work is left, say so.)"
+INTERRUPTED = "(This call was interrupted. If its tool acts, it may have acted, so do not repeat that unless asked.)"
 
 
 def _drop(event: object) -> None:
@@ -26,7 +27,7 @@ def _drop(event: object) -> None:
 
 
 def _without_stream(ctx: Context) -> Context:
-    """Return a context for an aside's model, whose words no reader of the task's stream gets."""
+    """Return a context for a model whose words no reader of the task's stream gets."""
     quiet = copy(ctx)
     vars(quiet)["emit"] = _drop
     return quiet
@@ -51,6 +52,9 @@ class Rounds:
     ) -> None:
         self._ctx = ctx
         self._streaming = _without_stream(ctx) if is_aside else ctx
+        """Emits the model's words."""
+        self._emit = self._streaming.emit
+        """Emits tool calls and notices."""
         self._send = send
         self._calls = history.calls
         self._series = series
@@ -62,7 +66,8 @@ class Rounds:
         self._window = Window(history, self._messages, chars=chars)
         self._history = history
         self._text_so_far = ""
-        """What the model has last said beside its tool calls, unless one has failed since."""
+        """What the model has last said beside its tool calls, unless one has failed or was denied since."""
+        self._running_call: dict[str, Any] | None = None
         self._answer_type: AnswerType | None = None
         self._invalid_answers = 0
 
@@ -85,6 +90,7 @@ class Rounds:
     ) -> Any:
         """Run the model's tool calls until it gives a valid answer, and store the turn."""
         self._answer_type = answer_type
+        self._streaming = _without_stream(self._ctx)  # any text may turn out to be the answer's JSON
         request = replace(request, tools=[*request.tools, answer_type.tool], must_call=True)
         rounds = 0
         must_answer = False
@@ -103,16 +109,28 @@ class Rounds:
                 self._invalid_answers += 1
                 self._send_back(said, str(error))
                 continue
-            self._history.rewrite = partial(answers.as_remembered, answer=answer)
+            self._history.rewrite = partial(answer_type.as_remembered, answer=answer)
             self._window.remember()
             return answer.value
+
+    def remember_failure(self) -> None:
+        """Keep the tool calls of a call that raises. The handler may go on, and the next model must not repeat them."""
+        calls = list(calls_of(self._messages))
+        if self._running_call is not None:
+            calls.append((self._running_call, {"role": "tool", "content": INTERRUPTED}))
+        work: list[Message] = []
+        for call, result in calls:
+            if self._answer_type is None or not self._answer_type.is_answer(call):
+                call["function"]["arguments"] = as_json_object(call["function"]["arguments"])
+                work += [{"role": "assistant", "content": "", "tool_calls": [call]}, result]
+        self._history.remember_failure(work)
 
     def _asks_for_work(self, said: Message) -> bool:
         """Whether the model calls any tool but that for its answer."""
         calls = said.get("tool_calls") or []
         if self._answer_type is None:
             return bool(calls)
-        return not all(map(answers.is_answer, calls))
+        return not all(map(self._answer_type.is_answer, calls))
 
     async def _call_tools(self, said: Message, tools: Sequence[Tool]) -> bool:
         """Run the calls of this message, and return whether the model must answer next."""
@@ -121,15 +139,20 @@ class Rounds:
             self._text_so_far = said["content"]
         must_answer = False
         for call in said["tool_calls"]:
-            if self._answer_type is not None and answers.is_answer(call):
-                self._add_result(call, answers.NOT_ALONE)  # it would state results that the model has not read
+            if self._answer_type is not None and self._answer_type.is_answer(call):
+                # It would state results that the model has not read.
+                self._add_result(call, answers.NOT_ALONE.format(self._answer_type.name))
                 continue
             shown_id = f"call-{self._names.prefix}{len(self._messages)}"  # some servers repeat their ids
-            result = await call_tool(self._ctx, call, tools, self._calls, shown_id=shown_id, emit=self._streaming.emit)
+            self._running_call = call
+            result = await call_tool(self._ctx, call, tools, self._calls, shown_id=shown_id, emit=self._emit)
+            self._running_call = None
             self._add_result(call, result.text)
             must_answer = must_answer or result.is_last
-            if result.failed:
+            if result.failed or result.failed is None:
                 self._text_so_far = ""  # it may say that the call has succeeded
+            if not (result.failed or self._names.prefix):
+                self._series.tools_used_by_first.add(call["function"]["name"])
         return must_answer
 
     def _add_result(self, call: dict[str, Any], text: str) -> None:
@@ -158,14 +181,14 @@ class Rounds:
         PydanticAI's response has a step of its own. After a deploy or a rollback to `client=`, nothing reads that one.
         """
         ctx = self._ctx
-        step = self._names.step("model", number)
+        step = self._names.step(MODEL_STEP, number)
         whole: Message = {}
 
         async def ask() -> Message:
             return without_native(whole) if whole else await self._ask(request, is_last=is_last)
 
         if self._is_native:
-            native_step = self._names.step("model response", number)
+            native_step = self._names.step(NATIVE_STEP, number)
             if not await ctx.has_step(step) or await ctx.has_step(native_step):
                 whole = await ctx.step(native_step, ask)
         said: Message = await ctx.step(step, ask)
@@ -203,6 +226,8 @@ class Rounds:
 
     def _give_up(self, error: Exception, notice: str, text: str = "", *, raises: bool) -> Message:
         """Make an answer of a notice, or show it and raise. The user must not think that no tool has run."""
+        if self._answer_type is not None:
+            text = ""  # it may be a part of the answer's JSON
         has_called_tools = self._series.has_called_tools
         tells_of_tools = has_called_tools and not text
         if self._is_in_messenger:
@@ -214,7 +239,7 @@ class Rounds:
         shown = "\n\n".join(filter(None, (text, worded)))
         if not raises:
             return {"role": "assistant", "content": shown}
-        self._streaming.emit({"type": "message", "text": shown})
+        self._emit({"type": "message", "text": shown})
         self._ctx._set_notice(notices.for_messenger(notice, has_called_tools=has_called_tools))
         if isinstance(error, NonRetryable):
             raise error

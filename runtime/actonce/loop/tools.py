@@ -42,6 +42,8 @@ log = logging.getLogger("actonce.handlers")
 
 _JSON: TypeAdapter[Any] = TypeAdapter(Any, config={"ser_json_bytes": "base64"})
 running_tool: ContextVar[str] = ContextVar("actonce_tool", default="")
+denials: ContextVar[list[str]] = ContextVar("actonce_denials")
+"""The questions of the running tool that have got no yes."""
 
 
 class ToolError(Exception):
@@ -78,7 +80,8 @@ class Result(NamedTuple):
     """What the model is told of its call."""
 
     text: str
-    failed: bool = False
+    failed: bool | None = False
+    """None if the tool has returned after a denied approval. Earlier releases could not read a further field."""
     is_last: bool = False
     """The model must answer next. Another try could order twice, or would ask a user who has left."""
 
@@ -140,8 +143,9 @@ async def call_tool(
     with calls.calling(shown_id, shown_id, name, arguments) as returned:
         fields, has_written = await ctx._block(Step("tool", key=shown_id), run)
         result = Result(*fields)
-        returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=result.failed)
-    emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": result.failed})
+        failed = bool(result.failed)
+        returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=failed)
+    emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": failed})
     return result
 
 
@@ -153,8 +157,10 @@ def _renamed_tool(tools: Sequence[Tool], called: str) -> Tool | None:
 
 async def _result_of(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> Result:
     token = running_tool.set(tool.__name__)
+    denied: list[str] = []
+    denials_token = denials.set(denied)
     try:
-        return Result(_shortened(await _run(ctx, tool, arguments, shown_id)))
+        return Result(_shortened(await _run(ctx, tool, arguments, shown_id)), failed=None if denied else False)
     except Exception as error:
         if _must_end_the_attempt(error) or (_signature(tool).is_read and is_outage(error)):
             raise
@@ -167,6 +173,7 @@ async def _result_of(ctx: Context, tool: Tool, arguments: str, shown_id: str) ->
             return Result(NOT_READ, failed=True)
         return Result(NOT_DONE if isinstance(error, EffectFailed) else CRASHED, failed=True, is_last=True)
     finally:
+        denials.reset(denials_token)
         running_tool.reset(token)
 
 

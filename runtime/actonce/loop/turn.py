@@ -9,13 +9,13 @@ from openai import APIError, AsyncOpenAI
 from actonce import ConfigError, Context
 from actonce.core.durations import Duration
 from actonce.core.naming import parse_duration_s
-from actonce.loop import answers, compatible
+from actonce.loop import compatible
 from actonce.loop.answers import AnswerType
 from actonce.loop.history import Exchange, History, without_photos
 from actonce.loop.model import Request, Send
 from actonce.loop.refusals import Refused, notice_for
 from actonce.loop.rounds import Rounds
-from actonce.loop.series import series_of
+from actonce.loop.series import Purpose, series_of
 from actonce.loop.stream import Message
 from actonce.loop.tools import Tool, describe_all
 
@@ -134,15 +134,17 @@ async def run_turn(
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
     send = _sender(client, model, {} if extra_body is None else extra_body, max_silence)
     described = describe_all(tools)
-    answer_type = None if returns in (None, str) else _answer_type(returns, described, on_incomplete)
+    tool_names = [tool["function"]["name"] for tool in described]
+    answer_type = None if returns in (None, str) else _answer_type(returns, tool_names, on_incomplete)
     series = series_of(ctx)
     series.begin(ctx, has_tools=bool(tools), is_aside=aside)
     try:
         with ctx._answering():
             model_name = model if isinstance(model, str) else getattr(model, "model_id", "")
-            history = History(ctx, message, model=model_name, earlier=None if aside else series.earlier)
+            earlier = None if aside else series.earlier
+            history = History(ctx, message, model=model_name, earlier=earlier, failed=series.failed)
             text = without_photos(history.new)["content"]
-            purpose = (prompt, model_name, described, answer_type and answer_type.tool)
+            purpose = Purpose(prompt, model_name, tool_names, answer_type.schema if answer_type else None)
             names = await series.name(ctx, text, purpose=purpose, is_aside=aside)
             sender = await ctx._channel_sender()
             if sender is not None:
@@ -162,20 +164,24 @@ async def run_turn(
                 is_in_messenger=sender is not None,
             )
             request = Request(prompt=prompt, tools=described, quota=quota, zone=history.zone)
-            if answer_type is None:
-                return await rounds.answer(request, tools, max_rounds)
-            return await rounds.typed_answer(answer_type, request, tools, max_rounds)
+            try:
+                if answer_type is None:
+                    return await rounds.answer(request, tools, max_rounds)
+                return await rounds.typed_answer(answer_type, request, tools, max_rounds)
+            except GeneratorExit:  # the attempt is over, and its context must not be used
+                raise
+            except BaseException:  # the handler may catch a cancellation too, as a timeout
+                rounds.remember_failure()
+                raise
     finally:
         series.end()
 
 
-def _answer_type(returns: Any, tools: list[dict[str, Any]], on_incomplete: str | None) -> AnswerType:
+def _answer_type(returns: Any, tool_names: list[str], on_incomplete: str | None) -> AnswerType:
     """Check that a typed answer fits the other arguments. Raises `ConfigError`."""
     if on_incomplete == "notice":
         raise ConfigError('a notice cannot stand for a typed answer: leave out on_incomplete="notice"')
-    if any(map(answers.is_answer, tools)):
-        raise ConfigError(f"returns= needs the tool name {answers.ANSWER_TOOL!r} for itself: rename your tool")
-    return AnswerType(returns)
+    return AnswerType(returns, tool_names)
 
 
 def _sender(

@@ -230,3 +230,192 @@ def test_a_call_in_a_tool_is_refused(office, run_agent):
 
     with pytest.raises(TaskFailed, match=r"ctx\.spawn"):
         say(run_agent(agent_of(handler)), "", "job")
+
+
+class Clerk(Office):
+    """Its model pays unless it reads a tool's result. It raises each of `errors` once, after such a result."""
+
+    def __init__(self, *errors):
+        super().__init__()
+        self.errors = list(errors)
+
+    async def model(self, ctx, messages):
+        results = [message["content"] for message in messages if message["role"] == "tool"]
+        if not results:
+            return await super().model(ctx, messages)
+        if self.errors and messages[-1]["role"] == "tool":
+            raise self.errors.pop()
+        return {"content": " ".join(results)}
+
+
+@pytest.mark.parametrize(
+    ("kind", "aside", "again", "expected"),
+    [
+        ("reply", False, "pay 2", "R1"),
+        ("reply", False, {"messages": [{"role": "user", "content": "pay 2"}]}, "R1"),
+        ("reply", True, "pay 1", "R1"),
+        ("reply", True, "pay 2", "R2"),
+        ("job", False, "pay 1", "R1"),
+        ("job", False, "pay 2", "R2"),
+    ],
+)
+def test_who_reads_the_tool_calls_of_a_caught_failure_also_in_a_replay(run_agent, kind, aside, again, expected):
+    clerk = Clerk(NonRetryable("down"))
+
+    async def handler(ctx, _):
+        with suppress(NonRetryable):
+            await clerk.ask(ctx, "pay 1", pays=True, aside=aside)
+        await ctx.wait_for("go")
+        return await clerk.ask(ctx, again, pays=True, aside=aside)
+
+    bot = run_agent(agent_of(handler))
+    task = bot.submit(kind, "")
+    bot.crash()
+    task.signal("go")
+    assert (task.result(), clerk.paid.count(1)) == (expected, 1)
+
+
+@pytest.mark.parametrize("from_page", [False, True])
+def test_the_next_turn_reads_a_tool_call_that_a_caught_timeout_has_interrupted(run_agent, from_page):
+    clerk = Clerk()
+
+    async def pay(ctx, number: int) -> str:
+        await ctx.effect("charge", clerk.charge, number)
+        await ctx.sleep("1h")
+
+    async def handler(ctx, message):
+        with suppress(TimeoutError):
+            return await asyncio.wait_for(clerk.ask(ctx, message, tools=[pay]), 5)
+        return ctx.task
+
+    bot = run_agent(agent_of(handler))
+    request = {"role": "user", "content": "pay 1"}
+    task = bot.submit("reply", {"messages": [request]} if from_page else "pay 1").result(within="1m")
+    page = {"messages": [request, {"role": "assistant", "content": "Sorry.", "turn": task}, request]}
+    assert say(bot, page if from_page else "pay 1").count("may have acted") == 1
+    assert clerk.paid == [1]
+
+
+def test_a_caught_failure_keeps_the_tool_calls_of_the_failed_turn_before_it(run_agent):
+    clerk = Clerk(NonRetryable("down"))
+
+    async def handler(ctx, text):
+        if text != "refuse":
+            return await clerk.ask(ctx, text, pays=True)
+        with suppress(NonRetryable):
+            await Office().ask(ctx, text)
+
+    bot = run_agent(agent_of(handler))
+    assert [bot.submit("reply", text).state for text in ("pay 1", "refuse")] == ["failed", "done"]
+    assert (say(bot, "pay 1"), clerk.paid) == ("R1", [1])
+
+
+def calling(office, *calls):
+    """Return an agent that makes these calls on the message "pay 1". Only one with the prompt "Pay..." has the tool."""
+
+    async def handler(ctx, _):
+        return [await office.ask(ctx, "pay 1", prompt=prompt, pays=prompt.startswith("Pay")) for prompt in calls]
+
+    agent = new_agent("office", guard="majority", replay="exact", on_doubt="pause")
+    agent.task("job", retry_for="2h")(handler)
+    return agent
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "error"),
+    [
+        (["Sort", "Pay"], ["Pay"], "records of another call"),
+        (["Sort", "Pay"], ["Pay", "Sort"], "records of another call"),
+        (["Sort", "Pay"], ["Pay now"], "has made the step 'turn'"),
+        (["Pay"], ["Sort", "Pay"], "records of another call"),
+        (["Pay"], ["Sort", "Pay now"], "records of another call"),
+        (["Pay"], ["Pay early", "Pay"], "records of another call"),
+        (["Pay"], ["Pay now"], None),
+        (["Pay"], ["Pay", "Sort"], None),
+    ],
+)
+def test_a_deploy_during_an_outage_gives_no_call_the_answers_of_another(office, run_agent, before, after, error):
+    answer = office.model
+    is_down = True
+
+    async def model(ctx, messages):
+        if is_down and len(office.asked) == len(before):  # after the payment, or after the whole call "Sort"
+            raise ConnectionError("down")
+        return await answer(ctx, messages)
+
+    office.model = model
+    bot = run_agent(calling(office, *before))
+    job = bot.submit("job", "", run=False)
+    bot.skip("20s")
+    is_down = False
+    bot.deploy(calling(office, *after))
+    if error:
+        with pytest.raises(TaskFailed, match=f"StepsChanged.*{error}"):
+            job.result(within="1h")
+    else:
+        assert job.result(within="1h")[before.index("Pay")] == "<R1>"
+    assert len(office.paid) <= 1
+
+
+def test_a_retry_need_not_repeat_the_calls_that_have_followed_an_outage(run_agent):
+    clerk = Clerk(ConnectionError("down"))
+
+    async def down(ctx, messages):
+        raise ConnectionError("down too")
+
+    async def handler(ctx, _):
+        from actonce.loop import run_turn
+
+        with suppress(ConnectionError):
+            return await clerk.ask(ctx, "pay 1", pays=True)
+        return await run_turn(ctx, "pay 1", client=down, model="spare", prompt="Help.")
+
+    agent = new_agent("office", guard="majority", replay="exact", on_doubt="pause")
+    agent.task("job", retry_for="10m")(handler)
+    job = run_agent(agent).submit("job", "")
+    with suppress(TaskFailed):
+        job.result(within="1h")
+    if job.state == "failed":
+        job.retry()
+    assert (job.result(), clerk.paid) == ("R1", [1])
+
+
+def test_an_aside_is_found_although_a_tool_has_another_description(office, run_agent):
+    runs = iter([("Pays.", "ab")])
+
+    async def handler(ctx, _):
+        async def pay(ctx, number: int) -> str: ...
+
+        pay.__doc__, order = next(runs, ("Is away.", "ba"))
+        answers = {text: await office.ask(ctx, text, tools=[pay], aside=True) for text in order}
+        await ctx.wait_for("go")
+        return answers
+
+    bot = run_agent(agent_of(handler))
+    job = bot.submit("job", "")
+    bot.crash()
+    job.signal("go")
+    assert job.result() == {"a": "<a>", "b": "<b>"}
+
+
+@pytest.mark.parametrize("is_approved", [True, False])
+def test_a_denial_clears_the_text_before_it_also_in_a_replay(run_agent, is_approved):
+    require("openai")
+    from actonce.loop import approve, run_turn
+
+    async def refund(ctx) -> str:
+        return "Refunded." if await approve(ctx, "Refund?") else "Declined."
+
+    async def model(ctx, messages):
+        if messages[-1]["role"] == "tool":
+            return {"content": ""}
+        return {"content": "Refunding.", "tool_calls": [{"id": "1", "function": {"name": "refund", "arguments": "{}"}}]}
+
+    async def handler(ctx, text):
+        return await run_turn(ctx, text, client=model, model="fake", prompt="Help.", tools=[refund])
+
+    bot = run_agent(agent_of(handler))
+    turn = bot.submit("reply", "A refund, please")
+    bot.crash(at="after step tool")
+    turn.signal("approval", is_approved)
+    assert ("Refunding." in turn.result()) == is_approved

@@ -161,7 +161,57 @@ def test_work_beyond_max_rounds_fails_without_running(run_agent):
     assert bot.posts("bank") == [1]
 
 
-async def final_answer(ctx): ...
+def test_unknown_keys_go_back_to_the_model_unless_their_type_allows_them(run_agent):
+    pydantic = require("pydantic")
+
+    @dataclass
+    class Line:
+        cents: int = 0
+
+    class Closed(pydantic.BaseModel):
+        lines: list[Line] = pydantic.Field(default_factory=list)
+
+    class Open(Closed, extra="allow"):
+        pass
+
+    for returns, wrong, right, expected in (
+        (Closed, {"error": "?"}, {}, "Closed(lines=[])"),
+        (Closed, {"lines": [{"error": "?"}]}, {}, "Closed(lines=[])"),
+        (Open, {"lines": [{"error": "?"}], "note": 1}, {"note": 1}, "Open(lines=[], note=1)"),
+    ):
+        options, asked = stand_in([("final_answer", wrong)], [("final_answer", right)])
+        assert say(run_agent(agent_of(returns, **options)), "Read", "job") == expected
+        assert ("error" in asked[1][-1]["content"], "note" in asked[1][-1]["content"]) == (True, False)
+
+
+def test_the_stream_shows_the_tool_calls_but_no_words(provider, run_agent):
+    options = in_turn(provider, ("pay", {"number": 7}), "It is paid.", json.dumps(FIELDS))
+    turn = run_agent(agent_of(**options)).submit("reply", "Pay invoice 7")
+    assert turn.result() == INVOICE
+    assert [event["type"] for event in turn.events()] == ["tool_call", "tool_result"]
+
+
+def test_the_stream_shows_no_cut_answer(run_agent):
+    provider = Client()
+    provider.ending = provider.CUT
+    turn = run_agent(agent_of(**in_turn(provider, json.dumps(FIELDS)))).submit("reply", "Read invoice 7")
+    assert (turn.state, "12.50" in str(turn.events())) == ("failed", False)
+
+
+@pytest.mark.parametrize("name", ["final_answer", "final.answer"])
+def test_the_answer_gives_way_to_a_tool_with_its_name(run_agent, name):
+    provider = Client()
+    from actonce.loop.tools import with_schema
+
+    async def tool(ctx):
+        return "Filed."
+
+    tool.__name__ = name
+    with_schema(tool, "File it.", {"type": "object"}, objection=lambda _: "", is_read=True)
+    options = in_turn(provider, ("final_answer", {}), ("final_answer_2", FIELDS))
+    assert say(run_agent(agent_of(tools=[tool], **options)), "Read") == INVOICE
+    assert [tool["function"]["name"] for tool in provider.bodies[0]["tools"]] == ["final_answer", "final_answer_2"]
+    assert provider.chat[-1] == ("tool", "Filed.")
 
 
 @pytest.mark.parametrize(
@@ -169,7 +219,6 @@ async def final_answer(ctx): ...
     [
         ({"returns": json.JSONDecoder}, "Pydantic can validate"),
         ({"on_incomplete": "notice"}, "leave out on_incomplete"),
-        ({"tools": [final_answer]}, "rename your tool"),
     ],
 )
 def test_a_wrong_argument_names_its_cure(run_agent, options, error):
