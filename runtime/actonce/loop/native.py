@@ -15,7 +15,7 @@ from pydantic_ai.direct import model_request_stream
 from pydantic_ai.models import Model, ModelRequestParameters
 
 from actonce import Context
-from actonce.features.steps.token_counts import TokenCounts
+from actonce.features.steps.token_counts import TokenCounts, as_count
 from actonce.integrations.metering import Meter, WholeStreams
 from actonce.integrations.past_calls import NO_TEXT
 from actonce.loop.endings import check_ending
@@ -53,7 +53,7 @@ async def send(
         async with Meter(request.quota, prompt_chars=chars, has_fallback=spares is not None) as meter:
             response = await _stream(ctx, asked, request, messages, spares)
             usage = response.usage
-            counts = TokenCounts(usage.input_tokens, usage.cache_read_tokens, usage.output_tokens)
+            counts = TokenCounts(*map(as_count, (usage.input_tokens, usage.cache_read_tokens, usage.output_tokens)))
             report_usage(ctx, meter, _answerer(model, spares).model_name, counts)
         return _as_message(response)
 

@@ -76,8 +76,8 @@ def report_usage(ctx: Context, meter: Meter, model: str, counts: TokenCounts) ->
     """Charge the provider's count of tokens to the quota, and store it with the model's step."""
     sent, cached, received = counts
     meter.used(input_tokens=sent, output_tokens=received)
-    with ctx.observe("model") as call:
-        call.used(input_tokens=sent, cached_tokens=cached, output_tokens=received, model=model or UNKNOWN_MODEL)
+    if sent or received:
+        ctx._count_usage(model or UNKNOWN_MODEL, {"input_tokens": sent, "output_tokens": received}, cached)
 
 
 def _text_of(ctx: Context, content: str | list[dict[str, Any]] | None) -> str:

@@ -30,6 +30,12 @@ class AttemptDeadline:
         self._waiting = 0
         self._left_s = math.inf
 
+    def left_s(self) -> float:
+        """Return how long the attempt may still work."""
+        if self.scope is None or self._waiting:
+            return self._left_s
+        return self.scope.deadline - anyio.current_time()
+
     @contextmanager
     def waiting(self) -> Iterator[None]:
         """Pause the deadline for this block. Overlapping pauses count once."""

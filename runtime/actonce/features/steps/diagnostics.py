@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import traceback
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
@@ -137,8 +138,14 @@ class CallLog:
         self._now = now
         self._write = write
         self._numbers = count(1)
-        self._open: dict[object, tuple[int, str, float]] = {}
+        self._open: dict[object, tuple[int, str, str | None, float]] = {}
+        """Each call's number, name, label if it is a step's own, and beginning."""
+        self._step_usage: dict[str, Counter[str]] = {}
         self._bytes = 0
+
+    def add_to_step(self, step: str, usage: dict[str, int]) -> None:
+        """Show these tokens with the call of the step that has this label, and is running."""
+        self._step_usage.setdefault(step, Counter()).update(usage)
 
     def report(self, call: object, event: Began | Ended) -> None:
         """`call` is equal for the two events of one call."""
@@ -147,11 +154,14 @@ class CallLog:
             number = next(self._numbers)
             packed = b"" if event.input is None else pack_value(shrink(event.input, room))
             self._note(Note.CALL_BEGAN, event.name, [number, event.step, event.is_step, packed])
-            self._open[call] = (number, event.name, self._now())
+            self._open[call] = (number, event.name, event.step if event.is_step else None, self._now())
         elif call in self._open:
-            number, name, began_at = self._open.pop(call)
+            number, name, step, began_at = self._open.pop(call)
+            usage = event.usage
+            if step is not None and step in self._step_usage:
+                usage = dict(self._step_usage.pop(step))
             failure = [event.error, cut_text(event.traceback, room), event.is_interrupted]
-            self._note(Note.CALL_ENDED, name, [number, self._now() - began_at, event.usage, *failure])
+            self._note(Note.CALL_ENDED, name, [number, self._now() - began_at, usage, *failure])
 
     def _note(self, note: Note, name: str, fields: list[Any]) -> None:
         packed = pack_value(fields)
