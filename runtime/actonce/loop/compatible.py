@@ -1,12 +1,14 @@
 """Sends a request to a server with OpenAI's chat completions."""
 
+from collections import defaultdict
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from openai import APIError, APIStatusError, AsyncOpenAI, AsyncStream
 
-from actonce import Context
+from actonce import Context, is_outage
 from actonce.integrations.metering import Meter
 from actonce.loop import notices
 from actonce.loop.endings import BadCall
@@ -15,8 +17,43 @@ from actonce.loop.model import Request, time_of
 from actonce.loop.refusals import Refused, notice_for
 from actonce.loop.stream import Message, read_stream
 
-_takes_options: WeakKeyDictionary[AsyncOpenAI, dict[str, bool]] = WeakKeyDictionary()
-"""By client and model, whether the server has taken `stream_options`, or has refused that field by its name."""
+PAUSE_GROWTH = 10
+
+
+@dataclass(slots=True)
+class _UsageField:
+    """What is known of a server's view of `stream_options`.
+
+    Some servers fail on that field without naming it, which looks like an outage. So until it was once taken, the
+    request after an error goes without it. If that is answered, the field is tried again after ever longer pauses.
+    """
+
+    is_taken: bool | None = None
+    """False if the server has refused the field by its name, and None if it has done neither."""
+    pause_left: int = 0
+    next_pause: int = 1
+    """Both count answered requests."""
+
+    def note_answer(self, *, had_field: bool) -> None:
+        if had_field:
+            self.is_taken = True
+            self.pause_left = 0
+        elif self.pause_left:
+            self.pause_left -= 1
+            if not self.pause_left:
+                self.next_pause *= PAUSE_GROWTH
+
+    def note_error(self, error: APIStatusError, *, had_field: bool) -> None:
+        if not had_field:  # so the field is not to blame
+            self.pause_left = 0
+        elif "stream_options" in error.message or "include_usage" in error.message:
+            self.is_taken = False
+        elif self.is_taken is None and error.status_code != 429 and notice_for(error) != notices.TOO_LONG:
+            self.pause_left = self.next_pause
+
+
+_usage_fields: WeakKeyDictionary[AsyncOpenAI, defaultdict[str, _UsageField]] = WeakKeyDictionary()
+"""By client and model."""
 
 
 async def send(
@@ -40,8 +77,9 @@ async def send(
         body["tool_choice"] = "required"
     counts_tokens = request.quota is not None and ctx.quota_limits(request.quota).keys() != {"requests"}
     model = fields["model"]
-    takes_options = _takes_options.setdefault(client, {})
-    if "stream_options" not in fields and takes_options.get(model, True):
+    usage_field = _usage_fields.setdefault(client, defaultdict(_UsageField))[model]
+    is_paused = usage_field.pause_left > 0 and not counts_tokens  # a quota of tokens needs every count
+    if "stream_options" not in fields and usage_field.is_taken is not False and not is_paused:
         body["stream_options"] = {"include_usage": True}
     elif fields.get("stream_options") is None:
         body.pop("stream_options", None)
@@ -49,17 +87,16 @@ async def send(
         try:
             async with Meter(request.quota, prompt_chars=size(messages) if counts_tokens else 0) as meter:
                 chunks = await _post(client, body)
-                if "stream_options" in body:
-                    takes_options[model] = True
+                usage_field.note_answer(had_field="stream_options" in body)
                 if counts_tokens:  # which come last
                     return await read_stream(ctx, chunks, meter, model)
             return await read_stream(ctx, chunks, meter, model)
         except APIError as error:
             if error.code == "tool_use_failed":  # Groq checks a call's arguments itself
                 raise BadCall(error.message) from error
-            if _blames_usage(error) and "stream_options" in body:
-                takes_options[model] = False
-            amended = _amend(body, error, takes_options=takes_options.get(model))
+            if isinstance(error, APIStatusError):  # an error within a stream comes too late to be about the field
+                usage_field.note_error(error, had_field="stream_options" in body)
+            amended = _amend(body, error, usage_field)
             if amended == body:
                 raise Refused(error, notice_for(error)) from error
             body = amended
@@ -72,20 +109,14 @@ async def _post(client: AsyncOpenAI, body: dict[str, Any]) -> AsyncStream[object
     )
 
 
-def _amend(body: dict[str, Any], error: APIError, *, takes_options: bool | None) -> dict[str, Any]:
+def _amend(body: dict[str, Any], error: APIError, usage_field: _UsageField) -> dict[str, Any]:
     """Return the body with other fields if that may cure this error, or as it is."""
     if "reasoning_content" in error.message:  # DeepSeek needs it in every answer, also in a reminder
         return {**body, "messages": list(map(_with_reasoning, body["messages"]))}
-    may_refuse_options = takes_options is None and notice_for(error) == notices.REFUSED  # not all name the field
-    if takes_options is False or may_refuse_options:
+    is_suspected = usage_field.pause_left > 0 and not is_outage(error)  # an outage's next request comes with its retry
+    if usage_field.is_taken is False or is_suspected:
         return {name: value for name, value in body.items() if name != "stream_options"}
     return body
-
-
-def _blames_usage(error: APIError) -> bool:
-    """Whether the server refuses to report its usage. An error within a stream comes too late for that."""
-    names_field = "stream_options" in error.message or "include_usage" in error.message
-    return names_field and isinstance(error, APIStatusError)
 
 
 def _with_reasoning(message: Message) -> Message:

@@ -5,8 +5,11 @@ from tests.integrations.loop.bots import agent_of, say
 from tests.integrations.loop.providers import PROVIDERS, Anthropic, Client, Refusal, need
 from tests.integrations.loop.test_spares import breaking, fallback
 
-from actonce import TaskFailed
+from actonce import Settings, TaskFailed
 from actonce.engine.queries import Queries
+from actonce.engine.status.steps import finish
+from actonce.features.steps.diagnostics import Began, CallLog
+from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
 
@@ -121,3 +124,55 @@ def test_a_server_that_refuses_without_a_reason_is_asked_without_usage(fields, r
     provider.script = lambda chat: need("stream_options" not in provider.bodies[-1], "Bad request") or "Fine."
     assert say(run_agent(agent_of(provider, extra_body=fields)), "Hello") == "Fine."
     assert len(provider.bodies) == requests
+
+
+@pytest.mark.parametrize("status", [401, 404, 500, 502])
+def test_a_server_that_fails_on_the_field_for_usage_is_asked_for_it_ever_more_rarely(status, run_agent):
+    def script(chat):
+        if "stream_options" in provider.bodies[-1]:
+            raise Refusal("Internal error", status)
+        return "Fine."
+
+    provider = Client()
+    provider.script = script
+    bot = run_agent(agent_of(provider))
+    assert [say(bot, "Hello", "job") for _ in range(12)] == ["Fine."] * 12
+    assert [number for number, body in enumerate(provider.bodies) if "stream_options" in body] == [0, 2, 13]
+
+
+@pytest.mark.parametrize("failures", [1, 2, 3])
+def test_an_outage_at_the_start_costs_the_usage_of_at_most_one_request(failures, run_agent):
+    def script(chat):
+        if len(provider.bodies) <= failures:
+            raise Refusal("Overloaded", 503)
+        return "Fine."
+
+    provider = Client()
+    provider.script = script
+    bot = run_agent(agent_of(provider))
+    assert say(bot, "Hello", "job") == "Fine."
+    assert len(provider.bodies) == failures + 1
+    task = bot.submit("job", "Again")
+    task.result()
+    assert usage_of(bot, task) == [row(provider, 1) | {"cached_tokens": 0}]
+
+
+@pytest.mark.parametrize("kind", ["reply", "job"])
+def test_with_inputs_recorded_the_models_step_shows_its_tokens_without_a_call_of_its_own(kind, monkeypatch):
+    def report_and_keep(log, call, event):
+        reported.append(event)
+        report(log, call, event)
+
+    reported = []
+    report = CallLog.report
+    monkeypatch.setattr(CallLog, "report", report_and_keep)
+    agent = agent_of(Client())
+    agent.chat("reply")
+    with Harness(agent, settings=Settings(record_inputs=True)) as bot:
+        task = bot.submit(kind, {"chat": "ada", "text": "Hello"})
+        task.result()
+        events = finish(Queries(bot._replica.engine).timeline(task.id))["events"]
+        assert [used["input_tokens"] for used in usage_of(bot, task)] == [1000]
+    assert {event.is_step for event in reported if isinstance(event, Began)} == {True}
+    (step,) = (event for event in events if event.get("usage"))
+    assert (step["type"], step["usage"]) == ("step", {"input_tokens": 1000, "output_tokens": 4000})
