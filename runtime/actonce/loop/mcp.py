@@ -1,22 +1,27 @@
-"""Offers the tools of an MCP server to the loop."""
+"""Offers the tools of an MCP server to the loop.
+
+Every run lists the tools anew, so an optional server may be down in only some runs of a task. Its placeholders
+therefore make the same steps and effects as its real tools, and only the functions of those differ. So a call keeps its
+recorded outcome, whichever run has found the server down.
+"""
 
 import copy
 import json
 import logging
-from collections import Counter
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, get_args
-from weakref import WeakKeyDictionary
+
+import anyio
 
 from actonce import (
     ConfigError,
     Context,
     Effect,
+    EffectFailed,
     SinkRefused,
     SinkUnknown,
-    Step,
     idempotency_key,
     is_outage,
     needs_extra,
@@ -26,18 +31,18 @@ from actonce.integrations.effects import CONFIRMED
 from actonce.loop import notices
 from actonce.loop.approvals import approve
 from actonce.loop.mcp_results import readable
-from actonce.loop.names import short_digest
-from actonce.loop.tools import CRASHED, FinalToolError, Tool, ToolError, running_tool, with_schema
+from actonce.loop.tools import CRASHED, FinalToolError, Tool, ToolError, with_schema
 
 if TYPE_CHECKING:
     from actonce.loop.mcp_connection import Connection
+    from actonce.loop.mcp_schemas import ToolSchema
 
 Approver = Literal["user", "operator"]
-Descriptions = dict[str, list[Any]]
-"""The description and the schema of each tool, by its server's name for it."""
 
 PATIENCE_S = 30.0
 """How long a server may take to connect or to answer a check, if the turn can go on or try again without it."""
+RESERVE_S = 60.0
+"""How much of its attempt's time a read of an optional server leaves for the rest of the turn."""
 DOWN = "This tool is not available now, because its server is down. Go on without it, and say so if that matters."
 NOT_APPROVED = "The call was not approved, and has not run. Tell the user so, and do not try again."
 
@@ -45,9 +50,6 @@ _ERROR = "mcp error"
 """The key under which a result with `isError` is recorded."""
 
 log = logging.getLogger("actonce.handlers")
-
-_blocks: WeakKeyDictionary[Context, Counter[str]] = WeakKeyDictionary()
-"""How many blocks each attempt has opened, by the digest of their tools' names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +65,18 @@ class _Declared:
     approver: Approver | None
     errors_are_refusals: bool
     is_optional: bool
+
+
+class _Server:
+    """What this run has of a tool's server. It differs between runs, so no record's identity may cover its fields."""
+
+    __slots__ = ("connection", "outage", "schema")
+
+    def __init__(self, connection: "Connection", schema: "ToolSchema", outage: Exception | None) -> None:
+        self.connection = connection
+        self.schema = schema
+        self.outage = outage
+        """Why an optional server could not be listed. Nothing is sent then, since no arguments can be checked."""
 
 
 @asynccontextmanager
@@ -120,11 +134,11 @@ async def mcp_tools(
     ]
     async with connecting(client) as connection:
         try:
-            described = await _recorded_descriptions(ctx, connection, declared, is_optional=optional)
+            tools = await _list_tools(connection, declared, is_optional=optional)
         except Exception:  # `run_turn` has not begun, so a messenger's user would hear nothing of the failure
             ctx._set_notice(f"I could not finish my answer. {notices.PARTLY_DONE}")
             raise
-        yield [_tool(connection, tool, described.get(tool.name)) for tool in declared]
+        yield tools
 
 
 def _by_name(effects: Sequence[str | Effect], reads: Sequence[str]) -> dict[str, Effect | None]:
@@ -149,66 +163,40 @@ def _check_options(chosen: dict[str, Effect | None], approvals: object, errors_a
             raise ConfigError(f"{option} names {unknown}, but effects and reads name only {sorted(chosen)}")
 
 
-async def _recorded_descriptions(
-    ctx: Context, connection: "Connection", declared: list[_Declared], *, is_optional: bool
-) -> Descriptions:
-    """Return what the task's first run has learned of the tools, so that a replay offers the same, and needs no server.
-
-    There are none if an optional server was down.
-    """
-    full_names = sorted(tool.full_name for tool in declared)
-
-    async def describe() -> Any:
-        try:
-            listed = await connection.list_tools(PATIENCE_S if is_optional else None)
-        except Exception as error:
-            if not is_optional or isinstance(error, RuntimeError):  # the SDK's error for a client that was used before
-                raise
-            log.warning("an optional MCP server is down, so the turn goes on without %s", full_names, exc_info=error)
-            return {}
-        found = {tool.name: [tool.description or "", tool.input_schema] for tool in listed}
-        if missing := {tool.name for tool in declared} - found.keys():
-            raise ConfigError(f"the MCP server has no tools named {sorted(missing)}, only {sorted(found)}")
-        return {tool.name: found[tool.name] for tool in declared}
-
-    async def describe_as_text() -> str:
-        return json.dumps(await describe())  # a schema may be deeper, and its numbers larger, than a stored value's
-
-    # A deploy may add or remove a server or a tool. A replay may leave out a step with a key, and the patch lets a task
-    # that is past this point go on without the record.
-    digest = short_digest(json.dumps(full_names))
-    described: Descriptions
-    if ctx.in_step or running_tool.get() or not ctx.patched(f"mcp tools {digest}"):
-        described = await describe()
-    else:
-        blocks = _blocks.setdefault(ctx, Counter())
-        blocks[digest] += 1
-        step = Step("mcp tools", key=f"{digest}-{blocks[digest]}")
-        described = json.loads(await ctx.step(step, describe_as_text))
-    if described and not connection.has_begun:
-        with suppress(Exception):  # the program may use its client in the block. A call that needs it reports the error
-            await connection.list_tools(PATIENCE_S)
-    return described
-
-
-def _tool(connection: "Connection", declared: _Declared, described: list[Any] | None) -> Tool:
-    """Make the function for `run_turn`. That of a server which is down keeps its name, and tells the model so."""
+async def _list_tools(connection: "Connection", declared: list[_Declared], *, is_optional: bool) -> list[Tool]:
+    """Return the tools, or their placeholders. This is no step, so that a deploy may change a server or its tools."""
     from actonce.loop.mcp_schemas import ToolSchema
 
-    description, server_schema = described or (DOWN, {"type": "object"})
-    schema = ToolSchema(server_schema)
+    try:
+        listed = await connection.list_tools(PATIENCE_S if is_optional else None)
+    except Exception as error:
+        if not is_optional or isinstance(error, RuntimeError):  # the SDK's error for a client that was used before
+            raise
+        full_names = sorted(tool.full_name for tool in declared)
+        log.warning("an optional MCP server is down, so the turn goes on without %s", full_names, exc_info=error)
+        return [_tool(_Server(connection, ToolSchema({"type": "object"}), error), tool, DOWN) for tool in declared]
+    found = {tool.name: tool for tool in listed}
+    if missing := {tool.name for tool in declared} - found.keys():
+        raise ConfigError(f"the MCP server has no tools named {sorted(missing)}, only {sorted(found)}")
+    tools = []
+    for tool in declared:
+        described = found[tool.name]
+        server = _Server(connection, ToolSchema(described.input_schema), None)
+        tools.append(_tool(server, tool, described.description or ""))
+    return tools
 
-    async def tool(ctx: Context, /, **given: Any) -> object:
-        # A call that an earlier run has begun may have acted, so it must get its own outcome.
-        if described is None and ctx.patched(f"mcp server down {short_digest(declared.full_name)}"):
-            raise ToolError(DOWN)
-        arguments = schema.for_server(given)
+
+def _tool(server: _Server, declared: _Declared, description: str) -> Tool:
+    """Make the function for `run_turn`."""
+    schema = server.schema
+
+    async def tool(ctx: Context, /, **arguments: Any) -> object:
         if declared.approver is not None:
-            await _get_approval(ctx, declared.approver, declared.full_name, arguments)
+            await _get_approval(ctx, server, declared.approver, declared.full_name, arguments)
         if declared.effect is None:
-            outcome = await _read(ctx, connection, declared, arguments)
+            outcome = await _read(ctx, server, declared, arguments)
         else:
-            outcome = await _act(ctx, connection, declared, declared.effect, arguments)
+            outcome = await _act(ctx, server, declared, declared.effect, arguments)
         if isinstance(outcome, dict) and _ERROR in outcome:
             if declared.effect is None or declared.errors_are_refusals:
                 raise ToolError(outcome[_ERROR])
@@ -220,22 +208,38 @@ def _tool(connection: "Connection", declared: _Declared, described: list[Any] | 
     return with_schema(tool, description + schema.remark, schema.offered, objection=schema.objection, is_read=is_read)
 
 
-async def _get_approval(ctx: Context, approver: Approver, name: str, arguments: dict[str, Any]) -> None:
+async def _get_approval(
+    ctx: Context, server: _Server, approver: Approver, name: str, arguments: dict[str, Any]
+) -> None:
+    """Nobody is asked about a call that cannot run. But if the call's first run has asked, so must each replay."""
+
+    async def is_up() -> bool:
+        return server.outage is None
+
+    if not await ctx.step("mcp server is up", is_up):
+        raise ToolError(DOWN)
     question = f"Run {name} with {json.dumps(arguments, ensure_ascii=False)}?"
     if not await approve(ctx, question, by=approver):
         raise ToolError(NOT_APPROVED)
 
 
 # The identity of a recorded call covers its arguments, and the texts and numbers that its `send` has captured. In
-# release 0.8.0 that was only the tool's name, so all else must stay inside objects.
+# release 0.8.0 that was only the tool's name, so all else must stay inside objects. The arguments keep the model's
+# names until they are sent, since a placeholder does not know the server's.
 
 
-async def _read(ctx: Context, connection: "Connection", declared: _Declared, arguments: dict[str, Any]) -> Any:
+async def _read(ctx: Context, server: _Server, declared: _Declared, arguments: dict[str, Any]) -> Any:
     name = declared.name
 
     async def send(arguments: dict[str, Any]) -> Any:
+        if server.outage is not None:
+            return {_ERROR: DOWN}
+        arguments = server.schema.for_server(arguments)
         try:
-            result = await connection.read(name, arguments, PATIENCE_S if declared.is_optional else None)
+            if declared.is_optional:
+                result = await _read_in_time(ctx, server.connection, name, arguments)
+            else:
+                result = await server.connection.read(name, arguments, None)
         except Exception as error:
             if not (declared.is_optional and is_outage(error)):
                 raise
@@ -246,23 +250,32 @@ async def _read(ctx: Context, connection: "Connection", declared: _Declared, arg
     return await ctx.step(declared.full_name, send, arguments)
 
 
-async def _act(
-    ctx: Context, connection: "Connection", declared: _Declared, effect: Effect, arguments: dict[str, Any]
-) -> Any:
-    from actonce.loop.mcp_connection import Unsent
+async def _read_in_time(ctx: Context, connection: "Connection", name: str, arguments: dict[str, Any]) -> Any:
+    """Wait for a slow tool while its server answers, but not until the attempt's timeout would fail the turn."""
+    left_s = await ctx._time_left_s()
+    with anyio.fail_after(max(left_s - RESERVE_S, left_s / 2)):
+        return await connection.read(name, arguments, PATIENCE_S)
+
+
+async def _act(ctx: Context, server: _Server, declared: _Declared, effect: Effect, arguments: dict[str, Any]) -> Any:
+    from actonce.loop.mcp_connection import Unsent, unavailable
 
     name = declared.name
     options = copy.copy(effect)
     options.name = declared.full_name
     # An agent that does not pause would take a resend that is unsent for proof that the first call has not run either.
     may_be_resend = not ctx._pauses and (effect.on_doubt == "resend" or bool(effect.dedupe_window_s))
+    if may_be_resend and server.outage is not None:  # a placeholder never sends, so only an earlier run can have
+        may_be_resend = ctx.in_step or ctx._is_behind()
     if declared.is_optional and not may_be_resend:
         options.refusals = (*effect.refusals, Unsent)
 
     async def send(arguments: dict[str, Any]) -> Any:
         limit_s = PATIENCE_S if options.timeout_s is None else min(PATIENCE_S, options.timeout_s / 2)
         try:
-            result = await connection.act(name, arguments, idempotency_key(), limit_s)
+            if server.outage is not None:
+                raise unavailable(server.outage) from server.outage
+            result = await server.connection.act(name, server.schema.for_server(arguments), idempotency_key(), limit_s)
         except Unsent as unsent:
             if Unsent in options.refusals:
                 raise
@@ -274,12 +287,18 @@ async def _act(
             raise SinkUnknown(f"the MCP tool has failed: {readable(result)}")
         return {_ERROR: readable(result)}
 
-    await connection.prepare(PATIENCE_S)
+    if server.outage is None:
+        await server.connection.prepare(PATIENCE_S)
     try:
         outcome = await ctx.effect(options, send, arguments)
     except Unsent as unsent:
         log.warning("the turn goes on without %s, whose server is optional: %s", name, unsent)
         raise ToolError(f"The call has not run. {DOWN}") from None
+    except EffectFailed as failed:
+        was_refused = declared.is_optional or isinstance(failed.__cause__, SinkRefused)
+        if may_be_resend and was_refused and not is_outage(failed):  # that says nothing of the first call
+            raise FinalToolError(CRASHED) from failed
+        raise
     if outcome is None and options.on_doubt == "skip":
         raise FinalToolError(CRASHED)
     return CONFIRMED if outcome is None else outcome

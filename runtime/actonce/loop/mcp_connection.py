@@ -6,8 +6,8 @@ failed, so that it never left, or its HTTP requests prove it (`mcp_http.py`).
 
 import copy
 import logging
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import copy_context
 from typing import Any
 
@@ -87,6 +87,16 @@ class _Session:
             if is_outage(error) and not self.is_lost:
                 raise
 
+    async def cancel_when_silent(self, call: anyio.CancelScope, own: anyio.CancelScope, patience_s: float) -> None:
+        """Check the server at intervals until `own` is cancelled. Cancel the call if a check gets no answer in time."""
+        with own:
+            while not call.cancel_called:
+                await anyio.sleep(patience_s)
+                with anyio.move_on_after(patience_s) as waiting, suppress(Exception):  # a 429 is a sign of life too
+                    await self.check()
+                if waiting.cancelled_caught:
+                    call.cancel()
+
     def note_failure(self, error: Exception, posts: Posts) -> None:
         """Give this session up if the error has ended it. Over HTTP, a broken connection does not."""
         is_closed = isinstance(error, ConnectionClosedError | SessionNotFoundError) and not posts.sent
@@ -110,11 +120,6 @@ class Connection:
         self._checked: _Session | Exception | None = None
         """What the next `act` takes in place of a check."""
 
-    @property
-    def has_begun(self) -> bool:
-        """Whether it has tried to connect."""
-        return bool(self._sessions)
-
     async def list_tools(self, limit_s: float | None) -> list[Any]:
         """Connect if that is needed, and return the server's tools."""
         with anyio.fail_after(limit_s):
@@ -129,12 +134,15 @@ class Connection:
             return (await self._session(None)).tools
 
     async def read(self, name: str, arguments: dict[str, Any], limit_s: float | None) -> Any:
-        """Call a tool that is safe to repeat. If the session turns out to be lost, call it once more in a new one."""
+        """Call a tool that is safe to repeat. If the session turns out to be lost, call it once more in a new one.
+
+        `limit_s` is how long the server may take to connect, or to answer a check. The tool itself may take longer.
+        """
         may_repeat = True
         while True:
             session = await self._session(limit_s)
             try:
-                with watching() as posts:
+                with watching() as posts, self._while_alive(session, limit_s):
                     return await _call(session.client, name, arguments, None)
             except Exception as error:
                 session.note_failure(error, posts)
@@ -156,7 +164,7 @@ class Connection:
         checked = self._checked or await self._check(limit_s)
         self._checked = None
         if isinstance(checked, Exception):
-            raise Unsent(f"the MCP server is not available: {_told(checked)}") from checked
+            raise unavailable(checked) from checked
         try:
             with watching() as posts:
                 return await _call(checked.client, name, arguments, {"actonce/idempotency-key": key})
@@ -181,6 +189,22 @@ class Connection:
                 session.scope.cancel()
         for session in self._sessions:
             await session.has_closed.wait()
+
+    @contextmanager
+    def _while_alive(self, session: _Session, limit_s: float | None) -> Iterator[None]:
+        """End the block with a `TimeoutError` if the server falls silent. Without a limit, it is not checked."""
+        if limit_s is None:
+            yield
+            return
+        checks = anyio.CancelScope()
+        with anyio.CancelScope() as call:
+            self._variables.run(self._tasks.start_soon, session.cancel_when_silent, call, checks, limit_s)
+            try:
+                yield
+            finally:
+                checks.cancel()
+        if call.cancelled_caught:
+            raise TimeoutError(f"the MCP server has not answered a check within {limit_s:g} s")
 
     async def _check(self, limit_s: float) -> _Session | Exception:
         """Return a session that has just answered, or the reason why there is none.
@@ -243,6 +267,11 @@ async def connecting(client: Any) -> AsyncIterator[Connection]:
     except ExceptionGroup as group:  # the task group would hide an error such as `NonRetryable`
         error = ungrouped(group)
         raise error from error.__cause__
+
+
+def unavailable(error: Exception) -> Unsent:
+    """Return the error of an action that has not left, because this error came before it."""
+    return Unsent(f"the MCP server is not available: {_told(error)}")
 
 
 def ungrouped(error: Exception) -> Exception:

@@ -2,12 +2,12 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import anyio
 import pytest
 from tests.agents import OLDER_MODES, new_agent
-from tests.integrations.loop.mcp_servers import SEARCH, SEND, Server, agent_with, offering
+from tests.integrations.loop.mcp_servers import SEARCH, SEND, Server, agent_with, offering, wait
 from tests.marks import require
 from tests.starter.test_tool_checks import agent_of, turn_of
 
@@ -110,7 +110,6 @@ def test_a_call_that_may_have_reached_its_tool_stays_in_doubt(server, fault):
     with Harness(agent_with([offering(server)], SEND), strict=True) as bot:
         turn = bot.submit("reply")
         bot.skip("5m")
-        server.go_down()
         turn.resolve("posted", result="Found.")
         assert (turn.result(within="2m"), server.ran) == (["Found."], [])
 
@@ -182,10 +181,7 @@ def test_a_turn_goes_on_without_an_optional_server_and_tells_its_model(server, c
 
 
 def test_a_turn_goes_on_without_an_optional_server_that_hangs(server):
-    async def hang(request):
-        await anyio.sleep_forever()
-
-    server.respond = hang
+    hang(server, lambda body: True)
     with Harness(agent_with([offering(server, optional=True)], SEARCH), strict=True) as bot:
         assert DOWN in bot.submit("reply").result(within="40s")[0]
 
@@ -204,29 +200,184 @@ def test_an_optional_servers_lost_answer_is_still_a_doubt(server):
         assert turn.result() == ["Found."]
 
 
-@pytest.mark.parametrize("optional", [False, True])
-def test_a_replay_offers_the_same_tools_and_needs_no_server_for_finished_calls(server, optional):
-    async def turn(ctx, tools, *calls):
-        offered.add(json.dumps(require("actonce.loop.tools").describe_all(tools)))
-        return await turn_of(ctx, tools, *calls)
+def hang(server, is_hung):
+    """Give no answer to the requests whose body fits."""
+    respond = server.respond
 
-    offered = set()
-    with Harness(agent_with([offering(server, optional=optional)], SEARCH, SEND, WAIT, turn=turn), strict=True) as bot:
-        task = bot.submit("reply")
+    async def respond_or_hang(request):
+        if is_hung(request.content):
+            await anyio.sleep_forever()
+        return respond(request)
+
+    server.respond = respond_or_hang
+
+
+def test_a_turn_goes_on_if_an_optional_server_falls_silent_in_a_read(server):
+    calls = []
+
+    def is_hung(body):
+        if b"tools/call" in body:
+            calls.append(body)
+        return bool(calls)
+
+    hang(server, is_hung)
+    with Harness(agent_with([offering(server, optional=True)], SEARCH), strict=True) as bot:
+        assert DOWN in bot.submit("reply").result(within="90s")[0]
+
+
+def test_reads_that_hang_on_a_live_optional_server_leave_the_turn_time_to_answer(server):
+    hang(server, lambda body: b"tools/call" in body)
+    assert [DOWN in said for said in answer(agent_with([offering(server, optional=True)], SEARCH, SEARCH))] == [
+        True
+    ] * 2
+
+
+def test_a_slow_read_is_awaited_while_its_optional_server_answers(server):
+    respond = server.respond
+
+    async def respond_slowly(request):
+        if b"tools/call" in request.content:
+            server.faults["tools/list"] = [429]
+            await anyio.sleep(500)
+        return respond(request)
+
+    server.respond = respond_slowly
+    assert answer(agent_with([offering(server, optional=True)], SEARCH)) == ["Done."]
+
+
+def rerun(bot, server, *, is_down):
+    server.outage = server.httpx.ConnectError("refused") if is_down else None
+    bot.crash()
+
+
+async def directly(ctx, tools, *calls):
+    """Make the calls without `run_turn`, which would skip the finished ones in a replay."""
+    by_name = {tool.__name__: tool for tool in tools}
+    results = []
+    for name, arguments in calls:
+        try:
+            results.append(await by_name[name](ctx, **arguments))
+        except require("actonce.loop").ToolError as error:
+            results.append(str(error))
+    return json.dumps(results)
+
+
+@pytest.mark.parametrize("turn", [turn_of, directly])
+@pytest.mark.parametrize("modes", [{}, OLDER_MODES], ids=["pausing", "older"])
+@pytest.mark.parametrize("is_down_first", [False, True])
+def test_finished_calls_keep_their_outcomes_if_an_optional_server_comes_or_goes(is_down_first, modes, turn):
+    require("mcp")
+    odd = {"type": "object", "properties": {"$filter": {"type": "string"}}}
+    server = Server(search=odd, send_mail=odd)
+    search, send = ("search", {"_filter": "a"}), ("send_mail", {"_filter": "b"})
+    if is_down_first:
         server.go_down()
+    agent = agent_with([offering(server, optional=True)], search, send, WAIT, search, send, turn=turn, **modes)
+    with Harness(agent, strict=True) as bot:
+        task = bot.submit("reply")
+        rerun(bot, server, is_down=not is_down_first)
+        task.signal("go", "Went.")
+        were_down = [DOWN in said for said in task.result(within="1m")]
+    assert were_down == [is_down_first] * 2 + [False] + [not is_down_first] * 2
+    assert server.calls == [("search", {"$filter": "a"}), ("send_mail", {"$filter": "b"})]
+
+
+@pytest.mark.parametrize("turn", [turn_of, directly])
+def test_a_call_in_doubt_keeps_its_outcome_between_two_outages_of_an_optional_server(server, turn):
+    server.go_down()
+    server.faults["send_mail"] = [504]
+    with Harness(agent_with([offering(server, optional=True)], SEND, WAIT, SEND, turn=turn), strict=True) as bot:
+        task = bot.submit("reply")
+        rerun(bot, server, is_down=False)
+        task.signal("go", "Went.")
+        rerun(bot, server, is_down=True)
+        task.resolve("posted", result="Found.")
+        first, *later = task.result(within="1m")
+    assert (DOWN in first, later, server.ran) == (True, ["Went.", "Found."], [])
+
+
+@pytest.mark.parametrize("modes", [{}, OLDER_MODES], ids=["pausing", "older"])
+@pytest.mark.parametrize("options", [{"on_doubt": "resend"}, {"dedupe_window": "1h"}], ids=["resend", "dedupe"])
+def test_only_a_new_call_of_an_effect_that_resends_is_reported_as_not_run(server, options, modes):
+    agent = agent_with([offering(server, effects=[Effect("send_mail", **options)], optional=True)], SEND, **modes)
+    server.go_down()
+    assert "has not run" in answer(agent)[0]
+
+    def is_hung(body):
+        if b"tools/call" in body:
+            server.go_down()
+        return b"tools/call" in body
+
+    server.outage = None
+    hang(server, is_hung)
+    with Harness(agent) as bot:
+        task = bot.submit("reply", run=False)
+        bot.skip("1s")
+        assert server.outage is not None
+        bot.crash()
+        bot.skip("10m")
+        assert task.state != "done" or "may have done" in task.result()[0]
+
+
+@pytest.mark.parametrize("turn", [turn_of, directly])
+def test_an_approval_is_asked_only_if_the_calls_first_run_has_found_its_server(server, turn):
+    offer = offering(server, approvals={"send_mail": "user"}, optional=True)
+    server.go_down()
+    with Harness(agent_with([offer], SEND, WAIT, SEND, WAIT, turn=turn), strict=True) as bot:
+        task = bot.submit("reply")
+        rerun(bot, server, is_down=False)
+        task.signal("go", "Went.")
+        task.signal("approval", True)
+        rerun(bot, server, is_down=True)
+        task.signal("go", "Went.")
+        first, *later = task.result(within="1m")
+    assert (DOWN in first, later, server.ran) == (True, ["Went.", "Done.", "Went."], ["send_mail"])
+
+
+def test_a_rerun_enters_the_block_only_with_a_connected_client(server):
+    async def reply(ctx, _):
+        client = server.client()
+        async with require("actonce.loop").mcp_tools(ctx, client, reads=["search"]):
+            await wait(ctx)
+            return client.server_info.name
+
+    with Harness(agent_of(reply), strict=True) as bot:
+        task = bot.submit("reply")
+        rerun(bot, server, is_down=True)
+        task.signal("go")
+        bot.skip("5m")
+        server.outage = None
+        assert task.result(within="20m") == "mail"
+
+
+def test_a_rerun_checks_new_calls_against_the_servers_new_schema(server):
+    server.schemas["search"] = {"type": "object", "required": ["query"]}
+    with Harness(agent_with([offering(server)], WAIT, SEARCH), strict=True) as bot:
+        task = bot.submit("reply")
+        server.schemas["search"] = {"type": "object"}
         bot.crash()
         task.signal("go", "Went.")
-        assert (task.result(within="1m"), len(offered)) == (["Done.", "Done.", "Went."], 1)
+        assert task.result(within="1m") == ["Went.", "Done."]
 
 
-def test_a_replay_keeps_an_optional_server_down_that_has_come_back(server):
-    server.go_down()
-    with Harness(agent_with([offering(server, optional=True)], WAIT, SEND), strict=True) as bot:
-        turn = bot.submit("reply")
-        server.outage = None
-        bot.crash()
-        turn.signal("go", "Went.")
-        assert DOWN in turn.result(within="1m")[1]
+@pytest.mark.parametrize("is_down_first", [False, True])
+def test_a_program_may_catch_the_outage_of_each_run(server, is_down_first):
+    async def reply(ctx, _):
+        async with AsyncExitStack() as stack:
+            try:
+                tools = await stack.enter_async_context(offering(server)(ctx))
+            except Exception:
+                tools = []
+            await wait(ctx)
+            return len(tools)
+
+    if is_down_first:
+        server.go_down()
+    with Harness(agent_of(reply), strict=True) as bot:
+        task = bot.submit("reply")
+        rerun(bot, server, is_down=not is_down_first)
+        task.signal("go")
+        assert task.result(within="1m") == (2 if is_down_first else 0)
 
 
 @pytest.mark.parametrize("change", ["add", "remove", "other tools"])
