@@ -169,6 +169,14 @@ def test_waits_that_cannot_race_are_refused_and_leave_no_coroutine_behind(recwar
     assert not [warning for warning in recwarn if "never awaited" in str(warning.message)]
 
 
+def test_a_sync_handler_is_told_at_once_that_it_cannot_race():
+    def blocking(ctx, _):
+        ctx.first(paid=ctx.wait_for("paid"), late=ctx.sleep("1h"))
+
+    with Harness(shop(blocking, retries=0)) as bot, pytest.raises(TaskFailed, match="needs an async handler"):
+        bot.submit("order").result()
+
+
 def cart_with(*calls):
     async def cart(ctx, _):
         seen = []

@@ -49,6 +49,10 @@ async def every(ctx, payload):
         assert await ctx.post("desk", "hello", key="hello") == "sent"
     assert await ctx.next_message() == "answer"
     assert await ctx.gather(await ctx.spawn("child", 2)) == [2]
+    ctx.set_attributes(stage="racing")
+    assert await ctx.signal(ctx.task, "nudge", 3)
+    assert await ctx.first(call=ctx.next_call("ask"), nudged=ctx.wait_for("nudge")) == ("nudged", 3)
+    assert await ctx.first(sent=ctx.gather(await ctx.spawn("child", 4)), late=ctx.sleep("1h")) == ("sent", [4])
     assert await ctx.cancel(await ctx.spawn("every", "later", delay="1d")) == "cancelled"
     await ctx.schedule("daily", "child", every="1d")
     assert len(await ctx.schedules()) == 1
