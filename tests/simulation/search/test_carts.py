@@ -1,4 +1,4 @@
-"""Calls, `ctx.first`, signals from handlers and attributes keep their promises under faults, unless a bug is planted."""
+"""Calls, `ctx.first`, signals of handlers and attributes keep their promises under faults, but for planted bugs."""
 
 import itertools
 

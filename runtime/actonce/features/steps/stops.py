@@ -166,9 +166,9 @@ def _actions(ledger: Ledger, history: History) -> dict[str, ShownAction]:
                 shown = ShownAction(id=key, type=CHILD, target=record.group.target, state="finished", input=payload)
                 found.append((record.began[1], key, shown))
     for label, note in history.sent.items():
-        if (record := history.records.get(label)) is not None:
+        if (sender := history.records.get(label)) is not None:
             sent = unpack_value(note.result)
-            shown = ShownAction(id=label, type=STEP, target=record.group.target, state="finished", input=sent)
+            shown = ShownAction(id=label, type=STEP, target=sender.group.target, state="finished", input=sent)
             found.append((note.stamp, label, shown))
     return {key: shown for _, key, shown in sorted(found, key=lambda entry: entry[:2])}
 
