@@ -87,6 +87,7 @@ IMPORT_NAMES = {
 
 # Folders and files whose tests sleep in virtual time.
 VIRTUAL_TIME = (
+    "tests/integrations/loop/test_mcp_outages.py",
     "tests/integrations/loop/test_spares.py",
     "tests/integrations/test_explore.py",
     "tests/integrations/alike",

@@ -110,6 +110,7 @@ def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], R
             *(joined.task, joined.claim, joined.tries, joined.done),
             *(joined.passed, joined.cancel, joined.reopen, *joined.grants, *joined.releases),
             *(joined.waiting, joined.turn, joined.trace, joined.policy, joined.ticket, joined.origin),
+            *(joined.submitted_attributes, joined.attributes),
         )
         if record is not None
     ]

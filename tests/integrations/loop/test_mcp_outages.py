@@ -13,7 +13,6 @@ from tests.starter.test_tool_checks import agent_of, turn_of
 
 from actonce import Effect, TaskFailed
 from actonce.channels import Message
-from actonce.channels.telegram import Telegram
 from actonce.testing import Harness, explore
 
 pytestmark = pytest.mark.slow
@@ -449,7 +448,7 @@ def test_a_mail_is_sent_once_under_every_fault_after_a_refusal(server):
 def test_a_messengers_user_hears_that_the_turn_has_failed(server):
     agent = new_agent("bot")
 
-    @Telegram(agent, "123456:ABC", allow=[7]).on_message
+    @require("actonce.channels.telegram").Telegram(agent, "123456:ABC", allow=[7]).on_message
     async def reply(ctx, message: Message):
         async with offering(server)(ctx) as tools:
             await turn_of(ctx, tools)
