@@ -72,8 +72,27 @@ RUNTIME_ORDER = (
     "__main__",
 )
 
-# Likewise for the three packages of steps.
-STEP_ORDER = ("actonce.features.replay", "actonce.features.changes", "actonce.features.steps")
+# Likewise for the packages in features/.
+FEATURE_ORDER = (
+    "replay",
+    "telemetry",
+    "changes",
+    "attributes",
+    "steps",
+    "waits",
+    "memory",
+    "schedules",
+    "effects",
+    "quotas",
+    "tokens",
+    "conversations",
+    "detector",
+    "cells",
+    "streams",
+    "endings",
+    "sources",
+    "chats",
+)
 
 # Distributions that are imported under another name.
 IMPORT_NAMES = {
@@ -243,11 +262,23 @@ def architecture_table(root: Path) -> Iterator[str]:
         yield f"{ARCHITECTURE}: its table lists {listed}, but RUNTIME_ORDER has {packages}"
 
 
-def step_order(root: Path) -> Iterator[str]:
+def feature_of(module: str) -> str | None:
+    """`actonce.features.replay.memory.reads` -> `replay`."""
+    parts = module.split(".")
+    return parts[2] if parts[1:2] == ["features"] and len(parts) > 2 else None
+
+
+def feature_order(root: Path) -> Iterator[str]:
     for module, targets in runtime_graph(root).items():
-        later = STEP_ORDER[STEP_ORDER.index(own) + 1 :] if (own := module.rpartition(".")[0]) in STEP_ORDER else ()
+        feature = feature_of(module)
+        if feature is None:
+            continue
+        if feature not in FEATURE_ORDER:
+            yield f"{module} is not in FEATURE_ORDER (tests/test_tidy.py): say where it stands"
+            continue
+        later = FEATURE_ORDER[FEATURE_ORDER.index(feature) + 1 :]
         for target, line in targets.items():
-            if target.rpartition(".")[0] in later:
+            if feature_of(target) in later:
                 yield f"{module}:{line}: imports {target}, which stands after it"
 
 
@@ -427,7 +458,7 @@ RULES: tuple[Rule, ...] = (
     layers,
     runtime_order,
     architecture_table,
-    step_order,
+    feature_order,
     runtime_cycles,
     banned_imports,
     reaching_through_engine,
@@ -474,10 +505,11 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `cli/` |\n| `core/` |"}, "lists ['cli', 'core']"),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `core/` |"}, "lists ['core']"),
     (
-        step_order,
+        feature_order,
         {"runtime/actonce/features/replay/a.py": "from ..steps import b", "runtime/actonce/features/steps/b.py": ""},
         "actonce.features.replay.a:1: imports actonce.features.steps.b",
     ),
+    (feature_order, {"runtime/actonce/features/novel/a.py": ""}, "is not in FEATURE_ORDER"),
     (
         runtime_cycles,
         {

@@ -6,7 +6,7 @@ from tests.touched import BUDGET_S, choose
 SOURCES = {
     "tests/simulation/cells/test_split.py": "from tests.simulation.mesh import Mesh",
     "tests/runtime/cli/test_dev_cells.py": "from tests.processes import Process",
-    "tests/runtime/cli/test_cancelled.py": "from actonce.tasks.claims import Claims",
+    "tests/runtime/cli/test_cancelled.py": "from actonce.tasks.claiming.claims import Claims",
     "tests/test_new.py": "def test(): ...",
 }
 SPLIT, DEV, CANCELLED, NEW = SOURCES
@@ -21,7 +21,7 @@ def read(file):
     ("changed", "expected"),
     [
         ("runtime/actonce/features/cells/split.py", [DEV, SPLIT]),
-        ("runtime/actonce/tasks/claims.py", [CANCELLED]),
+        ("runtime/actonce/tasks/claiming/claims.py", [CANCELLED]),
         ("tests/simulation/cells/network.py", [SPLIT]),
         ("tests/processes.py", [DEV]),
         (DEV, [DEV]),

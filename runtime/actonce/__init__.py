@@ -78,7 +78,7 @@ if TYPE_CHECKING:
     from actonce.core.values.typed import to_json
     from actonce.engine.context import Context, SyncContext, current_context
     from actonce.engine.context_calls import Child
-    from actonce.engine.incoming_calls import IncomingCall, SyncIncomingCall
+    from actonce.engine.handler.incoming_calls import IncomingCall, SyncIncomingCall
     from actonce.features.conversations.api import Conversation
     from actonce.features.effects.endpoints import Failover
     from actonce.features.effects.function_sink import idempotency_key
@@ -117,7 +117,7 @@ _LAZY = {
     "actonce.core.url_keys": ("mask_url_keys",),
     "actonce.engine.context": ("Context", "SyncContext", "current_context"),
     "actonce.engine.context_calls": ("Child",),
-    "actonce.engine.incoming_calls": ("IncomingCall", "SyncIncomingCall"),
+    "actonce.engine.handler.incoming_calls": ("IncomingCall", "SyncIncomingCall"),
     "actonce.features.conversations.api": ("Conversation",),
     "actonce.features.effects.endpoints": ("Failover",),
     "actonce.core.logs": ("JsonLogFormatter", "add_log_context"),

@@ -19,7 +19,7 @@ from tests.docs.pages import DOCS, blocks
 
 from actonce import Agent
 from actonce.core.user_keys import chat_key, user_prefix
-from actonce.tasks import turn_terms
+from actonce.tasks.turns import terms as turn_terms
 from actonce.testing import Harness
 
 TEXT = sys.stdin.read()  # not in this file or in the arguments, which Sentry quotes

@@ -302,7 +302,7 @@ def test_the_record_of_earlier_releases_is_written_for_them_and_read(monkeypatch
 
     kit = OpenAI()
     desk = kit.agent(["book"], [kit.tool(book)])
-    monkeypatch.setattr("actonce.engine.context_calls.Calls.mesh_version", lambda self: 3)
+    monkeypatch.setattr("actonce.engine.handler.context_calls.Calls.mesh_version", lambda self: 3)
     monkeypatch.setattr("actonce.features.changes.watch.Watch.restore", lambda self, batch: None)
     monkeypatch.setattr("actonce.integrations.openai_agents.tools.to_text", as_released)
     assert play(kit, handler, "before return")[0][0] == {"seat": 7}

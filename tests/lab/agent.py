@@ -16,7 +16,7 @@ from actonce.lab.bench.agent import agent as agent
 from actonce.lab.bench.agent import reply
 from actonce.model.run import Gate, Run
 from actonce.server import host
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.executor import Executor
 from actonce_crdt import TaskState
 

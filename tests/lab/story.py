@@ -17,7 +17,7 @@ from actonce.lab.bench.failover import busy
 from actonce.lab.bench.load import Endless
 from actonce.lab.demo.relay import Relay
 from actonce.lab.processes import POLL_INTERVAL_S
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 TAKEOVER_LIMIT_S = 3.0
 MAJORITY_LIMIT_S = 6.0

@@ -22,7 +22,7 @@ from tests.matrix.synapse import FAST, Account, Synapse
 from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.mesh import Mesh, Replica
 from actonce.lab.wire import Unreached
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 Devices = Literal["shared", "own"]
 AGENT = "tests.matrix.agent:agent"

@@ -1,7 +1,7 @@
 """The internal names that stored data holds. `runtime/docs/internals/versions.md` says where each is stored.
 
-Moving or renaming one of them raises no error. Instead, a task that was waiting during the upgrade no longer matches its
-records, or its `except` clause no longer matches its recorded error. So do not edit these lists to follow a rename.
+Moving or renaming one of them raises no error. Instead, a task that was waiting during the upgrade no longer matches
+its records, or its `except` clause no longer matches its recorded error. So do not edit these lists to follow a rename.
 """
 
 import importlib

@@ -19,7 +19,7 @@ from actonce.lab.sim.run import MakeAgent
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.intake.inbox import Submitted
 from actonce_crdt import VERSION, VOTERS_MAX, Done, Json, TaskState, unpack_value
 
 Result = TypeVar("Result")

@@ -20,7 +20,7 @@ from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
-from actonce.tasks.poison import DEATHS_MAX
+from actonce.tasks.poison.deaths import DEATHS_MAX
 
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
 """Silence after which the others take a replica's tasks over."""

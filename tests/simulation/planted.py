@@ -20,14 +20,14 @@ from tests.agents import new_agent, with_drawn_properties
 import actonce.engine.wiring
 import actonce.mesh.membership
 import actonce.mesh.suspicion
-import actonce.tasks.claims
+import actonce.tasks.claiming.claims
 import actonce_crdt.document
 from actonce.core.errors import ReplicaFailed
 from actonce.core.ownership import Member, View
 from actonce.core.settings import Settings
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
-from actonce.features.effects.api import Effect
+from actonce.features.effects.api import Post
 from actonce.features.effects.outbox import Outbox, Settle
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -43,7 +43,7 @@ from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Readiness
 from actonce_crdt import Change, Claim, Document, Intent, Json, UpdateGap, task
 from actonce_crdt.updates import Delta, Limits, _read_chains, parse_update
@@ -236,7 +236,7 @@ def grace_off(patch: Patch) -> None:
 
 def epoch_not_raised(patch: Patch) -> None:
     """A new claim is just above the claims that are known, whatever the number of the view."""
-    patch.setattr(actonce.tasks.claims, "next_epoch", lambda view, known: known + 1)
+    patch.setattr(actonce.tasks.claiming.claims, "next_epoch", lambda view, known: known + 1)
 
 
 def tie_break_by_arrival(patch: Patch) -> None:
@@ -326,21 +326,21 @@ def intent_not_acknowledged(patch: Patch) -> None:
 
 def absent_counts_at_once(patch: Patch) -> None:
     """A look-up that finds nothing is believed although a request may be on its way."""
-    settle = Effect._is_settled
+    settle = Post._is_settled
 
-    async def hasty(self: Effect, doubt: Settle) -> bool:
+    async def hasty(self: Post, doubt: Settle) -> bool:
         return await settle(self, replace(doubt, quiet_from=-math.inf))
 
-    patch.setattr(Effect, "_is_settled", hasty)
+    patch.setattr(Post, "_is_settled", hasty)
 
 
 def doubt_not_asked(patch: Patch) -> None:
     """An intent without a receipt is taken for an effect that did not happen."""
 
-    async def resend(self: Effect, doubt: Settle) -> bool:
+    async def resend(self: Post, doubt: Settle) -> bool:
         return False
 
-    patch.setattr(Effect, "_is_settled", resend)
+    patch.setattr(Post, "_is_settled", resend)
 
 
 # Wake-ups and order

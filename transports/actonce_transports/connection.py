@@ -24,7 +24,7 @@ from .security import LinkSecurity
 from .tls import ClientContexts, Tls
 from .websocket_messages import CloseCode, MessageSocket
 
-__all__ = ["Connection", "Hub", "Outcome"]
+__all__ = ["Connection", "DialOutcome", "Hub"]
 
 KEEPALIVE_SILENCES_MAX = 3
 """Intervals of keepalive without a byte, after which the link is given up."""
@@ -90,7 +90,7 @@ class Hub:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class DialOutcome:
     """What became of an attempt: a link (OPEN), another one that the peer keeps (`duplicate`), or the reason why
     not."""
 
@@ -120,7 +120,7 @@ class Connection(Candidate):
         super().__init__(peer=hub.me, dialed=isinstance(ws, ClientProtocol))
         self.address = address
         self.socket = MessageSocket(ws, self, hub.timings.close_s)
-        self.settled: asyncio.Future[Outcome] = hub.loop.create_future()
+        self.settled: asyncio.Future[DialOutcome] = hub.loop.create_future()
         self.gone_event = asyncio.Event()
         self.timed_out = False
         self.is_replaceable = False  # it is stalled
@@ -203,7 +203,7 @@ class Connection(Candidate):
     def give_up(self) -> None:
         """Cut a handshake; leave anything else alone."""
         if not self.settled.done():
-            self._settle(Outcome(Reach.SILENT, "given up"))
+            self._settle(DialOutcome(Reach.SILENT, "given up"))
             self.socket.abort()
 
     # MessageSocket's Owner.
@@ -248,11 +248,11 @@ class Connection(Candidate):
             self._usable = False
             self._down(end, reason)
         else:
-            self._settle(Outcome(Reach.SILENT, reason))
+            self._settle(DialOutcome(Reach.SILENT, reason))
 
     def gone(self) -> None:
         """The TCP connection is gone."""
-        self._settle(Outcome(Reach.SILENT, "the connection is gone"))
+        self._settle(DialOutcome(Reach.SILENT, "the connection is gone"))
         self._hub.connections.discard(self)
         self.gone_event.set()
 
@@ -307,7 +307,7 @@ class Connection(Candidate):
                 self._handshake.ready(ready)
         if reason is not None:
             self._handshake.refuse(reason)
-            self._fail(Outcome(Reach.DENIED, reason), CloseCode.REFUSED)
+            self._fail(DialOutcome(Reach.DENIED, reason), CloseCode.REFUSED)
         self._send_handshake()
 
     def _is_needless(self) -> bool:
@@ -328,14 +328,14 @@ class Connection(Candidate):
 
     def _fold(self) -> None:
         self._handshake.refuse("duplicate", duplicate=True)
-        self._fail(Outcome(Reach.OPEN, duplicate=True), CloseCode.REPLACED)
+        self._fail(DialOutcome(Reach.OPEN, duplicate=True), CloseCode.REPLACED)
 
     def _follow(self, go: int) -> None:
         chosen, replaced = self._hub.table.obey(self, go)
         if chosen:
             self._rise(replaced)
         else:
-            self._fail(Outcome(Reach.OPEN, duplicate=True), CloseCode.REPLACED)
+            self._fail(DialOutcome(Reach.OPEN, duplicate=True), CloseCode.REPLACED)
 
     def _rise(self, replaced: "Connection | None") -> None:
         if replaced is not None:
@@ -343,7 +343,7 @@ class Connection(Candidate):
         self._usable = self._announced = True
         self.socket.received_bytes_max = None
         self.socket.tune()
-        self._settle(Outcome(Reach.OPEN))
+        self._settle(DialOutcome(Reach.OPEN))
         if self._hub.timings.keepalive_s is not None:
             self._listen_in(self._hub.timings.keepalive_s, 0, self.socket.received_bytes)
         if self.dialed:  # the leader always lets the side that dialed replace its link: see links.py
@@ -357,7 +357,7 @@ class Connection(Candidate):
 
     # Private: the way down.
 
-    def _settle(self, outcome: Outcome) -> None:
+    def _settle(self, outcome: DialOutcome) -> None:
         if self.settled.done():
             return
         self._deadline.cancel()
@@ -371,7 +371,7 @@ class Connection(Candidate):
                     self._hub.denials.append(told)
                 logger.log(logging.WARNING if is_news else logging.INFO, "%s", told)
 
-    def _fail(self, outcome: Outcome, code: CloseCode) -> None:
+    def _fail(self, outcome: DialOutcome, code: CloseCode) -> None:
         """End a connection that will not be a link, after what the handshake still has to say."""
         self._send_handshake()
         self._hub.table.drop(self)
@@ -382,15 +382,15 @@ class Connection(Candidate):
         if self._usable:
             self._finish(End.LOST, CloseCode.VIOLATION, failure.reason)
         elif failure.duplicate:
-            self._fail(Outcome(Reach.OPEN, duplicate=True), CloseCode.REPLACED)
+            self._fail(DialOutcome(Reach.OPEN, duplicate=True), CloseCode.REPLACED)
         elif failure.denied:
-            self._fail(Outcome(Reach.DENIED, failure.reason), CloseCode.REFUSED)
+            self._fail(DialOutcome(Reach.DENIED, failure.reason), CloseCode.REFUSED)
         else:
-            self._fail(Outcome(Reach.SILENT, failure.reason), CloseCode.VIOLATION)
+            self._fail(DialOutcome(Reach.SILENT, failure.reason), CloseCode.VIOLATION)
 
     def _too_slow(self) -> None:
         self.timed_out = True
-        self._settle(Outcome(Reach.SILENT, f"no link within {self._hub.timings.handshake_s:g} s"))
+        self._settle(DialOutcome(Reach.SILENT, f"no link within {self._hub.timings.handshake_s:g} s"))
         self.socket.abort()
 
     def _fault(self, exc: Exception) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from weakref import WeakSet
 
 from .address import Address, is_loopback
-from .connection import Connection, Hub, Outcome
+from .connection import Connection, DialOutcome, Hub
 from .connection_tls import TlsStream
 from .contract import Reach
 from .errors import TlsInvalid
@@ -178,7 +178,7 @@ class Dialer:
                 await self._attempt(turns, others=True)
         return turns > 0
 
-    async def _attempt(self, skip: int, *, others: bool = False) -> Outcome:
+    async def _attempt(self, skip: int, *, others: bool = False) -> DialOutcome:
         """`others`: where the name leads to several, only to those that we have no link with.
 
         Release 0.1.0 cuts a connection that begins with TLS, so one in clear follows. That is safe, because its
@@ -195,14 +195,14 @@ class Dialer:
         outcome, lacks_tls = await self._connect(skip, others=others, has_tls=True)
         return in_clear if lacks_tls else outcome
 
-    async def _connect(self, skip: int, *, others: bool, has_tls: bool) -> tuple[Outcome, bool]:
+    async def _connect(self, skip: int, *, others: bool, has_tls: bool) -> tuple[DialOutcome, bool]:
         """One connection: what became of it, and whether the other end broke off the TLS handshake."""
         made: list[Connection] = []
         address = self._address
         try:
             context = self._hub.contexts.to(address) if has_tls else None
         except TlsInvalid as error:  # its files have changed since the start
-            return Outcome(Reach.SILENT, str(error)), False
+            return DialOutcome(Reach.SILENT, str(error)), False
 
         def factory() -> asyncio.BaseProtocol:
             ws = client_protocol(address)
@@ -215,7 +215,7 @@ class Dialer:
             await self._open(factory, skip=skip, others=others)
             outcome = await asyncio.shield(made[-1].settled)
         except Unreached as failure:
-            return Outcome(failure.reach, failure.reason), False
+            return DialOutcome(failure.reach, failure.reason), False
         except asyncio.CancelledError:
             for connection in made:
                 connection.give_up()
@@ -226,10 +226,10 @@ class Dialer:
         if tls is None or outcome.reach is not Reach.SILENT:
             return outcome, False
         if (refusal := certificate_refusal(tls.failure)) is not None:
-            return Outcome(Reach.DENIED, refusal), False
+            return DialOutcome(Reach.DENIED, refusal), False
         if tls.established or made[-1].timed_out:
             return outcome, False
-        return Outcome(Reach.SILENT, f"{address} broke off the TLS handshake: {outcome.reason}"), True
+        return DialOutcome(Reach.SILENT, f"{address} broke off the TLS handshake: {outcome.reason}"), True
 
     async def _open(self, factory: Callable[[], asyncio.BaseProtocol], *, skip: int, others: bool) -> None:
         """Open the byte stream below a connection. Raises Unreached."""
@@ -237,7 +237,7 @@ class Dialer:
         # Whoever accepts at the first of them may be ourselves, or of no use: another one each time.
         await connect(self._address, factory, within_s=within_s, anywhere=anywhere, skip=skip, several=others)
 
-    def _report(self, outcome: Outcome) -> None:
+    def _report(self, outcome: DialOutcome) -> None:
         try:
             self._hub.receiver.dial_failed(self._text, outcome.reach, outcome.reason)
         except Exception as exc:

@@ -1,10 +1,6 @@
 """The entries of erasure. Both need mesh version 3."""
 
-from typing import Final
-
 from actonce_crdt.facts import Extension, Key, Seen, Stamp
-
-ERASURE_VERSION: Final = 3
 
 
 class Origin(Extension, frozen=True, tag="origin"):

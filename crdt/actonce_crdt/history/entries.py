@@ -1,10 +1,6 @@
 """The entries by which the runs of a guarded task agree on one history. Both need mesh version 6."""
 
-from typing import Final
-
 from actonce_crdt.facts import Blob, Count, Fact, Key, Stamp
-
-HISTORY_VERSION: Final = 6
 
 
 class Seal(Fact, frozen=True, tag="seal"):

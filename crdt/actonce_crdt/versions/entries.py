@@ -4,12 +4,6 @@ from typing import Final
 
 from actonce_crdt.facts import Count, Fact, Number, Stance
 
-FIRST_VERSION: Final = 1
-"""The version of a document without a `MeshVersion` entry."""
-NOTES_VERSION: Final = 3
-"""The first version in which values may have notes: see `values`."""
-VERSION: Final = 7
-"""The highest version that this package reads and writes."""
 VERSION_KEY: Final = "version"
 
 

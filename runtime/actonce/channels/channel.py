@@ -26,9 +26,9 @@ from actonce.channels.splitting import split_text
 from actonce.channels.typed_answers import TypedAnswers
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, WaitTimeout
 from actonce.core.naming import Key, key_text
-from actonce.features.chats.questions import DEFAULT_QUESTION
 from actonce.features.chats.senders import Sender
 from actonce.features.sources.listeners import SourceContext
+from actonce.features.waits.questions import DEFAULT_QUESTION
 from actonce.features.waits.specs import Until, check_deadline
 from actonce.model.agent import Agent
 

@@ -36,9 +36,9 @@ from actonce.core.errors import (
 from actonce.features.cells import tasks as cells
 from actonce.features.cells.errands import stored_by_slot
 from actonce.features.cells.relay import Relayed
+from actonce.features.cells.services import CellServices
 from actonce.features.replay.recorded import start_of_wait
 from actonce.features.sources.listeners import services_of
-from actonce.features.sources.services import SourceServices
 from actonce.features.steps.options import keyed_name
 from actonce_crdt import NO_BASE, lineage, pack_value, read_note
 
@@ -132,7 +132,7 @@ class Clicks:
             return answered(self._sink, question, question.options[button.option], chat=click.chat)
         return Refusal.UNAVAILABLE
 
-    async def _locate(self, services: SourceServices, address: str) -> cells.Location | None:
+    async def _locate(self, services: CellServices, address: str) -> cells.Location | None:
         is_digest = not address.startswith("/")
         name = address if is_digest else self._kind + address
         if services.ledger.slots.cell:
@@ -141,7 +141,7 @@ class Clicks:
 
 
 @Relayed
-async def store_click(services: SourceServices, click: tuple[str, Button, str]) -> Question | str:
+async def store_click(services: CellServices, click: tuple[str, Button, str]) -> Question | str:
     """The question that the click has answered, or the name of its `Refusal`."""
     task, button, sender = click
     name = signal_name(button.question)
@@ -174,7 +174,7 @@ def answered(sink: ChatSink, question: Question, choice: str, *, chat: str) -> P
     return Post(chat=chat, text=text, markup=question.is_markdown, from_markdown=question.is_markdown)
 
 
-def look_up(services: SourceServices, task: str, question: str) -> Asked | Refusal:
+def look_up(services: CellServices, task: str, question: str) -> Asked | Refusal:
     """On the engine thread. A question is open from its record on: its wait may begin only after a takeover."""
     name = signal_name(question)
     label = keyed_name(record_step(question))

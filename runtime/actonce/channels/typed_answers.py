@@ -30,14 +30,14 @@ from actonce.core.replies import bare_answer
 from actonce.core.values.payloads import pack_payload
 from actonce.features.cells.errands import Errand
 from actonce.features.cells.relay import Relayed
+from actonce.features.cells.services import CellServices
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.sources.listeners import SourceContext, services_of
-from actonce.features.sources.services import SourceServices
 from actonce.model.sources import Item
 from actonce.sinks.sink import no_gate
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_terms import with_source_conversation
+from actonce.tasks.turns.terms import with_source_conversation
 from actonce_crdt import Done, Json, Receipt, pack_value, stamp_wall_s, unpack_value
 
 log = logging.getLogger("actonce.sources")
@@ -98,7 +98,7 @@ class TypedAnswers:
             for in_order in chats.values():
                 group.start_soon(self._handle_chat, ctx, in_order)
 
-    def _note(self, services: SourceServices, chats: Iterable[list[Item]], done: Callable[[], None]) -> None:
+    def _note(self, services: CellServices, chats: Iterable[list[Item]], done: Callable[[], None]) -> None:
         """On the engine thread."""
         if self._kind not in services.kept:
             services.kept[self._kind] = ChatOrder(services.ledger, self._kind)
@@ -128,7 +128,7 @@ class TypedAnswers:
 
 
 @Errand
-async def react_to_typed(services: SourceServices, typed: _Typed) -> None:
+async def react_to_typed(services: CellServices, typed: _Typed) -> None:
     """Like the response to a click, what the sender sees is no effect: a crash may lose or repeat it."""
     reaction = await store_typed_answer.at(services, slot_of(typed.conversation), typed)
     sink = services.agent.sinks.get(typed.kind)
@@ -145,7 +145,7 @@ async def react_to_typed(services: SourceServices, typed: _Typed) -> None:
 
 
 @Relayed
-async def store_typed_answer(services: SourceServices, typed: _Typed) -> _Reaction:
+async def store_typed_answer(services: CellServices, typed: _Typed) -> _Reaction:
     """Turn a message into a signal if it can only be the answer to an open question."""
     find = partial(_open_questions, services, typed.task, typed.conversation)
     found: list[_Open] = await services.ask(lambda reply: reply(find()))
@@ -183,7 +183,7 @@ async def store_typed_answer(services: SourceServices, typed: _Typed) -> _Reacti
 
 
 async def _post_followed_by(
-    services: SourceServices, kind: str, sink: ChatSink, message: Message, receipt: object
+    services: CellServices, kind: str, sink: ChatSink, message: Message, receipt: object
 ) -> str | None:
     """The id of a post, if the message directly follows it."""
     match receipt:
@@ -213,7 +213,7 @@ def _option(message: Message, question: Question) -> str | None:
     return named[0] if words and len(named) == 1 and not has_more else None
 
 
-def _open_questions(services: SourceServices, message: str, conversation: str) -> list[_Open]:
+def _open_questions(services: CellServices, message: str, conversation: str) -> list[_Open]:
     """On the engine thread. None for a known message. Those that a `ctx.next_message` supersedes are left out."""
     ledger = services.ledger
     turns = {task: ledger.task(task) for task in ledger.tasks.turns_of(conversation)}
@@ -231,7 +231,7 @@ def _open_questions(services: SourceServices, message: str, conversation: str) -
     ]
 
 
-def _asked_by(services: SourceServices, task: str) -> Iterator[_Open]:
+def _asked_by(services: CellServices, task: str) -> Iterator[_Open]:
     view = services.ledger.view_of(task)
     posted: dict[str, dict[int, Receipt]] = {}
     for key in view.effects_of(task):
@@ -247,7 +247,7 @@ def _asked_by(services: SourceServices, task: str) -> Iterator[_Open]:
             yield _Open(task=task, id=question, asked=asked, receipts=receipts)
 
 
-def _store_finished(services: SourceServices, task: str, kind: str, message: Message, conversation: str) -> None:
+def _store_finished(services: CellServices, task: str, kind: str, message: Message, conversation: str) -> None:
     """On the engine thread. The payload is cut down so that it needs no blob."""
     ledger = services.ledger
     if ledger.task(task).task is None:

@@ -36,7 +36,7 @@ from actonce.server.identity import default_folder
 from actonce.server.process_exit import end_within
 from actonce.server.replica import DEFAULT_LISTEN, Replica
 from actonce.server.seeds import listen_address
-from actonce.tasks.admission import DOCUMENT_BYTES_CAP
+from actonce.tasks.intake.admission import DOCUMENT_BYTES_CAP
 from actonce_crdt import VOTERS_MAX
 from actonce_transports.address import normalize_address
 from actonce_transports.limits import ACCEPTED_MAX

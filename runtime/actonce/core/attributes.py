@@ -14,8 +14,6 @@ from actonce.core.errors import PayloadInvalid, PayloadTooLarge
 from actonce.core.naming import Key, as_text
 from actonce_crdt import Attributes, TaskState, unpack_value
 
-ATTRIBUTES_VERSION: Final = 7
-"""The first mesh version that stores them. An earlier replica would keep them on its disk after an erasure."""
 ATTRIBUTES_MAX: Final = 32
 NAME_CHARS_MAX: Final = 64
 TEXT_BYTES_MAX: Final = 256

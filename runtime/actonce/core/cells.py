@@ -17,8 +17,6 @@ from msgspec import Meta, Struct, structs
 SLOTS: Final = 256
 HOME: Final = "home"
 """The name of the first cell, which runs the declared schedules, the sources and the channels."""
-CELLS_VERSION: Final = 4
-SIGNING_VERSION: Final = 5
 
 Slot = Annotated[int, Meta(ge=0, lt=SLOTS)]
 SLOT_BY_TEXT: Final = {str(slot): slot for slot in range(SLOTS)}

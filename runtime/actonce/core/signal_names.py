@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-CALLS_VERSION: Final = 7
-"""The first mesh version with calls. A replica of an earlier release would never wake a task for one."""
 AWAITS_CALL: Final = "call"
 """The type of a wait for a call."""
 AWAITS_ANY: Final = "first"

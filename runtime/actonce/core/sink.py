@@ -17,6 +17,9 @@ from actonce.core.errors import ConfigError, SinkRefused
 
 Gate = Callable[[], None]
 
+SINK_PREFIX = "effect:"
+"""Starts the sink name in the intent of a `ctx.effect`. The name of a declared sink has no colon."""
+
 
 class Sink(Protocol):
     """Performs effects on an external service and, if it can, looks them up by key.

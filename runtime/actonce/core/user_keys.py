@@ -17,8 +17,6 @@ from actonce.core.cells import slot_of
 from actonce.core.errors import PayloadInvalid
 from actonce.core.naming import as_text, is_key_text
 
-USERS_VERSION: Final = 5
-"""Release 0.4.0 refuses a user token, and lets any caller use these keys."""
 USER_BYTES_MAX: Final = 100
 CHAT_BYTES_MAX: Final = 80
 """With the rest, both fit into a key."""

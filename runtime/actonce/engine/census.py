@@ -18,10 +18,10 @@ from actonce.core.archive import Position
 from actonce.features.telemetry.service import due_since_s
 from actonce.model.outages import outage_of
 from actonce.storage.ledger import Ledger
-from actonce.tasks.alarms import Alarms
-from actonce.tasks.concurrency import group_in
-from actonce.tasks.sleepers import Sleepers
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.claiming.alarms import Alarms
+from actonce.tasks.claiming.concurrency import group_in
+from actonce.tasks.claiming.sleepers import Sleepers
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import TaskState, stamp_wall_s
 
 TASKS_PER_TICK = 500

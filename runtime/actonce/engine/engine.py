@@ -17,8 +17,8 @@ from actonce.core.ownership import Member
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World
+from actonce.engine.handler.services import HandlerServices
 from actonce.engine.idleness import Idleness
-from actonce.engine.services import HandlerServices
 from actonce.engine.wiring import Parts
 from actonce.features.cells.directory import Directory
 from actonce.model.agent import Agent

@@ -8,13 +8,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from actonce.core.attributes import ATTRIBUTES_VERSION, attributes_of
+from actonce.core.attributes import attributes_of
 from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotAMember
 from actonce.core.ownership import owner
 from actonce.core.settings import Settings
-from actonce.core.user_keys import USERS_VERSION
+from actonce.core.versions import ATTRIBUTES_VERSION, USERS_VERSION
 from actonce.engine.engine import Engine
 from actonce.engine.status import (
     activity,
@@ -79,12 +79,12 @@ from actonce.features.tokens.grants import make_grant
 from actonce.model.agent import TaskSpec
 from actonce.model.chats import ChatSpec
 from actonce.model.webhooks import Webhook
-from actonce.tasks.admission import Limit
 from actonce.tasks.control_state import Target
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.admission import Limit
+from actonce.tasks.intake.inbox import task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_queues import placement_key
-from actonce.tasks.turn_terms import with_conversation
+from actonce.tasks.turns.queues import placement_key
+from actonce.tasks.turns.terms import with_conversation
 from actonce_crdt import Switch, TaskState, Token, token_is_obsolete
 from actonce_transports import Identity
 
@@ -501,7 +501,7 @@ class Queries:
     def with_conversation(
         self, terms: Terms, kind: object, payload: bytes, key: object, *, opens_users: bool = False
     ) -> Terms:
-        """See `actonce.tasks.turn_terms.with_conversation`. Any thread."""
+        """See `actonce.tasks.turns.terms.with_conversation`. Any thread."""
         return with_conversation(terms, self._engine.agent, kind, payload, key, opens_users=opens_users)
 
     def is_disk_tight(self) -> bool:
@@ -515,7 +515,7 @@ class Queries:
 
     def errands(self) -> Mapping[str, int]:
         """How many this mesh stores for each other cell."""
-        return stored_by_cell(self._engine.services.for_sources)
+        return stored_by_cell(self._engine.services.for_cells)
 
     def task_state(self, task: str) -> TaskState:
         """What is stored of a task, in any tier."""

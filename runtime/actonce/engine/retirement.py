@@ -24,7 +24,7 @@ from actonce.mesh.copies import Copies
 from actonce.mesh.membership import Membership
 from actonce.mesh.versions import Versions
 from actonce.storage.ledger import Ledger
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import FIRST_VERSION
 
 

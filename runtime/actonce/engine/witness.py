@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from actonce.core.versions import INTRODUCTIONS_VERSION
 from actonce.features.quotas.leases import Leases
 from actonce.mesh.session import PeerSession
-from actonce.mesh.wire.introduction_messages import INTRODUCTIONS_VERSION, Declarations
+from actonce.mesh.wire.introduction_messages import Declarations
 from actonce.model.agent import Agent
 from actonce.model.quotas import QuotaSpec, Resource
 from actonce.model.reclaim import RECLAIM

@@ -4,9 +4,10 @@ from datetime import timedelta
 from typing import Any, Literal
 
 from actonce import ConfigError, Context, NonRetryable, StepsChanged, WaitTimeout
+from actonce.core.json_text import digest
 from actonce.features.chats.operator_approvals import OPERATOR_APPROVAL
-from actonce.features.chats.questions import DEFAULT_QUESTION, digest
 from actonce.features.steps.options import ValueStep, keyed_name
+from actonce.features.waits.questions import DEFAULT_QUESTION
 from actonce.features.waits.specs import check_deadline
 from actonce.loop.tools import Unanswered, denials, running_tool
 

@@ -29,8 +29,9 @@ from msgspec import MsgspecError
 from msgspec.msgpack import Decoder
 from msgspec.structs import replace
 
-from actonce.core.archive import ARCHIVE_VERSION, RowChange
+from actonce.core.archive import RowChange
 from actonce.core.settings import Settings
+from actonce.core.versions import ARCHIVE_VERSION
 from actonce.core.world import World
 from actonce.mesh.archive_server import REPLY_BYTES_MAX, ArchiveServer
 from actonce.mesh.membership import Membership

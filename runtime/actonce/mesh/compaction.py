@@ -29,6 +29,7 @@ from typing import Protocol
 
 from actonce.core.ownership import owner
 from actonce.core.settings import Settings
+from actonce.core.versions import DELAYED_VERSION
 from actonce.core.world import World
 from actonce.mesh.departed import retired_names
 from actonce.mesh.membership import Membership
@@ -100,8 +101,6 @@ QUIET_S = 1.0
 QUIET_SHRINKAGE = 3
 QUIET_BYTES_MIN = 512 * 1024
 """A replica that has written nothing for `QUIET_S` sheds what its next start need not read, if that is this much."""
-DELAYED_VERSION = 3
-"""From this mesh version on, delayed tasks move to the archive too. Release 0.2.0 would hold them in RAM uncounted."""
 
 EXPIRED_BYTES_MIN = 4 * 1024 * 1024
 """Expired values are removed only once memory holds this much, half its limit."""

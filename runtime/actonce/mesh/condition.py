@@ -1,6 +1,6 @@
 """What a replica that is up reports about its own ability to serve, in every heartbeat.
 
-Each replica judges only itself, so all peers act on the same verdict. `tasks/watchdog.py` makes it, and
+Each replica judges only itself, so all peers act on the same verdict. `tasks/poison/watchdog.py` makes it, and
 docs/internals/stalls.md has the safety arguments.
 """
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from actonce.core.ownership import Member
+from actonce.core.versions import COPIES_VERSION
 from actonce.core.world import World
 from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.blobs.service import Blobs
@@ -28,8 +29,6 @@ from actonce.mesh.versions import Versions
 from actonce.mesh.wire.copy_messages import CopyAsk, CopyKept, CopyMessage, CopyState
 from actonce.storage.ledger import Ledger
 
-COPIES_VERSION = 3
-"""Peers that speak this version know these messages, whatever the mesh version is."""
 REPORT_S = 1.0
 """Interval between the reports of a replica that lacks data."""
 REPORT_KEPT_S = 5.0

@@ -16,13 +16,14 @@ from collections.abc import Callable
 
 from actonce.core.errors import MessageInvalid
 from actonce.core.ownership import Member
+from actonce.core.versions import INTRODUCTIONS_VERSION
 from actonce.core.world import World
 from actonce.mesh.departed import is_retired, retired_names
 from actonce.mesh.discovery import Discovery
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.versions import Versions
-from actonce.mesh.wire.introduction_messages import INTRODUCTIONS_VERSION, Origins
+from actonce.mesh.wire.introduction_messages import Origins
 from actonce.mesh.wire.messages import decode, encode
 from actonce.storage.founders import origins
 from actonce.storage.ledger import Ledger

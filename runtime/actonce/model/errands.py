@@ -9,8 +9,6 @@ from actonce.model.agent import Agent, TaskSpec
 
 ERRAND: Final = "actonce.errand"
 """The kind of task. It also begins the ids of the stand-in conversations whose turns they are."""
-ERRANDS_VERSION: Final = 5
-"""A source of release 0.4.0 would overtake the stored messages, and its erasures would leave the copies."""
 
 
 def is_errand(name: str) -> bool:

@@ -22,6 +22,7 @@ from cronsim import CronSim, CronSimError
 from actonce.core.durations import Duration, read_seconds
 from actonce.core.errors import ConfigError
 from actonce.core.times import TIME_ADVICE, find_meant_zone, find_zone, read_time_s, regions_of, zone_advice
+from actonce.core.versions import LOCAL_TIME_VERSION
 from actonce.model.cron_spelling import check_steps, respell, split_zone
 from actonce_crdt import pack_value
 
@@ -36,8 +37,6 @@ STORED_MARK = "/schedule:"
 LINE_CHARS_MAX = 200
 DAY_S = 86_400
 YEAR_S = 366 * DAY_S
-LOCAL_TIME_VERSION = 4
-"""Earlier releases read EST as a fixed offset and ignore the zone of a period, so they would fire at other times."""
 PERIODS = {"minutely": "1m", "hourly": "1h", "day": "1d", "daily": "1d", "week": "1w", "weekly": "1w"}
 NEVER = 1 << 40
 """Stands for the slot after the last one."""

@@ -39,9 +39,9 @@ from actonce.core.settings import LAN, Settings
 from actonce.core.world import Cancel
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
-from actonce.engine.job import run_handler
+from actonce.engine.handler.job import run_handler
+from actonce.engine.handler.services import HandlerServices
 from actonce.engine.queries import Queries
-from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.broker import read_join
@@ -60,7 +60,7 @@ from actonce.server.local_backend import NOT_STARTED
 from actonce.server.process.executor import ProcessExecutor
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
 from actonce.server.thread_runner import ThreadRunner
-from actonce.tasks.engine_stalls import stall_s
+from actonce.tasks.poison.engine_stalls import stall_s
 from actonce_transports import BodyReader, HttpRequest, HttpResponse
 from actonce_transports.address import normalize_address
 

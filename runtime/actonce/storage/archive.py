@@ -15,7 +15,6 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from actonce.core.archive import (
-    ARCHIVE_VERSION,
     AWAITS_SIGNAL,
     LIVE,
     ArchiveBatch,
@@ -29,6 +28,7 @@ from actonce.core.archive import (
 )
 from actonce.core.errors import ActonceError
 from actonce.core.events import Event
+from actonce.core.versions import ARCHIVE_VERSION
 from actonce.core.world import World
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import (

@@ -1,7 +1,7 @@
 """Finds *dormant* tasks: those that only wait, and that nothing but their archive row holds.
 
 The index of open tasks lists committed rows. That is enough, because a task leaves RAM only once its row is committed.
-`runtime/docs/internals/waits.md` has the design, and `tasks/dormancy.py` decides when tasks leave and return.
+`runtime/docs/internals/waits.md` has the design, and `tasks/claiming/dormancy.py` decides when tasks leave and return.
 """
 
 from __future__ import annotations

@@ -14,11 +14,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
-from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.cells import slot_of_id
 from actonce.core.errors import ActonceError, NeedsUpgrade, PayloadInvalid
 from actonce.core.events import Event, Port
 from actonce.core.journal import Row
+from actonce.core.versions import ARCHIVE_VERSION
 from actonce.core.world import World, nothing
 from actonce.storage import gc_pause
 from actonce.storage.archive import Archive

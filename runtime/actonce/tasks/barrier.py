@@ -22,7 +22,7 @@ from actonce.guards.quorums import Quorums
 from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.inbox import CROWD
+from actonce.tasks.intake.inbox import CROWD
 
 
 class Barrier(Protocol):

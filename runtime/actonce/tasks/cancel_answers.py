@@ -21,7 +21,7 @@ from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import due_proposals
 from actonce.tasks.confirmed import Confirmations
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import Done
 
 CancelReply = Callable[[str | ActonceError], None]

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from itertools import islice
 
 from actonce.storage.ledger import Ledger
-from actonce.tasks.claims import Claims
-from actonce.tasks.turn_queues import TurnQueues, placement_key
+from actonce.tasks.claiming.claims import Claims
+from actonce.tasks.turns.queues import TurnQueues, placement_key
 from actonce_crdt import Cancel, TaskState
 
 CANCELS_PER_PUMP = 128

@@ -16,14 +16,14 @@ from typing import Protocol
 from actonce.core.errors import GateClosed, PayloadInvalid
 from actonce.core.events import Event
 from actonce.core.settings import KEY_BYTES_MAX
+from actonce.core.versions import POLICY_VERSION
 from actonce.core.world import nothing
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.awaited import AwaitedTasks
-from actonce.tasks.concurrency import group_in
+from actonce.tasks.claiming.concurrency import group_in
 from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import Inbox
-from actonce.tasks.turn_queues import POLICY_VERSION
+from actonce.tasks.intake.awaited import AwaitedTasks
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import Done, Task
 
 

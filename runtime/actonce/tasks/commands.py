@@ -17,8 +17,8 @@ from actonce.mesh.membership import Membership
 from actonce.model.sources import POLLER
 from actonce.storage.ledger import Ledger
 from actonce.tasks.cancel_answers import CancelAnswers, CancelReply, state_after
-from actonce.tasks.inbox import Inbox
-from actonce.tasks.sleepers import is_held
+from actonce.tasks.claiming.sleepers import is_held
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import Cancel, Done, Record, Reopen, TaskState, is_erased, pack_value
 
 Reply = Callable[[str], None]

@@ -29,10 +29,10 @@ from actonce.model.agent import Agent
 from actonce.model.run import Gate
 from actonce.model.sources import POLLER
 from actonce.storage.ledger import Ledger
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.control_state import ActiveControls, Target, describe
 from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import AGENT, MODES, REASON_CHARS_MAX, ControlState, Shut, Switch, kind_target, replica_target
 
 Reply = Callable[[Ordered], None]

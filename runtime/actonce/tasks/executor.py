@@ -26,13 +26,13 @@ from actonce.storage.proposals import Body
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.commits import Commits
 from actonce.tasks.control_state import ActiveControls
-from actonce.tasks.engine_stalls import EngineStalls
-from actonce.tasks.poison import WAITED_LONG_S, Poison
+from actonce.tasks.poison.deaths import WAITED_LONG_S, Poison
+from actonce.tasks.poison.engine_stalls import EngineStalls
+from actonce.tasks.poison.trials import Trials
 from actonce.tasks.readiness import failed_before
 from actonce.tasks.sealing import Sealing
 from actonce.tasks.slots import Pool, Slots
-from actonce.tasks.trials import Trials
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import Done, TaskState, Try, is_diagnostic, pack_value
 
 ERROR_CHARS_MAX = 2_000
@@ -234,25 +234,25 @@ class Executor:
         """Whether the task runs here, or waits here for its next attempt."""
         return task in self.running or task in self.committing or task in self._retries or task in self._due
 
-    def start(self, task: str, epoch: int, fence: int, *, memory_trial: object = None) -> None:
+    def start(self, task: str, epoch: int, fence: int, *, memory_experiment: object = None) -> None:
         """Begin the attempt that the claim of this epoch is for."""
         self._retries.pop(task, None)
         self._due.pop(task, None)
         if self._ledger.tasks.resident[task].grants and self._sealing.is_due(task, epoch):
-            run = self._hold(task, epoch, fence, memory_trial)
+            run = self._hold(task, epoch, fence, memory_experiment)
             self._sealing.seal(run, partial(self._inherit, run))
         elif task in self._ledger.state.unpublished:
-            self._inherit(self._hold(task, epoch, fence, memory_trial))
+            self._inherit(self._hold(task, epoch, fence, memory_experiment))
         else:
-            self._attempt(task, epoch, fence, memory_trial=memory_trial)
+            self._attempt(task, epoch, fence, memory_experiment=memory_experiment)
 
-    def _hold(self, task: str, epoch: int, fence: int, memory_trial: object = None) -> Run:
+    def _hold(self, task: str, epoch: int, fence: int, memory_experiment: object = None) -> Run:
         """Keep a claim and a worker slot until `_let_go`. The next task in that slot then reads what was published."""
         state = self._ledger.tasks.resident[task]
         assert state.task is not None
         spec = self._agent.tasks[state.task.kind]
         run = self.committing[task] = Run(task, spec, b"", epoch, state.attempt + 1, self._world.now(), fence)
-        run.memory_trial = memory_trial
+        run.memory_experiment = memory_experiment
         run.until = self._guards.of(spec.kind).until(run)
         self.slots.pool_of(spec.kind).runs.add(run)
         return run
@@ -283,11 +283,15 @@ class Executor:
             (self._left if self.leaving else self._due)[run.task] = run
         else:
             self._attempt(
-                run.task, run.epoch, run.fence, is_history_shared=run.is_history_shared, memory_trial=run.memory_trial
+                run.task,
+                run.epoch,
+                run.fence,
+                is_history_shared=run.is_history_shared,
+                memory_experiment=run.memory_experiment,
             )
 
     def _attempt(
-        self, task: str, epoch: int, fence: int, *, is_history_shared: bool = False, memory_trial: object = None
+        self, task: str, epoch: int, fence: int, *, is_history_shared: bool = False, memory_experiment: object = None
     ) -> None:
         state = self._ledger.tasks.resident[task]
         assert state.task is not None
@@ -305,7 +309,7 @@ class Executor:
             run.outage = outage_of(state, self._ledger.state.steps_of(task))
         run.reopened_epoch = retried_epoch(state, self._ledger.state) if state.reopen else -1
         run.is_history_shared = is_history_shared
-        run.memory_trial = memory_trial
+        run.memory_experiment = memory_experiment
         run.turn = state.turn
         run.policy = state.policy
         run.until = self._guards.of(spec.kind).until(run)
@@ -663,7 +667,7 @@ class Executor:
         self._retries.pop(run.task, None)
         self._due.pop(run.task, None)
         if holds and self.may_begin(run.spec.kind):
-            self.start(run.task, run.epoch, run.fence, memory_trial=run.memory_trial)
+            self.start(run.task, run.epoch, run.fence, memory_experiment=run.memory_experiment)
         elif holds:
             self._due[run.task] = run
 

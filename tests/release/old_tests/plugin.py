@@ -1,8 +1,9 @@
-"""Runs inside the release's pytest: lets its tests import modules that have moved, and writes down each outcome."""
+"""Runs inside the release's pytest: lets its tests import what has moved, and writes down each outcome."""
 
 import importlib
 import inspect
 import json
+import pkgutil
 import sys
 import tomllib
 from importlib.machinery import ModuleSpec
@@ -10,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-MOVED = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())["moved"]
+DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
+MOVED = DIFFERENCES["moved"]
 outcomes = {}
 
 
@@ -30,7 +32,14 @@ class MovedModules:
         sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state)
 
 
+def restore_moved_names():
+    for old, new in DIFFERENCES["moved_names"].items():
+        module, _, name = old.rpartition(".")
+        setattr(importlib.import_module(module), name, pkgutil.resolve_name(new))
+
+
 sys.meta_path.insert(0, MovedModules())
+restore_moved_names()
 
 
 def pytest_addoption(parser):

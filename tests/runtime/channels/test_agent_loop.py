@@ -8,7 +8,7 @@ from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
 
 from actonce import NonRetryable
 from actonce.channels import Message
-from actonce.engine.messengers import FAILED, Messenger
+from actonce.engine.handler.messengers import FAILED, Messenger
 from actonce.testing import Harness, explore
 
 pytestmark = pytest.mark.slow

@@ -10,9 +10,9 @@ from tests.runtime.tasks.test_inbox import make_agent
 from actonce.core.ownership import Member
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.messages import MEMBERS_MAX
-from actonce.tasks import rescan
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming import rescan
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.control_state import Target
 from actonce_crdt import TaskState
 

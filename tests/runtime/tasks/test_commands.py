@@ -19,8 +19,8 @@ from actonce.engine.context import Context, SyncContext
 from actonce.features.sources.listeners import SourceContext
 from actonce.model.sources import Polled
 from actonce.tasks.children import child_key
-from actonce.tasks.inbox import task_id
-from actonce.tasks.poison import DEATHS_MAX
+from actonce.tasks.intake.inbox import task_id
+from actonce.tasks.poison.deaths import DEATHS_MAX
 from actonce.tasks.readiness import Terms, Wait, make_terms, waits
 from actonce_crdt import Cancel, Done, Json, Passed, Task, TaskState, pack_value, unpack_value
 

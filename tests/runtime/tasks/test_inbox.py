@@ -14,7 +14,7 @@ from actonce.core.settings import INLINE_BYTES_LIMIT, KEY_BYTES_MAX, LAN, PAYLOA
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
-from actonce.tasks.inbox import CROWD, Inbox, Submitted, task_id
+from actonce.tasks.intake.inbox import CROWD, Inbox, Submitted, task_id
 from actonce_crdt import Done, unpack_value
 
 

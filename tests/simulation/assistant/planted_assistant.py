@@ -5,7 +5,9 @@ from tests.simulation.assistant import assisting
 from actonce.features.conversations import messages, taking, taking_api
 from actonce.features.endings import service
 from actonce.features.streams import readers
-from actonce.tasks import cancellations, concurrency, executor, turn_queues
+from actonce.tasks import cancellations, executor
+from actonce.tasks.claiming import concurrency
+from actonce.tasks.turns import queues as turn_queues
 
 
 def taken_messages_stay_open(patch):

@@ -19,7 +19,7 @@ from actonce.lab.sim.locks import SimLockService
 from actonce.model.cell_refusals import declared_refusals
 from actonce.model.loading import load_agent
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_terms import with_conversation
+from actonce.tasks.turns.terms import with_conversation
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("stand_ins")]
 

@@ -12,7 +12,7 @@ from tests.simulation.chats.ui_pages import Page
 
 from actonce.engine.status.health import troubles
 from actonce.mesh.clock_vote import ClockVote
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import stamp_wall_s
 
 HOUR_S = 3600

@@ -10,7 +10,7 @@ from tests.simulation.chats.chatting import read_events
 from tests.simulation.chats.ui_pages import reopen
 
 from actonce import ConfigError
-from actonce.features.chats.questions import digest
+from actonce.core.json_text import digest
 
 PHOTO = {"type": "file", "mediaType": "image/png", "url": "data:image/png;base64," + "QUJD" * 30_000}
 

@@ -11,7 +11,7 @@ from tests.simulation.chats.chatting import Shop, start
 from tests.simulation.chats.ui_pages import Page, assert_reopens, reopen, screen, without_metadata
 
 from actonce.features.chats.passages import NOTE_BYTES_MAX, passage_notes
-from actonce.features.chats.questions import Sent, read_notes
+from actonce.features.waits.questions import Sent, read_notes
 from actonce.server.http.chats.ai_sdk_chunks import FAILED_NOTICE
 from actonce.server.http.chats.ai_sdk_parts import ENDED_AFTER_ACTION
 from actonce.server.http.chats.conversation import UNDISCLOSED

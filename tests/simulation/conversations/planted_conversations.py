@@ -10,10 +10,10 @@ from actonce.guards.fenced import Fenced
 from actonce.guards.guard import Guards
 from actonce.guards.turn_grants import TurnGrants
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.confirmed import Confirmations
-from actonce.tasks.intake import Intake
-from actonce.tasks.turn_queues import Stage, TurnQueues
+from actonce.tasks.intake.submissions import Intake
+from actonce.tasks.turns.queues import Stage, TurnQueues
 
 
 def position_by_the_clock(patch):

@@ -10,7 +10,7 @@ from tests.simulation.waits.waiting import put_to_disk
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.conversations.passing import Passing
 from actonce.features.memory.transaction import Transaction
-from actonce.tasks import turn_queues
+from actonce.tasks.turns import queues as turn_queues
 from actonce_crdt import VERSION
 
 SOON_DORMANT = replace(EAGER_ARCHIVE, unload_after_s=0.2)

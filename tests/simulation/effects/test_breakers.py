@@ -24,7 +24,7 @@ from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce.tasks.poison import DEATHS_MAX, WAITED_LONG_S
+from actonce.tasks.poison.deaths import DEATHS_MAX, WAITED_LONG_S
 from actonce_crdt import Json
 
 SECONDS = 8.0

@@ -23,7 +23,7 @@ from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
 from actonce.engine.context import Context
 from actonce.engine.status.states import was_doubt
-from actonce.features.effects.api import Effect
+from actonce.features.effects.api import Post
 from actonce.features.effects.outbox import Outbox
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -283,7 +283,7 @@ def test_it_is_sent_again_only_while_the_sink_refuses_it(away_s: float, rule: On
 
 
 def test_a_resend_outside_of_the_window_is_found(bug_patch: pytest.MonkeyPatch) -> None:
-    bug_patch.setattr(Effect, "_is_refused_again", lambda self, doubt, in_s=0.0: self.sink.dedupe_window_s > 0)
+    bug_patch.setattr(Post, "_is_refused_again", lambda self, doubt, in_s=0.0: self.sink.dedupe_window_s > 0)
     assert sent_after(WINDOW_S, "resend") == "2 resent"
 
 

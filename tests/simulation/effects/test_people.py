@@ -19,7 +19,7 @@ from actonce.engine.context import Context
 from actonce.lab.sim.adopt import Adopted
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Outcome, Scenario, Work, run_seed
+from actonce.lab.sim.run import Scenario, SeedOutcome, Work, run_seed
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
 
@@ -32,7 +32,7 @@ def payload(number: int) -> int:
     return number
 
 
-def outcome(seed: int, rule: OnDoubt, *, window_s: float = 0.0) -> Outcome:
+def outcome(seed: int, rule: OnDoubt, *, window_s: float = 0.0) -> SeedOutcome:
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
         agent = new_agent("kevin", on_doubt=None)
         agent.sink("room", FeedSink(feed, world, can_lookup=False, dedupe_window_s=window_s))

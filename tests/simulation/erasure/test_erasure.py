@@ -14,7 +14,7 @@ from actonce.mesh.texts import Texts
 from actonce.storage import eraser
 from actonce.storage.ledger import Ledger
 from actonce.storage.scopes import scope_of
-from actonce.tasks import inbox
+from actonce.tasks.intake import inbox
 from actonce_crdt.erasure.state import unconfirmed
 
 CONNECTED = [

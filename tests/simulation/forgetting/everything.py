@@ -23,11 +23,11 @@ from tests.simulation.planted import TRAVEL_S, ConnectingSink
 from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
-from actonce.features.sources.scheduler import MARK_EVERY_S
+from actonce.features.schedules.scheduler import MARK_EVERY_S
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.plan import Mix, Plan
-from actonce.lab.sim.run import Outcome, Scenario, Work
+from actonce.lab.sim.run import Scenario, SeedOutcome, Work
 from actonce.lab.sim.world import EPOCH_S, SimWorld
 from actonce.model.schedule import slot_text
 from actonce_crdt import Cell, Done, is_settled, place
@@ -174,7 +174,7 @@ class Everything(Forgetful):
         equal = self.cluster.converged() and len({engine.memory.texts.document.digest for engine in engines}) == 1
         return written and done and equal and not any(self.polls_wrong(self.cluster))
 
-    async def outcome(self) -> Outcome:
+    async def outcome(self) -> SeedOutcome:
         found = await super().outcome()
         found.sometimes += self.shadow.sometimes
         return found
@@ -259,10 +259,10 @@ def old_are_forgotten(cluster: Cluster) -> Iterator[str]:
             yield f"{engine.me.name} holds {document.entry_count} entries, of which {alive} would do"
 
 
-def run_everything(seed: int, scenario: Scenario = SCENARIO, plan: Plan | None = None) -> Outcome:
+def run_everything(seed: int, scenario: Scenario = SCENARIO, plan: Plan | None = None) -> SeedOutcome:
     """Deterministic."""
 
-    async def go() -> Outcome:
+    async def go() -> SeedOutcome:
         return await Everything(seed, scenario, plan).outcome()
 
     with small_steps(PASS_MIN):

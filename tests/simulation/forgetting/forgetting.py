@@ -15,7 +15,7 @@ from actonce.core.settings import LAN, Settings
 from actonce.lab.sim.checkers import Checker
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Outcome, Run, Scenario, Work
+from actonce.lab.sim.run import Run, Scenario, SeedOutcome, Work
 from actonce.mesh.compaction import Compactor
 
 RETENTION_S, FORGET_AFTER_S = 3.0, 6.0
@@ -55,7 +55,7 @@ class Forgetful(Run):
             if world is not None and not world.dead and not world.paused:
                 self.cluster.submit(name, work.kind, work.payload(number), f"m{number}")
 
-    async def outcome(self) -> Outcome:
+    async def outcome(self) -> SeedOutcome:
         found = await super().outcome()
         settings = self.cluster.settings
         limit_s = settings.retention_s + 6 * settings.forget_after_s
@@ -75,11 +75,11 @@ class Never(Forgetful):
     checkers = (nothing_late,)
 
 
-def run(seed: int, scenario: Scenario) -> Outcome:
+def run(seed: int, scenario: Scenario) -> SeedOutcome:
     """Deterministic."""
     kind = Never if scenario.mix == NEAR.mix else Forgetful
 
-    async def go() -> Outcome:
+    async def go() -> SeedOutcome:
         return await kind(seed, scenario, make_agent, None).outcome()
 
     with small_steps():

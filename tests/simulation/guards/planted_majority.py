@@ -27,7 +27,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce_crdt import Grant, Json, TaskState, decode
 
 Patch = pytest.MonkeyPatch

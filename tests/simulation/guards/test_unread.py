@@ -19,7 +19,7 @@ from actonce.core.settings import LAN
 from actonce.core.world import nothing
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.world import SimWorld
-from actonce.tasks.merge_holds import MergeHolds
+from actonce.tasks.claiming.merge_holds import MergeHolds
 from actonce_crdt import Json, pack_value
 
 

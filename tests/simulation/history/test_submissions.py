@@ -7,7 +7,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import NotSettled
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.intake.inbox import Submitted
 from actonce_crdt import pack_value
 
 

@@ -14,7 +14,7 @@ from actonce import CallableSink, Step
 from actonce.cli.report import _lines
 from actonce.engine.queries import Queries
 from actonce.engine.status.steps import finish
-from actonce.features.replay import memory_trials
+from actonce.features.replay.memory import experiments as memory_trials
 
 TICKS = itertools.count()
 

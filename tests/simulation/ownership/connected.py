@@ -22,7 +22,7 @@ from actonce.engine.context import Context
 from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.plan import Mix, Plan, to_json
-from actonce.lab.sim.run import MakeAgent, Outcome, Run, Scenario, Work
+from actonce.lab.sim.run import MakeAgent, Run, Scenario, SeedOutcome, Work
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce_crdt import Json
@@ -82,7 +82,7 @@ def scenario(seed: int) -> Scenario:
     )
 
 
-async def one_day(seed: int, plan: Plan | None = None) -> tuple[Outcome, Counter[str]]:
+async def one_day(seed: int, plan: Plan | None = None) -> tuple[SeedOutcome, Counter[str]]:
     """One seed: what the checkers say, and what became of each task, counted here by what reached the feed."""
     run = Run(seed, scenario(seed), agent_maker(can_lookup=seed % 2 == 0), plan)
     outcome = await run.outcome()
@@ -109,7 +109,7 @@ def count(run: Run) -> Counter[str]:
     return counts
 
 
-def violations(outcome: Outcome, counts: Counter[str]) -> list[str]:
+def violations(outcome: SeedOutcome, counts: Counter[str]) -> list[str]:
     """All that is wrong with one seed."""
     found = list(outcome.violations)
     found += [f"{counts[name]} {name}" for name in ("lost", "doubled") if counts[name]]

@@ -9,7 +9,7 @@ from tests.simulation.planted import Patch
 
 from actonce.core.settings import LAN
 from actonce.mesh.membership import Membership
-from actonce.tasks.merge_holds import MergeHolds
+from actonce.tasks.claiming.merge_holds import MergeHolds
 
 pytestmark = pytest.mark.modes(guard="available")
 

@@ -12,7 +12,7 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
-import actonce.tasks.claims
+import actonce.tasks.claiming.claims
 from actonce.core.ownership import View, next_epoch
 from actonce.lab.sim.checkers import SAFETY
 from actonce_crdt import Claim
@@ -71,6 +71,6 @@ def test_the_number_of_the_view_alone_is_not_enough(bug_patch: pytest.MonkeyPatc
     def by_one(view: View, known: int) -> int:
         return max(view.number, known + 1)
 
-    bug_patch.setattr(actonce.tasks.claims, "next_epoch", by_one)
+    bug_patch.setattr(actonce.tasks.claiming.claims, "next_epoch", by_one)
     found, _ = run(takeover, 0, by_one)
     assert any("ran on a and on b" in text for text in found), found

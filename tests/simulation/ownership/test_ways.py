@@ -9,7 +9,7 @@ from tests.marks import others_soak
 from tests.simulation.planted import make_agent, scenario
 
 from actonce.lab.sim.plan import CutLink, DropLink, OneWay, Partition, Pause, Plan, SlowLink, SlowPeer
-from actonce.lab.sim.run import Outcome, Scenario, run_seed
+from actonce.lab.sim.run import Scenario, SeedOutcome, run_seed
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,7 @@ def course(replicas: int) -> Scenario:
     return scenario(12.0, 150, (0.1, 0.1), replicas=(replicas, replicas))
 
 
-def outcome(seed: int, replicas: int, *plan: Plan) -> Outcome:
+def outcome(seed: int, replicas: int, *plan: Plan) -> SeedOutcome:
     found = run_seed(seed, course(replicas), make_agent, tuple(fault for part in plan for fault in part))
     assert not found.violations, found.violations[:3]
     assert found.doubled == 0

@@ -19,7 +19,7 @@ from actonce.features.quotas.service import Quotas
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Crash, Mix, Partition, Plan
-from actonce.lab.sim.run import MakeAgent, Outcome, Scenario, Work
+from actonce.lab.sim.run import MakeAgent, Scenario, SeedOutcome, Work
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.model.quotas import Resource
@@ -65,7 +65,7 @@ def scenario(seconds: float = 20.0, tasks: int = 120, **rest: Any) -> Scenario:
     return Scenario(seconds=seconds, tasks=tasks, settings=SETTINGS, work=(Work("reply", payload),), **rest)
 
 
-def about_limits(outcome: Outcome) -> list[str]:
+def about_limits(outcome: SeedOutcome) -> list[str]:
     """What the checkers of limits say, and what was lost. (Sides of a long partition may each run a task.)"""
     words = ("llm/", "without an outcome", "acknowledged, and lost", "not the fold", "not everything was done")
     return [f"seed {outcome.seed}: {text}" for text in outcome.violations if any(word in text for word in words)]

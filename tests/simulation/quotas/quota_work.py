@@ -14,7 +14,7 @@ from tests.runtime.harness import Lab
 from actonce.core.errors import GateClosed, QuotaTimeout
 from actonce.engine.context import Context, SyncContext
 from actonce.engine.engine import Engine
-from actonce.engine.services import HandlerServices
+from actonce.engine.handler.services import HandlerServices
 from actonce.features.quotas.api import Spending
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.limit_checkers import over

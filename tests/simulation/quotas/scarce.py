@@ -22,7 +22,7 @@ from actonce.engine.context import Context
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Fault, Leave, Mix, Partition, Plan, Wipe, to_json
-from actonce.lab.sim.run import MakeAgent, Outcome, Run, Scenario, Work, quiet_handlers
+from actonce.lab.sim.run import MakeAgent, Run, Scenario, SeedOutcome, Work, quiet_handlers
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce_crdt import TAKEN, Json
@@ -175,11 +175,11 @@ class ScarceRun(Run):
         self.counts["windows"] += int(self.cluster.loop.time() / shortest)
 
 
-def run_day(seed: int, plan: Plan | None = None, limits: str = "", kind: str = "") -> tuple[Outcome, Day]:
+def run_day(seed: int, plan: Plan | None = None, limits: str = "", kind: str = "") -> tuple[SeedOutcome, Day]:
     """One seed; with `plan`, `limits`, `kind` those instead of drawn ones."""
     day = Day(seed, limits, kind)
 
-    async def run() -> Outcome:
+    async def run() -> SeedOutcome:
         made = ScarceRun(day, plan)
         outcome = await made.outcome()
         made.look_back()
@@ -189,7 +189,7 @@ def run_day(seed: int, plan: Plan | None = None, limits: str = "", kind: str = "
         return simulate(run), day
 
 
-def violations(outcome: Outcome, day: Day) -> list[str]:
+def violations(outcome: SeedOutcome, day: Day) -> list[str]:
     """All that is wrong with one seed."""
     excused = WIPED if any(isinstance(fault, Wipe) for fault in outcome.plan) else ()
     found = [text for text in about_limits(outcome) if not any(words in text for words in excused)]

@@ -17,7 +17,7 @@ from actonce.engine.context import Context
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status import reporting
 from actonce.tasks.control_state import Target
-from actonce.tasks.poison import WAITED_LONG_S
+from actonce.tasks.poison.deaths import WAITED_LONG_S
 
 
 async def lab_of(cents: int) -> Lab:

@@ -5,7 +5,7 @@ from tests.simulation.replay.trials import check
 
 from actonce.features.changes.arguments import Arguments
 from actonce.features.replay.matching import Matcher
-from actonce.features.replay.order import DeliveryOrder
+from actonce.features.replay.parallel.order import DeliveryOrder
 from actonce.features.steps.caught import CaughtErrors
 
 SEEDS = [3, 9, 17, 44, 66, 209, 296, 357, 502]

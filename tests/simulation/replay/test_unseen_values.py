@@ -8,8 +8,8 @@ from tests.simulation.replay.deploying import release
 from tests.simulation.replay.outside import World, say_yes
 
 from actonce import WaitTimeout
+from actonce.features.replay.approvals.unapproved import Unapproved
 from actonce.features.replay.clock import Clock
-from actonce.features.replay.unapproved import Unapproved
 from actonce.testing import Harness
 
 

@@ -16,9 +16,9 @@ from actonce.features.memory.scopes import internal_name
 from actonce.features.schedules import due
 from actonce.features.schedules.changes import ScheduleChanges
 from actonce.features.schedules.occurrences import Occurrences
+from actonce.features.schedules.scheduler import BACKFILL_MAX
 from actonce.features.schedules.service import Schedules
 from actonce.features.schedules.store import DUE, HEADS, Head, ScheduleStore
-from actonce.features.sources.scheduler import BACKFILL_MAX
 from actonce.storage.archived_memory import row_range
 from actonce.tasks.control_state import Target
 from actonce_crdt import Task, encode

@@ -15,7 +15,7 @@ from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
-from actonce.features.sources.scheduler import BACKFILL_MAX, MISSED_AFTER_S, Scheduler
+from actonce.features.schedules.scheduler import BACKFILL_MAX, MISSED_AFTER_S, Scheduler
 from actonce.lab.sim import world as sim_world
 from actonce.lab.sim.world import EPOCH_S
 from actonce.model.schedule import Missed, Overlap, Schedule, slot_text
@@ -308,7 +308,7 @@ def slot_by_own_clock(patch: pytest.MonkeyPatch) -> None:
 
 def own_clock_only(patch: pytest.MonkeyPatch) -> None:
     """What time it is, everybody knows alone."""
-    patch.setattr("actonce.features.sources.scheduler.mesh_wall", lambda world, membership: world.host_wall())
+    patch.setattr("actonce.features.schedules.scheduler.mesh_wall", lambda world, membership: world.host_wall())
 
 
 def mark_ahead(patch: pytest.MonkeyPatch) -> None:

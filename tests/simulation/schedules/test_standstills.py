@@ -10,7 +10,7 @@ from tests.simulation.schedules.reminders import ADA, Reminders
 
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
-from actonce.features.sources import standstills
+from actonce.features.schedules import standstills
 from actonce.testing import Harness
 
 

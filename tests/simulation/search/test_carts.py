@@ -6,7 +6,7 @@ import pytest
 from tests.simulation.search.plans import CUTS, Kind, Place
 from tests.simulation.search.trials import Subject, search
 
-from actonce.engine import signalling
+from actonce.engine.handler import signalling
 from actonce.features.attributes.settings import AttributeSettings
 
 TRIALS_MAX = 20

@@ -6,8 +6,8 @@ from tests.simulation.search.plans import Heal, Kind, Place
 from tests.simulation.search.services import ServiceSink
 from tests.simulation.search.trials import Subject, new_among
 
-from actonce.features.effects.api import Effect
-from actonce.features.replay.reads import Reads
+from actonce.features.effects.api import Post
+from actonce.features.replay.memory.reads import Reads
 from actonce.guards.majority import Majority
 from actonce.guards.quorums import Quorums
 from actonce.tasks import commits
@@ -119,7 +119,7 @@ def test_a_lookup_that_misses_a_post_is_caught(catch, bug_patch):
 
 @pytest.mark.slow
 def test_a_lookup_that_is_trusted_too_early_is_caught(catch, bug_patch):
-    bug_patch.setattr(Effect, "quiet_s", 0.0)
+    bug_patch.setattr(Post, "quiet_s", 0.0)
     catch(401, lambda seed: "effects" in kinds_on_one_replica(seed, Place.ACTION))
 
 

@@ -14,7 +14,7 @@ from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.engine.engine import Engine
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.run import Outcome, Run, Scenario
+from actonce.lab.sim.run import Run, Scenario, SeedOutcome
 from actonce.lab.sim.world import SimWorld
 
 pytestmark = pytest.mark.slow
@@ -89,7 +89,7 @@ class PollRun(Run):
         missing = len(engines) < sum(node.world is not None for node in self.cluster.nodes.values())
         return written and done and not missing and self.cluster.converged() and not self._lost()
 
-    def _outcome(self, violations: list[str], heal_s: float) -> Outcome:
+    def _outcome(self, violations: list[str], heal_s: float) -> SeedOutcome:
         violations += self._lost()
         for pid, known in self.known.items():
             back = [pair for pair in itertools.pairwise(known) if pair[1] < pair[0]]
@@ -101,7 +101,7 @@ class PollRun(Run):
 def test_drawn_faults(seed: int) -> None:
     runs: list[PollRun] = []
 
-    async def run() -> Outcome:
+    async def run() -> SeedOutcome:
         runs.append(PollRun(seed))
         return await runs[0].outcome()
 

@@ -12,9 +12,9 @@ from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.claims import Claims
-from actonce.tasks.intake import Intake
-from actonce.tasks.watchdog import Watchdog
+from actonce.tasks.claiming.claims import Claims
+from actonce.tasks.intake.submissions import Intake
+from actonce.tasks.poison.watchdog import Watchdog
 
 
 def journal_not_watched(patch):

@@ -16,7 +16,7 @@ from actonce.engine.queries import Queries
 from actonce.lab.sim.checkers import no_long_wait
 from actonce.lab.sim.feed import FeedSink
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_terms import with_conversation
+from actonce.tasks.turns.terms import with_conversation
 from actonce_crdt import VERSION
 
 THINK_S = 0.15

@@ -11,9 +11,9 @@ from tests.simulation.mesh import GIVEN_UP_S
 from actonce.core.ownership import owner
 from actonce.engine.status.reporting import degraded, explain, status
 from actonce.lab.sim.feed import FeedSink
-from actonce.tasks.engine_stalls import STALLS_MAX, EngineStalls
-from actonce.tasks.poison import Poison
-from actonce.tasks.stall_holds import HOST_UP_S, StallHolds
+from actonce.tasks.poison.deaths import Poison
+from actonce.tasks.poison.engine_stalls import STALLS_MAX, EngineStalls
+from actonce.tasks.poison.stall_holds import HOST_UP_S, StallHolds
 from actonce_crdt import unpack_value
 
 BAD = "bad/1"

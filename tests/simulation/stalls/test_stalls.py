@@ -16,7 +16,7 @@ from actonce.core.placement import Traits
 from actonce.core.settings import LAN
 from actonce.engine.status.reporting import status
 from actonce.mesh.wire.messages import Heartbeat, decode
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.intake.inbox import Submitted
 
 slow = pytest.mark.slow
 

@@ -24,7 +24,7 @@ from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.process import Process
-from actonce.lab.sim.run import Outcome, Run, Scenario
+from actonce.lab.sim.run import Run, Scenario, SeedOutcome
 from actonce.mesh.anti_entropy import AntiEntropy, _Side
 from actonce.mesh.membership import Membership
 from actonce.mesh.wire.anti_entropy_messages import Rows
@@ -117,7 +117,7 @@ class Watched(Run):
         if len(self.cluster.failures) < 20:
             self.cluster.failures.append(text)
 
-    async def outcome(self) -> Outcome:
+    async def outcome(self) -> SeedOutcome:
         found = await super().outcome()
         found.violations += self.cluster.failures
         found.sometimes.update({f"said {word}": count for word, count in self.words.items()})
@@ -145,10 +145,10 @@ def watching(few: int, news: int) -> Iterator[list[Watched]]:
         yield runs
 
 
-def run(seed: int, scenario: Scenario, *, clients: int = 0, few: int = FEW, news: int = NEWS) -> Outcome:
+def run(seed: int, scenario: Scenario, *, clients: int = 0, few: int = FEW, news: int = NEWS) -> SeedOutcome:
     """Deterministic."""
 
-    async def go() -> Outcome:
+    async def go() -> SeedOutcome:
         runs.append(Watched(seed, scenario, clients))
         return await runs[-1].outcome()
 

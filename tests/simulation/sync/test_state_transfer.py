@@ -10,14 +10,14 @@ from tests.marks import others_soak
 from tests.simulation.sync.incarnations import FAR_DROPS, FEW, NEWS, SCENARIOS, run
 
 import actonce.mesh.state_transfer
-from actonce.lab.sim.run import Outcome, Scenario
+from actonce.lab.sim.run import Scenario, SeedOutcome
 from actonce.mesh.anti_entropy import CLIENTS_FEW, NEWS_MAX
 from actonce.mesh.state_transfer import StateTransfer
 
 Patch = pytest.MonkeyPatch
 
 
-def transferred(patch: Patch, seed: int, scenario: Scenario, *, by_digest: bool = False) -> Outcome:
+def transferred(patch: Patch, seed: int, scenario: Scenario, *, by_digest: bool = False) -> SeedOutcome:
     """One seed. `by_digest`: links begin by digest, too."""
     patch.setattr(actonce.mesh.state_transfer, "OFFER_BYTES_MIN", 300)
     patch.setattr(actonce.mesh.state_transfer, "PART_BYTES", 100)

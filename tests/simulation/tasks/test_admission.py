@@ -15,11 +15,11 @@ from tests.simulation.sources.polling import Polling
 from actonce import Overloaded
 from actonce.core.settings import LAN, MIB
 from actonce.engine.status.reporting import degraded
+from actonce.features.schedules.scheduler import MISSED_AFTER_S
 from actonce.features.sources.polls import Polls
-from actonce.features.sources.scheduler import MISSED_AFTER_S
 from actonce.storage.ledger import Ledger
-from actonce.tasks import admission
-from actonce.tasks.admission import Admission, Gauge, Limit
+from actonce.tasks.intake import admission
+from actonce.tasks.intake.admission import Admission, Gauge, Limit
 
 PLENTY = 10_000 * MIB
 OPEN_MAX = 10

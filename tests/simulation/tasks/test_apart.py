@@ -13,12 +13,13 @@ from tests.runtime.harness import Lab, broken, dice, run
 from actonce.core.ownership import is_first
 from actonce.core.settings import LAN, Settings
 from actonce.engine.status.reporting import explain
-from actonce.tasks import poison, trials
 from actonce.tasks.children import child_key
-from actonce.tasks.inbox import task_id
-from actonce.tasks.poison import DEATHS_MAX, OUTLIVED_S, Poison
+from actonce.tasks.intake.inbox import task_id
+from actonce.tasks.poison import deaths as poison
+from actonce.tasks.poison import trials
+from actonce.tasks.poison.deaths import DEATHS_MAX, OUTLIVED_S, Poison
+from actonce.tasks.poison.trials import APART_S, LAST_UP_S, TURN_S
 from actonce.tasks.slots import HEADROOM
-from actonce.tasks.trials import APART_S, LAST_UP_S, TURN_S
 from actonce_crdt import Note, Passed, read_note, unpack_value
 
 RESUMED_S = 0.5

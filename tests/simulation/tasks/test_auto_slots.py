@@ -17,7 +17,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.server.http.api import HttpApi
 from actonce.tasks import slots
-from actonce.tasks.claims import READY_SCAN_MAX
+from actonce.tasks.claiming.claims import READY_SCAN_MAX
 from actonce_transports import HttpRequest
 
 AUTO = replace(LAN, slots="auto")

@@ -12,7 +12,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.tasks.poison import DEATHS_MAX
+from actonce.tasks.poison.deaths import DEATHS_MAX
 from actonce_crdt import Json, unpack_value
 
 SLOW = dataclasses.replace(LAN, retry_wait_s=20.0, retry_wait_max_s=20.0)

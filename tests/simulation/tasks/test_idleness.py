@@ -12,7 +12,7 @@ from actonce.core.settings import LAN
 from actonce.engine import idleness
 from actonce.engine.engine import Engine
 from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.tasks.admission import Admission
+from actonce.tasks.intake.admission import Admission
 
 NAMES = ("a", "b", "c")
 SETTINGS = dataclasses.replace(LAN, unload_after_s=0.1, schedule_period_min_s=1.0)

@@ -22,8 +22,8 @@ from actonce.lab.sim.run import Scenario, Work, run_seed
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.tasks.executor import Executor
-from actonce.tasks.poison import DEATHS_MAX, LEAVES_LONG_S, Poison
-from actonce.tasks.trials import Trials
+from actonce.tasks.poison.deaths import DEATHS_MAX, LEAVES_LONG_S, Poison
+from actonce.tasks.poison.trials import Trials
 from actonce_crdt import unpack_value
 
 BACK_S = 0.3

@@ -18,8 +18,8 @@ from actonce.lab.sim.run import Scenario, Work, run_seed
 from actonce.lab.sim.world import SimWorld
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
-from actonce.tasks.claims import Claims
-from actonce.tasks.rescan import RescanTracker
+from actonce.tasks.claiming.claims import Claims
+from actonce.tasks.claiming.rescan import RescanTracker
 
 WORK = (Work("post", lambda number: {"n": number}),)
 SCENARIO = Scenario(replicas=(3, 5), seconds=8.0, tasks=30, mix=Mix(between_s=(0.2, 1.0)), work=WORK, cancels=0.1)

@@ -18,10 +18,10 @@ from actonce.engine.status import overdue, reporting, wait_reasons
 from actonce.engine.status.steps import finish
 from actonce.engine.status.wait_reasons import Cause
 from actonce.server.http.metrics import metrics
-from actonce.tasks import claims, dormancy
+from actonce.tasks.claiming import claims, dormancy
 from actonce.tasks.control_state import Target
-from actonce.tasks.poison import DEATHS_MAX, Poison
-from actonce.tasks.trials import Trials
+from actonce.tasks.poison.deaths import DEATHS_MAX, Poison
+from actonce.tasks.poison.trials import Trials
 
 LATE_S = OVERDUE_S + 1
 ONE_SLOT = replace(LAN, slots=1)

@@ -31,10 +31,10 @@ from actonce.storage import dormant, open_tasks
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import task_key
 from actonce.storage.dormant import DormantTasks
-from actonce.tasks import dormancy
+from actonce.tasks.claiming import dormancy
 from actonce.tasks.control_state import Target
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import Document, pack_value
 
 

@@ -10,7 +10,7 @@ from tests.runtime.harness import LAN, Lab, run
 from tests.simulation.chats.chatting import User, content
 
 from actonce import CallableSink
-from actonce.features.replay.partitions import OtherSide
+from actonce.features.replay.approvals.partitions import OtherSide
 from actonce_crdt import pack_value, unpack_value
 
 pytestmark = pytest.mark.modes(**OLDER_MODES)

@@ -9,8 +9,8 @@ from enum import StrEnum
 from pathlib import Path
 
 from actonce.core.errors import PayloadInvalid, storable, told
+from actonce.features.replay.approvals.questions import Change
 from actonce.features.replay.operations import Divergence
-from actonce.features.replay.questions import Change
 from actonce.features.steps.errors import related
 from actonce.model.agent import TaskSpec
 

@@ -11,12 +11,12 @@ from functools import partial
 from actonce.core.errors import PayloadInvalid
 from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.values.typed import unpack_typed
-from actonce.engine.calling import ReplayAttempt, call_handler
-from actonce.engine.conclusion import conclude, differences_of
-from actonce.engine.context_calls import Calls
 from actonce.engine.dry_run.findings import Finding, Verdict, of_change, of_divergence, of_error
 from actonce.engine.dry_run.services import dry_services
 from actonce.engine.engine import Engine
+from actonce.engine.handler.calling import ReplayAttempt, call_handler
+from actonce.engine.handler.conclusion import conclude, differences_of
+from actonce.engine.handler.context_calls import Calls
 from actonce.features.effects.resends import RESEND
 from actonce.features.replay.records import Pin
 from actonce.features.steps.attempt import Replay
@@ -27,9 +27,9 @@ from actonce.model.outages import error_of
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.sources import POLLER
+from actonce.tasks.claiming.sleepers import is_held
 from actonce.tasks.readiness import Terms
-from actonce.tasks.sleepers import is_held
-from actonce.tasks.turn_terms import with_functions
+from actonce.tasks.turns.terms import with_functions
 from actonce.tasks.values import check_reads
 from actonce_crdt import TaskState
 
@@ -120,7 +120,7 @@ class DryRuns:
             if begun is None:
                 return None
             run, state = begun
-            run.memory_trial = trial
+            run.memory_experiment = trial
             progress = self._progress[run] = _Progress(run, loop.create_future(), pins)
             call = loop.create_task(self._call(progress))
             self._calls.add(call)

@@ -13,14 +13,14 @@ from typing import Never
 from actonce.core.limit_headers import LimitNotice
 from actonce.core.world import HandlerRunner, HandlerWorld, nothing
 from actonce.engine.engine import Engine
-from actonce.engine.services import ErasureRequests, HandlerServices, QuestionLog, Submissions, Turns
-from actonce.features.chats.questions import Question
+from actonce.engine.handler.services import ErasureRequests, HandlerServices, QuestionLog, Submissions, Turns
 from actonce.features.effects.outbox import EffectLog, Plan
 from actonce.features.quotas.api import LimitNotices
 from actonce.features.quotas.pool import Pool
 from actonce.features.steps.service import Steps
 from actonce.features.streams.api import StreamWriter
 from actonce.features.streams.buffer import EventQueue
+from actonce.features.waits.questions import Question
 from actonce.features.waits.service import OpenWait, Waits
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run

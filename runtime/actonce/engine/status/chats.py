@@ -13,18 +13,18 @@ from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
 from actonce.features.chats.calls import Fate, held_signals, read_calls
 from actonce.features.chats.operator_approvals import is_operator_approval
-from actonce.features.chats.questions import Question, Reply, notes_in, question_key, wait_subject
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
 from actonce.features.replay.recorded import is_approval, moment_of
+from actonce.features.waits.questions import Question, Reply, notes_in, question_key, wait_subject
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.conversations import split_conversation
 from actonce.model.outages import outage_of
 from actonce.model.run import is_reminder
 from actonce.storage.archive_rows import conversation_link
 from actonce.storage.scopes import scope_of
-from actonce.tasks.turn_passing import asked_at
-from actonce.tasks.turn_queues import was_said
+from actonce.tasks.turns.passing import asked_at
+from actonce.tasks.turns.queues import was_said
 from actonce_crdt import (
     Condition,
     Done,

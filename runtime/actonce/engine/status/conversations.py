@@ -19,7 +19,7 @@ from actonce.features.memory.scopes import AFTER_SCOPES, CONVERSATION_INDEX, loc
 from actonce.features.memory.service import Memory
 from actonce.model.conversations import split_conversation
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import place
 
 QUEUES_PER_STEP = 256

@@ -16,7 +16,7 @@ from actonce.features.cells import errands
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.supplied import RESULT_HINT
 from actonce.features.memory.service import PLACES_MAX, Memory
-from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
+from actonce.features.schedules.scheduler import MISSED_AFTER_S, mesh_wall
 from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.mesh.views import Views
@@ -25,7 +25,7 @@ from actonce.model.schedule import slot_text
 from actonce.model.sources import POLLER
 from actonce.storage.dormant import KEPT_MAX
 from actonce.storage.ledger import Ledger
-from actonce.tasks.contenders import declared
+from actonce.tasks.claiming.contenders import declared
 from actonce_crdt import State, stamp_wall_s
 
 NEARLY = 0.8
@@ -54,7 +54,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from journals(engine)
     yield from disk(engine)
     yield from engine.cell.warnings()
-    yield from errands.warnings(engine.services.for_sources)
+    yield from errands.warnings(engine.services.for_cells)
     yield from archive.warnings(engine.ledger.archive, engine.archive_sync.progress)
     yield from names(engine.views, engine.world.now())
     yield from versions.warnings(engine.ledger, engine.membership, engine.versions)

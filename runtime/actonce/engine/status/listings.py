@@ -8,7 +8,8 @@ from functools import partial
 from typing import TypeVar
 
 from actonce.core.archive import AWAITS_SIGNAL
-from actonce.core.attributes import ATTRIBUTES_VERSION, search_terms
+from actonce.core.attributes import search_terms
+from actonce.core.versions import ATTRIBUTES_VERSION
 from actonce.engine.census import Category, Group
 from actonce.engine.engine import Engine
 from actonce.engine.status import counts, waits
@@ -34,7 +35,7 @@ from actonce.engine.status.steps import Steps
 from actonce.features.effects.doubts import Doubts
 from actonce.storage.archive_rows import PARTIAL, SKIPPED, conversation_link
 from actonce.storage.ledger import Ledger
-from actonce.tasks.sleepers import DEPLOY
+from actonce.tasks.claiming.sleepers import DEPLOY
 from actonce_crdt import EffectState, State, TaskState
 
 _Row = TypeVar("_Row")

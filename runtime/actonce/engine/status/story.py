@@ -7,6 +7,7 @@ So waits are read from their steps, and the story of an old task may lack some o
 from __future__ import annotations
 
 from actonce.core.signal_names import ANSWER, CLOSURE, REFUSAL, describe
+from actonce.core.sink import SINK_PREFIX
 from actonce.core.times import moment
 from actonce.engine.engine import Engine
 from actonce.engine.status import quotas
@@ -17,7 +18,6 @@ from actonce.engine.status.states import outcome_state
 from actonce.engine.status.steps import Steps, slices
 from actonce.engine.status.story_lines import Line, Routine, as_json, cut, preview, shortened
 from actonce.engine.status.timeline import RUNTIME_STEPS, classify
-from actonce.features.effects.function_sink import SINK_PREFIX
 from actonce.features.replay import records as operations
 from actonce.features.replay.history import packed_record
 from actonce.features.replay.matching import DRAWS
@@ -41,7 +41,7 @@ from actonce.features.replay.recorded import (
 )
 from actonce.features.waits.beginnings import Beginning, beginning_of, call_of
 from actonce.model.outages import error_of
-from actonce.tasks.sleepers import DEPLOY
+from actonce.tasks.claiming.sleepers import DEPLOY
 from actonce_crdt import (
     Cancel,
     Claim,

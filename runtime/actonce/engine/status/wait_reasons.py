@@ -20,11 +20,11 @@ from actonce.mesh.condition import Condition
 from actonce.mesh.peers import Peer
 from actonce.model.run import Run
 from actonce.tasks import readiness
-from actonce.tasks.contenders import stand_in_s
+from actonce.tasks.claiming.contenders import stand_in_s
+from actonce.tasks.claiming.delegation import is_delegated_to
 from actonce.tasks.control_state import describe
-from actonce.tasks.delegation import is_delegated_to
-from actonce.tasks.trials import LAST_UP_S
-from actonce.tasks.turn_queues import placement_key
+from actonce.tasks.poison.trials import LAST_UP_S
+from actonce.tasks.turns.queues import placement_key
 from actonce_crdt import Claim, Record, TaskState, stamp_wall_s
 
 AROUND_S = 2.0

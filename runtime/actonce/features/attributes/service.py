@@ -11,7 +11,7 @@ import logging
 from dataclasses import dataclass
 from functools import partial
 
-from actonce.core.attributes import ATTRIBUTES_VERSION
+from actonce.core.versions import ATTRIBUTES_VERSION
 from actonce.core.world import World
 from actonce.features.attributes.settings import AttributeSettings
 from actonce.model.run import Gate, Run

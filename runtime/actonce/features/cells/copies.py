@@ -12,11 +12,12 @@ import anyio
 
 from actonce.core.cells import SLOTS, slot_of
 from actonce.core.user_keys import owner_of
+from actonce.core.versions import ERRANDS_VERSION
 from actonce.features.cells.errands import Errand, errand_id, label_of, stand_in, stand_ins
 from actonce.features.cells.relay import Relayed, check_caught_up, concurrently
-from actonce.features.sources.services import SourceServices
+from actonce.features.cells.services import CellServices
 from actonce.mesh.departed import retired_names
-from actonce.model.errands import ERRAND, ERRANDS_VERSION, is_errand
+from actonce.model.errands import ERRAND, is_errand
 from actonce.model.run import Run
 from actonce.storage.archive_rows import conversation_link
 from actonce.storage.ledger import Ledger
@@ -41,7 +42,7 @@ def copy_id(gathering: str, task: str) -> str:
 
 
 def keep_result(
-    services: SourceServices, run: Run, task: str, conversation: str, stored: bytes, reply: Callable[[], None]
+    services: CellServices, run: Run, task: str, conversation: str, stored: bytes, reply: Callable[[], None]
 ) -> None:
     """On the engine thread. The copy is a child of the run's task in its slot, so it moves and expires with that."""
     check_run(run)
@@ -58,7 +59,7 @@ def keep_result(
 # Erasure
 
 
-def erasing(services: SourceServices, conversation: str) -> None:
+def erasing(services: CellServices, conversation: str) -> None:
     """On the engine thread, as an erasure begins: write the errand that takes it to the copies."""
     ledger = services.ledger
     is_ours = ledger.slots.cell and slot_of(conversation) in ledger.slots.owned
@@ -78,7 +79,7 @@ def _erasure_queue(conversation: str) -> str:
 
 
 @Errand
-async def erase_copies(services: SourceServices, erasure: tuple[str, str, str]) -> None:
+async def erase_copies(services: CellServices, erasure: tuple[str, str, str]) -> None:
     """It first waits for the purge here. Until then, a handler may still be given a result."""
     task, scope, label = erasure
     ledger = services.ledger
@@ -102,7 +103,7 @@ async def erase_copies(services: SourceServices, erasure: tuple[str, str, str]) 
 
 
 @Relayed
-async def erase_stand_ins(services: SourceServices, erasure: tuple[str, str]) -> list[int]:
+async def erase_stand_ins(services: CellServices, erasure: tuple[str, str]) -> list[int]:
     """Returns the slots of this cell in which no copy is left."""
     task, label = erasure
     names: dict[int, str] = {}
@@ -123,11 +124,11 @@ async def erase_stand_ins(services: SourceServices, erasure: tuple[str, str]) ->
     return await services.ask(lambda reply: reply(list(erase())))
 
 
-def _is_used(services: SourceServices, name: str) -> bool:
+def _is_used(services: CellServices, name: str) -> bool:
     return bool(services.turns.resident_turns(name)) or any(services.ledger.archive.linked(conversation_link(name)))
 
 
-def _erase(services: SourceServices, name: str, task: str) -> bool:
+def _erase(services: CellServices, name: str, task: str) -> bool:
     """Whether all replicas have finished. It takes its turn, since later messages may be behind it."""
     ledger = services.ledger
     services.inbox.add(task, ERRAND, ERASING, Terms(conversation=name))

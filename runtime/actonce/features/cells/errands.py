@@ -21,12 +21,13 @@ from msgspec import msgpack
 
 from actonce.core.cells import HOME_SLOT, slot_of
 from actonce.core.errors import ActonceError, NotSettled, PayloadInvalid, PayloadTooLarge, raise_if_error
+from actonce.core.versions import ERRANDS_VERSION
 from actonce.features.cells.relay import TEMPORARY, pauses
-from actonce.features.sources.services import SourceServices
-from actonce.model.errands import ERRAND, ERRANDS_VERSION, is_errand
+from actonce.features.cells.services import CellServices
+from actonce.model.errands import ERRAND, is_errand
 from actonce.model.run import Run
 from actonce.storage.scopes import SCOPED, scope_of
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.intake.inbox import Submitted
 from actonce.tasks.readiness import Terms
 from actonce_crdt import pack_value
 
@@ -63,7 +64,7 @@ def errand_id(*parts: object) -> str:
 class Errand(Generic[_Request, _Answer]):
     """Decorates a repeatable function that calls other cells. Its name and its request are stored, and never change."""
 
-    def __init__(self, function: Callable[[SourceServices, _Request], Awaitable[_Answer]]) -> None:
+    def __init__(self, function: Callable[[CellServices, _Request], Awaitable[_Answer]]) -> None:
         self.function = function
         _, self.request_type, _ = get_type_hints(function).values()
         _BY_NAME[function.__name__] = self
@@ -73,7 +74,7 @@ class Errand(Generic[_Request, _Answer]):
 
     async def do(
         self,
-        services: SourceServices,
+        services: CellServices,
         request: _Request,
         *,
         conversation: str,
@@ -109,7 +110,7 @@ class Errand(Generic[_Request, _Answer]):
 
     def _store(
         self,
-        services: SourceServices,
+        services: CellServices,
         label: str,
         key: str,
         payload: bytes,
@@ -124,11 +125,11 @@ class Errand(Generic[_Request, _Answer]):
         services.intake.submit(ERRAND, payload, task.partition("/")[2], reply, terms, first_counts=True, source=True)
 
 
-def _has_stored(services: SourceServices, label: str, reply: Callable[[bool], None]) -> None:
+def _has_stored(services: CellServices, label: str, reply: Callable[[bool], None]) -> None:
     reply(bool(services.ledger.tasks.turns_of(stand_in(label, HOME_SLOT))))
 
 
-def _is_full(services: SourceServices) -> bool:
+def _is_full(services: CellServices) -> bool:
     """The other half of each limit is left to this cell's own conversations."""
     settings = services.settings
     if services.sleepers.kinds[ERRAND] >= min(STORED_MAX, settings.open_tasks_max // 2):
@@ -136,7 +137,7 @@ def _is_full(services: SourceServices) -> bool:
     return services.ledger.document_bytes >= settings.document_bytes_max // 2
 
 
-async def run_errand(services: SourceServices, run: Run, name: str, data: bytes) -> None:
+async def run_errand(services: CellServices, run: Run, name: str, data: bytes) -> None:
     """It holds no worker slot, and waits for whatever an operator or a deploy can mend."""
     errand = _BY_NAME[name]
     request = msgpack.decode(data, type=errand.request_type)
@@ -152,7 +153,7 @@ async def run_errand(services: SourceServices, run: Run, name: str, data: bytes)
         await anyio.sleep(pause_s)
 
 
-def stored_by_slot(services: SourceServices) -> Counter[int]:
+def stored_by_slot(services: CellServices) -> Counter[int]:
     """On the engine thread: the open errands for each slot of another cell."""
     stored = Counter[int]()
     for name in filter(is_errand, services.turns.conversations) if services.sleepers.kinds[ERRAND] else ():
@@ -162,7 +163,7 @@ def stored_by_slot(services: SourceServices) -> Counter[int]:
     return stored
 
 
-def stored_by_cell(services: SourceServices) -> Counter[str]:
+def stored_by_cell(services: CellServices) -> Counter[str]:
     """The same for each other cell."""
     stored = Counter[str]()
     if (layout := services.ledger.slots.layout) is not None:
@@ -171,7 +172,7 @@ def stored_by_cell(services: SourceServices) -> Counter[str]:
     return stored
 
 
-def warnings(services: SourceServices) -> Iterator[str]:
+def warnings(services: CellServices) -> Iterator[str]:
     """For `status`."""
     for cell in sorted(stored_by_cell(services)):
         outlook = "There is no room for more, so sources wait" if _is_full(services) else "Sources go on"

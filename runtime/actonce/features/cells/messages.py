@@ -6,7 +6,8 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from actonce.core.cells import CELLS_VERSION, Layout
+from actonce.core.cells import Layout
+from actonce.core.versions import CELLS_VERSION
 
 MESH_ROW = "s"
 """The tokens, what is spent of the quotas, and the floors under which late tasks stay late.

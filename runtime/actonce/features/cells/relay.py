@@ -15,7 +15,7 @@ from msgspec import MsgspecError, msgpack
 from actonce.core import errors
 from actonce.core.world import nothing
 from actonce.features.cells.contact import LACKS
-from actonce.features.sources.services import SourceServices
+from actonce.features.cells.services import CellServices
 from actonce.model.run import Run
 from actonce.tasks.cancel_answers import EndingUnknown
 
@@ -34,12 +34,12 @@ _BY_NAME: dict[str, Relayed[Any, Any]] = {}
 class Relayed(Generic[_Request, _Answer]):
     """Decorates a function that is safe to repeat. Its name and its two types are the protocol between cells."""
 
-    def __init__(self, function: Callable[[SourceServices, _Request], Awaitable[_Answer]]) -> None:
+    def __init__(self, function: Callable[[CellServices, _Request], Awaitable[_Answer]]) -> None:
         self.function = function
         _, self.request_type, self.answer_type = get_type_hints(function).values()
         _BY_NAME[function.__name__] = self
 
-    async def at(self, services: SourceServices, slot: int, request: _Request) -> _Answer:
+    async def at(self, services: CellServices, slot: int, request: _Request) -> _Answer:
         """On the handler loop. Waits as long as the slot is frozen, or its cell is down, overloaded or runs other code.
 
         For another cell's slot, it raises the errors in `services.gives_up_on` instead.
@@ -67,7 +67,7 @@ class Relayed(Generic[_Request, _Answer]):
                     log.warning("a source or a handler waits for the cell of slot %d: %a", slot, str(error))
             await anyio.sleep(next(waits))
 
-    async def here(self, services: SourceServices, slot: int, request: _Request) -> _Answer:
+    async def here(self, services: CellServices, slot: int, request: _Request) -> _Answer:
         """Neither an answer nor an error counts if the slot has frozen meanwhile, since the copy may lack the write."""
         _check_served(services, slot)
         try:
@@ -79,12 +79,12 @@ class Relayed(Generic[_Request, _Answer]):
         return answer
 
 
-def _check_served(services: SourceServices, slot: int) -> None:
+def _check_served(services: CellServices, slot: int) -> None:
     if slot not in services.ledger.slots.served:
         raise errors.NotSettled(str(errors.NotInCell(slot)))
 
 
-def check_caught_up(services: SourceServices) -> None:
+def check_caught_up(services: CellServices) -> None:
     """On the engine thread: only such a replica may deny that its cell has something."""
     if services.world.now() >= services.gate.until:
         raise errors.NotSettled(f"replica {services.ledger.name} has not caught up")
@@ -99,7 +99,7 @@ def pauses() -> Iterator[float]:
 
 
 @asynccontextmanager
-async def parked(services: SourceServices, run: Run) -> AsyncIterator[None]:
+async def parked(services: CellServices, run: Run) -> AsyncIterator[None]:
     """Wait without a worker slot."""
     services.tell(partial(services.executor.park, run))
     try:
@@ -110,9 +110,7 @@ async def parked(services: SourceServices, run: Run) -> AsyncIterator[None]:
     await services.wait(partial(services.executor.unpark, run))
 
 
-async def for_handler(
-    services: SourceServices, run: Run, call: Callable[[SourceServices], Awaitable[_Answer]]
-) -> _Answer:
+async def for_handler(services: CellServices, run: Run, call: Callable[[CellServices], Awaitable[_Answer]]) -> _Answer:
     """Make a repeatable call. If that has to wait for another cell, the worker slot is free meanwhile."""
     with suppress(*TEMPORARY):
         return await call(replace(services, gives_up_on=TEMPORARY))
@@ -131,7 +129,7 @@ async def concurrently(calls: Iterable[Callable[[], Coroutine[Any, Any, None]]])
 
 
 def serve(
-    services: SourceServices, name: str, slot: int, data: bytes, reply: Callable[[bytes | errors.ActonceError], None]
+    services: CellServices, name: str, slot: int, data: bytes, reply: Callable[[bytes | errors.ActonceError], None]
 ) -> None:
     """On the engine thread: answer another cell."""
     if not services.ledger.slots.cell or name not in _BY_NAME:

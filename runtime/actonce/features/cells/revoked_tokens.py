@@ -13,7 +13,7 @@ import anyio
 
 from actonce.core.errors import ActonceError
 from actonce.features.cells.relay import Relayed, check_caught_up
-from actonce.features.sources.services import SourceServices
+from actonce.features.cells.services import CellServices
 
 log = logging.getLogger("actonce.cells")
 
@@ -24,7 +24,7 @@ AGAIN_S = 5.0
 class RevokedTokens:
     """One member's exchanges. Use it on the engine thread."""
 
-    def __init__(self, services: SourceServices) -> None:
+    def __init__(self, services: CellServices) -> None:
         self._services = services
         self._known: dict[str, set[str]] = {}
         """What each cell has had in our last exchange."""
@@ -57,17 +57,17 @@ class RevokedTokens:
 
 
 @Relayed
-async def exchange_revocations(services: SourceServices, theirs: list[str]) -> list[str]:
+async def exchange_revocations(services: CellServices, theirs: list[str]) -> list[str]:
     """The ids of the tokens that are revoked here, once theirs are too."""
     await _revoke(services, theirs)
     return await services.ask(lambda reply: reply(_revoked(services)))
 
 
-def _revoked(services: SourceServices) -> list[str]:
+def _revoked(services: CellServices) -> list[str]:
     return sorted(key for key, token in services.ledger.state.tokens.items() if token.revoked)
 
 
-async def _revoke(services: SourceServices, ids: Iterable[str]) -> None:
+async def _revoke(services: CellServices, ids: Iterable[str]) -> None:
     def find_active(reply: Callable[[list[str]], None]) -> None:
         check_caught_up(services)
         tokens = services.ledger.state.tokens

@@ -7,9 +7,10 @@ from functools import partial
 
 from msgspec import json
 
-from actonce.core.cells import CELLS_VERSION, SIGNING_VERSION, Layout
+from actonce.core.cells import Layout
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.events import Event
+from actonce.core.versions import CELLS_VERSION, SIGNING_VERSION
 from actonce.features.cells.calls import CellCalls
 from actonce.features.cells.founding import Founding
 from actonce.features.cells.stopping import Stopping

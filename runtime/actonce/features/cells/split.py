@@ -9,9 +9,10 @@ from dataclasses import dataclass
 import anyio
 from msgspec import structs
 
-from actonce.core.cells import HOME, HOME_SLOT, SIGNING_VERSION, SLOTS, Layout, Move, Phase
+from actonce.core.cells import HOME, HOME_SLOT, SLOTS, Layout, Move, Phase
 from actonce.core.errors import ActonceError, ArchiveDamaged, ConfigError, NotSettled, WrongState
 from actonce.core.lock_service import LockConflict, LockUnreachable
+from actonce.core.versions import SIGNING_VERSION
 from actonce.features.cells.directory import Directory
 from actonce.features.cells.messages import MESH_ROW, Report
 from actonce.features.cells.sides import Ask, Copy, Side, check_obstacles

@@ -6,7 +6,7 @@ from actonce.core.world import World
 from actonce.features.effects.outbox import Outbox
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.executor import Executor
 from actonce_crdt import Step
 

@@ -17,11 +17,11 @@ from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.values.typed import unpack_typed
 from actonce.features.cells.errands import Errand
 from actonce.features.cells.relay import Relayed, check_caught_up, concurrently
-from actonce.features.sources.services import SourceServices
+from actonce.features.cells.services import CellServices
 from actonce.storage.retention import to_stamp
 from actonce.storage.scopes import scope_of
 from actonce.storage.slots import ALL_SLOTS, slot_of_task
-from actonce.tasks.inbox import Submitted, check_kind, task_id
+from actonce.tasks.intake.inbox import Submitted, check_kind, task_id
 from actonce.tasks.readiness import Terms
 from actonce_crdt import TaskState, is_moved, stamp_wall_s
 
@@ -39,7 +39,7 @@ class _Submission(Struct, frozen=True):
     """The stamp at which it became an errand."""
 
 
-class Outcome(NamedTuple):
+class LoadedOutcome(NamedTuple):
     """As in `Done`, with the result in place of its blob's reference."""
 
     ok: bool
@@ -62,12 +62,12 @@ class Location(NamedTuple):
     slot: int
 
 
-async def submit(services: SourceServices, kind: str, key: str, payload: bytes, terms: Terms) -> Submitted:
+async def submit(services: CellServices, kind: str, key: str, payload: bytes, terms: Terms) -> Submitted:
     """The first submission of a key counts."""
     return await deliver(services, _submission(services, kind, key, payload, terms))
 
 
-async def submit_or_store(services: SourceServices, kind: str, key: str, payload: bytes, terms: Terms) -> Submitted:
+async def submit_or_store(services: CellServices, kind: str, key: str, payload: bytes, terms: Terms) -> Submitted:
     """The same for a source, which must not wait for another cell."""
     new = _submission(services, kind, key, payload, terms)
     task = task_id(kind, key)
@@ -81,13 +81,13 @@ async def submit_or_store(services: SourceServices, kind: str, key: str, payload
     return Submitted(task, submitted.new)
 
 
-def _submission(services: SourceServices, kind: str, key: str, payload: bytes, terms: Terms) -> _Submission:
+def _submission(services: CellServices, kind: str, key: str, payload: bytes, terms: Terms) -> _Submission:
     check_kind(services.agent, kind)
     trace = ("", "") if terms.trace is None else (terms.trace.traceparent, terms.trace.state)
     return _Submission(kind, key, payload, replace(terms, trace=None), trace)
 
 
-async def deliver(services: SourceServices, new: _Submission) -> Submitted:
+async def deliver(services: CellServices, new: _Submission) -> Submitted:
     slot = slot_of_submission(task_id(new.kind, new.key), new.terms.conversation)
     must_fit = slot not in services.ledger.slots.owned and _fits(services, new)
     relayed = submit_task_with_attributes if new.terms.attributes else submit_task
@@ -98,7 +98,7 @@ hand_over = Errand(deliver)
 
 
 @Relayed
-async def submit_task(services: SourceServices, new: _Submission) -> Submitted:
+async def submit_task(services: CellServices, new: _Submission) -> Submitted:
     terms = replace(new.terms, trace=parse_trace_context(*new.trace))
     if new.stored_at and await services.ask(partial(_was_erased, services, new)):
         return Submitted(task_id(new.kind, new.key), new=False)
@@ -110,12 +110,12 @@ async def submit_task(services: SourceServices, new: _Submission) -> Submitted:
 
 
 @Relayed
-async def submit_task_with_attributes(services: SourceServices, new: _Submission) -> Submitted:
+async def submit_task_with_attributes(services: CellServices, new: _Submission) -> Submitted:
     """A cell of release 0.8.0 refuses this name. Under the other, it would take the task and drop its attributes."""
     return await submit_task.function(services, new)
 
 
-def _fits(services: SourceServices, new: _Submission) -> bool:
+def _fits(services: CellServices, new: _Submission) -> bool:
     try:
         if (annotation := services.agent.payload_type(new.kind)) is not None:
             unpack_typed(new.payload, annotation, what="the payload")
@@ -124,7 +124,7 @@ def _fits(services: SourceServices, new: _Submission) -> bool:
     return refusal_in(new.payload) is None
 
 
-def _was_erased(services: SourceServices, new: _Submission, reply: Callable[[bool], None]) -> None:
+def _was_erased(services: CellServices, new: _Submission, reply: Callable[[bool], None]) -> None:
     """A command erases the queued turns too. A handler does not erase those behind its own."""
     check_caught_up(services)
     erasure = services.ledger.archive.erasure(scope_of(new.terms.conversation))
@@ -132,23 +132,23 @@ def _was_erased(services: SourceServices, new: _Submission, reply: Callable[[boo
 
 
 @Relayed
-async def read_conversation(services: SourceServices, task: str) -> str:
+async def read_conversation(services: CellServices, task: str) -> str:
     """That whose erasure covers the task, or ""."""
     return (await _state(services, task)).conversation
 
 
 @Relayed
-async def read_outcome(services: SourceServices, task: str) -> Outcome | bool:
+async def read_outcome(services: CellServices, task: str) -> LoadedOutcome | bool:
     """Without an outcome, whether the task is known."""
     state = await _state(services, task)
     if state.done is None or is_moved(state):
         return state.task is not None and not is_moved(state)
     await services.wait(services.ledger.when_durable)
-    return Outcome(state.done.ok, await services.load(state.done.result))
+    return LoadedOutcome(state.done.ok, await services.load(state.done.result))
 
 
 @Relayed
-async def read_end_ms(services: SourceServices, task: str) -> int | None:
+async def read_end_ms(services: CellServices, task: str) -> int | None:
     """The unix milliseconds at which a task has ended; 0 if it is unknown here, and None while it is open."""
     state = await _state(services, task)
     if state.task is None or is_moved(state):
@@ -157,7 +157,7 @@ async def read_end_ms(services: SourceServices, task: str) -> int | None:
 
 
 @Relayed
-async def signal_task(services: SourceServices, request: SignalRequest) -> bool:
+async def signal_task(services: CellServices, request: SignalRequest) -> bool:
     """As `Context.signal`. It returns once the signal is on disk, and one peer has it."""
     await _state(services, request.task)
     send = partial(services.signals.send_for_handler, request.task, request.name, request.id, request.value)
@@ -166,7 +166,7 @@ async def signal_task(services: SourceServices, request: SignalRequest) -> bool:
 
 
 @Relayed
-async def cancel_task(services: SourceServices, task: str) -> str:
+async def cancel_task(services: CellServices, task: str) -> str:
     """As `Context.cancel`."""
     state = await _state(services, task)
     if state.task is None:
@@ -175,7 +175,7 @@ async def cancel_task(services: SourceServices, task: str) -> str:
     return raise_if_error(answer)  # while the ending is unknown, the call is repeated
 
 
-async def locate(services: SourceServices, name: str, *, is_digest: bool = False) -> Location | None:
+async def locate(services: CellServices, name: str, *, is_digest: bool = False) -> Location | None:
     """Find a task by its id, or an open one by its `task_digest`. None only once every slot's cell has denied it."""
     slots = services.ledger.slots
     found: list[Location] = []
@@ -204,7 +204,7 @@ async def locate(services: SourceServices, name: str, *, is_digest: bool = False
 
 
 @Relayed
-async def find_task(services: SourceServices, wanted: tuple[str, bool]) -> tuple[Location | None, list[int]]:
+async def find_task(services: CellServices, wanted: tuple[str, bool]) -> tuple[Location | None, list[int]]:
     """Also returns the slots for which this cell has answered. A split never moves the lowest."""
     name, is_digest = wanted
     task = await services.find_open_task(name) or "" if is_digest else name
@@ -216,7 +216,7 @@ async def find_task(services: SourceServices, wanted: tuple[str, bool]) -> tuple
     return None if slot is None else Location(task, slot), owned
 
 
-async def _state(services: SourceServices, task: str) -> TaskState:
+async def _state(services: CellServices, task: str) -> TaskState:
     """Only from a replica that would know of the task."""
 
     def read(reply: Callable[[TaskState], None]) -> None:

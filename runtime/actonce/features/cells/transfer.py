@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import partial
 
-from actonce.core.cells import CELLS_VERSION, Move
+from actonce.core.cells import Move
 from actonce.core.errors import ActonceError, NotSettled, WrongState
+from actonce.core.versions import CELLS_VERSION
 from actonce.core.world import World
 from actonce.features.cells.messages import (
     Answer,
@@ -33,8 +34,8 @@ from actonce.storage.archive_rows import subject
 from actonce.storage.eraser import FOREIGN
 from actonce.storage.ledger import Ledger
 from actonce.storage.slots import slot_of_task
-from actonce.tasks.admission import Admission, Limit
 from actonce.tasks.control_state import ActiveControls, describe, target_of
+from actonce.tasks.intake.admission import Admission, Limit
 from actonce_crdt import BlobRef
 
 BLOB = "b"

@@ -14,6 +14,7 @@ from operator import not_
 from types import MethodType
 from typing import Any, Protocol
 
+from actonce.core.versions import CHANGES_VERSION
 from actonce.features.changes import buffers, version_4
 from actonce.features.changes.encoding import Unstorable
 from actonce.features.changes.logins import Logins
@@ -27,8 +28,6 @@ from actonce_crdt import Note, pack_value, read_note, unpack_value
 
 BYTES_MAX = 96 * 1024
 """Of a note. Larger changes go into a blob."""
-CHANGES_VERSION = 5
-"""From this mesh version on, no replica needs the rows of `version_4`."""
 CURE = "return the value from the step, and add it after"
 GENERATOR = (
     "it is given a generator that an earlier step has had, and a rerun would begin that again: "

@@ -12,8 +12,8 @@ from collections.abc import Container
 from actonce.core.outage_errors import is_unauthorized
 from actonce.features.changes.objects import ABSENT, is_client_by_name
 from actonce.features.changes.snapshots import Change, Place, Snapshot
+from actonce.features.replay.memory.read_notes import tag
 from actonce.features.replay.operations import Divergence
-from actonce.features.replay.read_notes import tag
 from actonce.features.replay.recorded import LOGIN
 from actonce.features.replay.records import Pin
 from actonce.model.run import Run

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from actonce.features.chats.questions import Question, notes_in
 from actonce.features.chats.usage import Usage, usage_between
 from actonce.features.replay.recorded import BEGINNING
 from actonce.features.replay.records import CHILD, Record
+from actonce.features.waits.questions import Question, notes_in
 from actonce_crdt import Note, State, Step, read_note
 
 

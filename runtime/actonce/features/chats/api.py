@@ -12,11 +12,11 @@ import msgspec
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.features.chats.events import ChatEvent, read_event, wait_marker
 from actonce.features.chats.passages import Passage, Recording, pack_passage, passage_notes
-from actonce.features.chats.questions import CUT, DEFAULT_QUESTION, Question, bounded, notes_in, wait_subject
+from actonce.features.replay.approvals.questions import Questions
 from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence
-from actonce.features.replay.questions import Questions
 from actonce.features.replay.recorded import is_approval
+from actonce.features.waits.questions import CUT, DEFAULT_QUESTION, Question, bounded, notes_in, wait_subject
 from actonce.features.waits.service import OpenWait
 from actonce.features.waits.signals import SIGNAL
 from actonce.features.waits.specs import WaitSpec

@@ -16,14 +16,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from actonce.core.sink import SINK_PREFIX
 from actonce.features.chats.activity import is_action
 from actonce.features.chats.events import as_text
-from actonce.features.chats.questions import FIELD_CHARS_MAX, bounded
-from actonce.features.effects.function_sink import SINK_PREFIX
 from actonce.features.endings.past_effects import outcome_of
+from actonce.features.waits.questions import FIELD_CHARS_MAX, bounded
 from actonce_crdt import EffectState, Note, Step, pack_value, parse_ref, read_note, unpack_value, without_notes
 
-CALLS_VERSION = 6
 NOT_RUN = "This call was not carried out."
 ACTED = "The turn ended during this call, after an action of it had been carried out."
 UNKNOWN = "This call was cut off, and may or may not have taken effect. Do not repeat an action without checking."

@@ -77,11 +77,6 @@ def tool_error(result: str | None) -> str:
     return f"the tool has failed: {result}" if result else "the tool has failed"
 
 
-def well_formed(text: str) -> str:
-    """Without lone surrogates, which a value may hold and UTF-8 cannot."""
-    return text.encode(errors="replace").decode()
-
-
 def with_answer(text: str, answer: str | None, *, is_open: bool) -> str:
     """What a turn has streamed, completed or replaced by its answer. `is_open` is that of the text's `Draft`."""
     if not answer or _ends_with(text, answer):

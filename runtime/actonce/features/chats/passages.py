@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from actonce.core.errors import PayloadInvalid, PayloadTooLarge
 from actonce.core.values.payloads import pack_payload
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, Draft
-from actonce.features.chats.questions import FIELD_CHARS_MAX, Question, bounded
+from actonce.features.waits.questions import FIELD_CHARS_MAX, Question, bounded
 from actonce_crdt import Note, Step, order, pack_value, read_note, unpack_value
 
 NOTE_BYTES_MAX = 64 * 1024

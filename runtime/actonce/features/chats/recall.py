@@ -6,16 +6,18 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from actonce.core.json_text import digest
+from actonce.core.versions import TOOL_CALLS_VERSION
 from actonce.features.chats.activity import read_activity
-from actonce.features.chats.calls import CALLS_VERSION, call_notes, pack_fields, read_calls, receipt_of
+from actonce.features.chats.calls import call_notes, pack_fields, read_calls, receipt_of
 from actonce.features.chats.events import PARAGRAPH
 from actonce.features.chats.passages import SHORT_FIELD_CHARS
 from actonce.features.chats.plain_forms import plainer
-from actonce.features.chats.questions import bounded, digest
 from actonce.features.chats.replacements import is_marked
 from actonce.features.conversations.failure_log import FailureLog
 from actonce.features.memory.service import Memory
 from actonce.features.steps.api import StepRunner
+from actonce.features.waits.questions import bounded
 from actonce.model.failures import is_success_or_merged
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Note, read_note
@@ -41,7 +43,7 @@ class Recall:
         """Add fields to a call, unless an earlier run has. Any thread."""
         services = self._steps.services
         note = (digest(key), pack_fields(fields))
-        if note not in self._written and services.values.blobs.mesh_version >= CALLS_VERSION:
+        if note not in self._written and services.values.blobs.mesh_version >= TOOL_CALLS_VERSION:
             self._written.add(note)
             services.tell(partial(services.steps.write_note, self._steps.run, Note.CALLED, *note))
 

@@ -24,8 +24,8 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.children import child_key
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.executor import Finished
-from actonce.tasks.inbox import task_id
-from actonce.tasks.turn_queues import TurnQueues, was_said
+from actonce.tasks.intake.inbox import task_id
+from actonce.tasks.turns.queues import TurnQueues, was_said
 from actonce_crdt import NOTES_VERSION, Done, Note, Step, TaskState, is_erased, read_note
 
 SWEPT_PER_TICK = 8

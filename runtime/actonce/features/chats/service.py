@@ -9,8 +9,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from actonce.core.errors import ActonceError
+from actonce.core.versions import UNHEARD_VERSION
 from actonce.features.chats.passages import passage_notes
-from actonce.features.chats.questions import (
+from actonce.features.chats.unheard import UNHEARD_ENDING, Unheard
+from actonce.features.steps.service import Steps
+from actonce.features.waits.questions import (
     NOTES,
     Question,
     Reason,
@@ -21,14 +24,12 @@ from actonce.features.chats.questions import (
     read_notes,
     wait_subject,
 )
-from actonce.features.chats.unheard import UNHEARD_ENDING, UNHEARD_VERSION, Unheard
-from actonce.features.steps.service import Steps
 from actonce.features.waits.service import OpenWait
 from actonce.model.run import Run
 from actonce.storage.archive_rows import NO_CLIENT
 from actonce.storage.ledger import Ledger
 from actonce.tasks.confirmed import Confirmations
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import NOTES_VERSION, Note, is_erased, pack_value
 
 _TOPIC_MARK = "\0\0"

@@ -11,11 +11,11 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 
-from actonce.features.chats.questions import Reply, Sent, read_notes
+from actonce.features.waits.questions import Reply, Sent, read_notes
 from actonce.model.failures import is_success_or_merged
 from actonce.storage.archive_rows import conversation_link, subject, task_key
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_queues import TurnQueues, was_said
+from actonce.tasks.turns.queues import TurnQueues, was_said
 from actonce_crdt import Task, TaskState, is_erased, parse_ref, same_value, unpack_value
 
 CHAT_KEY = re.compile(r"(?P<message>[0-9a-f]{24})(-\d+)?|(?P<fingerprint>[0-9a-f]{16})-.+")

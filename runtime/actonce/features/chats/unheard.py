@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from actonce_crdt import Note, Step, note_fields, read_note, stamp_wall_s, unpack_value
 
-UNHEARD_VERSION = 5
 UNHEARD_ENDING = note_fields(Note.UNHEARD, "", "")[0]
 """Of the name of such a note."""
 RETRY_WITHIN_S = 90.0

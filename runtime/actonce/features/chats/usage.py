@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from actonce.features.chats.questions import Question, notes_in
 from actonce.features.steps.diagnostics import Began, CallLog, Ended
 from actonce.features.steps.token_counts import TokenCounts, as_count
+from actonce.features.waits.questions import Question, notes_in
 from actonce_crdt import Note, Step, ValueInvalid, pack_value, read_note, unpack_value
 
 _UNLISTED = 0

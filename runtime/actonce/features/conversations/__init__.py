@@ -1,1 +1,1 @@
-"""Conversations: the memory of each, its deletion and expiry. `tasks/turn_queues.py` orders the turns."""
+"""Conversations: the memory of each, its deletion and expiry. `tasks/turns/queues.py` orders the turns."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from actonce.core.errors import ActonceError, ArchiveDamaged, MemoryInvalid, NoSuchTask
+from actonce.core.versions import CONVERSATIONS_VERSION
 from actonce.core.world import World, nothing
 from actonce.features.memory.edits import plan_edit
 from actonce.features.memory.scopes import CONVERSATION_INDEX, scope_of
@@ -23,10 +24,10 @@ from actonce.model.agent import Agent
 from actonce.model.failures import is_hook
 from actonce.model.writes import Put, Write
 from actonce.storage.ledger import Ledger
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
-from actonce.tasks.turn_queues import CONVERSATIONS_VERSION, TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import CellState, place, unpack_value
 
 CANCELS_PER_STEP = 128

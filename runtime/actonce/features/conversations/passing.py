@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import islice, takewhile
 
 from actonce.core.errors import ArchiveDamaged
+from actonce.core.versions import PASSING_VERSION
 from actonce.features.memory.scopes import is_scoped
 from actonce.features.memory.store import MemoryStore
 from actonce.features.steps.service import Steps
@@ -20,8 +21,8 @@ from actonce.model.outages import AWAITS_OUTAGE
 from actonce.model.run import Run
 from actonce.model.writes import Put, Wipe, Write, only_adds
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_passing import EARLIER_TURN, PASSING_VERSION, asked_at
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.passing import EARLIER_TURN, asked_at
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import Note, Step, place, read_note
 
 REMOVED_MAX = 1_000

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from actonce.core.errors import PayloadInvalid
+from actonce.core.versions import CONVERSATIONS_VERSION, POLICY_VERSION
 from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.passing import Passing
 from actonce.features.conversations.titles import title_writes
@@ -16,9 +17,9 @@ from actonce.model.run import Run
 from actonce.model.writes import Put, Write
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_queues import CONVERSATIONS_VERSION, POLICY_VERSION, TurnQueues, was_said
+from actonce.tasks.turns.queues import TurnQueues, was_said
 from actonce_crdt import Reopen, Turn, pack_value, place
 
 

@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from actonce.core.errors import WrongState
+from actonce.core.versions import POLICY_VERSION
 from actonce.features.replay.recorded import Recorded
 from actonce.features.steps.service import Steps, last_loose_number, write_loose_note
 from actonce.model.failures import is_success_or_merged
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Finished
-from actonce.tasks.turn_queues import POLICY_VERSION, TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import NO_BASE, Done, Note, Reopen, Step, TaskState, lineage, pack_value, read_note, unpack_value
 
 TAKE = "ctx.take_messages"

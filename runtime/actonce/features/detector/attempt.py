@@ -19,7 +19,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 from functools import cache, partial, wraps
 from types import FrameType
-from typing import Any
+from typing import Any, cast
 
 from actonce.core.blocks import contextmanager
 from actonce.features.changes.objects import is_of_app
@@ -32,16 +32,17 @@ from actonce.features.detector.places import Place, places_from
 from actonce.features.detector.uses import AUDITED, Use, blamed, use_of
 from actonce.features.detector.variables import Variables
 from actonce.features.detector.writes import Writes
-from actonce.features.effects.options import Effect
 from actonce.features.steps.calls import Call, current_task
 from actonce.features.steps.functions import inside, skippable
+from actonce.features.steps.watching import watcher
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 
 log = logging.getLogger("actonce.handlers")
 warn_once = cache(log.warning)
 
-detector: ContextVar[Detector | None] = ContextVar("actonce_detector", default=None)
+detector = cast("ContextVar[Detector | None]", watcher)
+"""The same variable under its concrete type. Only this package sets it."""
 _writes: ContextVar[Writes | None] = ContextVar("actonce_writes", default=None)
 _profiled = Counter[int]()
 """The number of watched calls in each thread."""
@@ -67,7 +68,7 @@ def handler_of(run: Run) -> Callable[..., Any]:
 
 
 class Detector:
-    """The detector of one attempt."""
+    """The detector of one attempt. It implements `Watcher`."""
 
     def __init__(self, run: Run, report: Callable[[str], None]) -> None:
         _install()
@@ -200,14 +201,16 @@ class Detector:
 
         return lost
 
+    # Writes by effects
 
-def counting_writes(function: Callable[..., Any], options: Effect) -> Callable[..., Any]:
-    """Wrap an atomic effect's function to log a warning if it writes twice. Without a detector, return it as it is."""
-    if detector.get() is None or not options.atomic:
-        return function
+    def counting_writes(self, function: Callable[..., Any], effect: str) -> Callable[..., Any]:
+        """Wrap the function of an atomic effect, so that a warning is logged if it writes twice."""
+        return _counting_writes(function, effect)
 
+
+def _counting_writes(function: Callable[..., Any], effect: str) -> Callable[..., Any]:
     def warn(first: Place, second: Place) -> None:
-        warn_once(messages.writes_twice(options.name, first, second))
+        warn_once(messages.writes_twice(effect, first, second))
 
     async def finish(pending: Awaitable[Any]) -> Any:
         with _profiling(Writes(warn, roots=_ROOTS)):

@@ -23,7 +23,7 @@ from actonce.features.effects.supplied import is_confirmed, rejection_of
 from actonce.storage.ledger import Ledger
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.confirmed import Confirmations
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import Done, Doubt, EffectState, Note, is_skipped
 
 Reply = Callable[[str | ActonceError], None]

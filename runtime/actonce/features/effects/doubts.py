@@ -29,7 +29,7 @@ from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import (
     HISTORY_VERSION,
     OPERATOR_EPOCH,

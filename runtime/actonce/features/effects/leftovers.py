@@ -13,7 +13,7 @@ from functools import partial
 
 from actonce.core.errors import ActonceError
 from actonce.core.sending import is_cautious
-from actonce.features.effects.api import Effect, EffectServices
+from actonce.features.effects.api import EffectServices, Post
 from actonce.features.effects.pauses import POLL_S_MIN, backoff_s
 from actonce.features.effects.resends import is_resend
 from actonce.mesh.membership import Membership
@@ -73,10 +73,10 @@ class Leftovers:
             if not is_needed and not services.executor.has(progress.task):
                 services.progress.pop(key, None)
 
-    def _effect(self, intent: Intent, done: Done) -> Effect | None:
+    def _effect(self, intent: Intent, done: Done) -> Post | None:
         """Return what can look the effect up, if this replica is to do so."""
         progress = self._services.progress.get(intent.key)
-        if progress is not None and isinstance(progress.effect, Effect):
+        if progress is not None and isinstance(progress.effect, Post):
             return progress.effect
         task = self._ledger.task(intent.task).task
         spec = self._agent.tasks.get(task.kind) if task is not None and not is_resend(task.key) else None
@@ -86,9 +86,9 @@ class Leftovers:
         if done.author != self._ledger.name and any(one.name == done.author for one in self._membership.view.members):
             return None
         run = Run(intent.task, spec, b"", done.epoch, 0, 0.0)
-        return Effect(self._services, run, intent.key, intent.sink, sink, intent.body)
+        return Post(self._services, run, intent.key, intent.sink, sink, intent.body)
 
-    async def _look_up(self, effect: Effect, state: EffectState, done: Done, leftover: _Leftover) -> None:
+    async def _look_up(self, effect: Post, state: EffectState, done: Done, leftover: _Leftover) -> None:
         assert state.intent is not None
         world = self._services.world
         is_quiet = world.now() >= leftover.quiet_from + effect.quiet_s

@@ -20,7 +20,7 @@ from actonce.features.replay.recorded import FAILED_CALL
 from actonce.features.steps.service import Steps
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.alarms import Alarms
+from actonce.tasks.claiming.alarms import Alarms
 from actonce.tasks.executor import ERROR_CHARS_MAX, Executor
 from actonce_crdt import HISTORY_VERSION, Note, pack_value, read_note, stamp_wall_s, unpack_value
 

@@ -25,14 +25,14 @@ from actonce.core.errors import EffectFailed, GateClosed, SinkError, SinkRefused
 from actonce.core.outage_errors import VERDICT, Verdict, call_verdict, outage_wait_s
 from actonce.core.sending import is_cautious
 from actonce.core.sink import dedupes_concurrent
-from actonce.features.effects.api import Effect, EffectServices, log
+from actonce.features.effects.api import EffectServices, Post, log
 from actonce.features.effects.function_sink import Failure
 from actonce.features.effects.outbox import Replay, Settle
 from actonce.features.effects.pauses import Ending
 from actonce.features.effects.restores import Restore
 from actonce.features.effects.timeouts import OUTLASTS_S
-from actonce.features.replay.branches import GRACE_S
 from actonce.features.replay.operations import Operation
+from actonce.features.replay.parallel.branches import GRACE_S
 from actonce.features.steps.functions import inside
 from actonce.model.run import Run
 from actonce.tasks.executor import ERROR_CHARS_MAX
@@ -81,7 +81,7 @@ async def guard_action(
     await _stop()
 
 
-class PausingEffect(Effect):
+class PausingEffect(Post):
     """A post of such an agent. `functions.py` makes the same of a function."""
 
     _is_calling = False

@@ -17,10 +17,11 @@ from dataclasses import dataclass
 
 from actonce.core.errors import EffectFailed, WrongState
 from actonce.core.values.payloads import pack_payload
+from actonce.core.versions import RESEND_VERSION
 from actonce.features.effects.outbox import is_open
 from actonce.storage.ledger import Ledger
 from actonce.tasks.commands import TaskCommands
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Terms
 from actonce_crdt import OPERATOR_EPOCH, Doubt, EffectState, Intent, is_skipped
 
@@ -30,8 +31,6 @@ NOTICE = f"{RESEND}notice-"
 """Begins the id of a notice to a messenger's user, which likewise has another task's kind and runs no handler."""
 POST_KEY = "post"
 """The key of a resend's only post."""
-RESEND_VERSION = 2
-"""Release 0.1.0 would give a resend to the kind's handler."""
 
 
 def is_resend(task: str) -> bool:

@@ -7,7 +7,7 @@ task that has failed without a fitting one can get it for its retry.
 from __future__ import annotations
 
 from actonce.core.errors import PayloadInvalid
-from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.core.sink import SINK_PREFIX
 from actonce.features.effects.outbox import is_open, note_on, round_of
 from actonce.features.replay.history import History
 from actonce.storage.ledger import Ledger

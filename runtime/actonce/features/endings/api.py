@@ -17,6 +17,7 @@ from actonce.core.values.typed import unpack_typed
 from actonce.core.world import nothing
 from actonce.features.cells import tasks as cells
 from actonce.features.cells.relay import for_handler, parked
+from actonce.features.cells.services import CellServices
 from actonce.features.conversations.api import message_kind
 from actonce.features.conversations.failure_log import Failed
 from actonce.features.conversations.taking_api import BATCH_BYTES_MAX
@@ -24,7 +25,6 @@ from actonce.features.endings.in_flight import InFlightActions
 from actonce.features.endings.past_effects import EffectList
 from actonce.features.endings.service import Endings
 from actonce.features.replay.recorded import moment_of
-from actonce.features.sources.services import SourceServices
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.entropy import recorded
 from actonce.model.agent import Agent
@@ -54,7 +54,7 @@ class EndingServices(ThreadBridge):
     in_flight: InFlightActions
 
 
-def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
+def cancel(services: EndingServices, for_cells: CellServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
     """See `Context.cancel`. It is recorded, or a rerun would cancel a task that an operator has retried since."""
 
     def write(reply: CancelReply) -> None:
@@ -69,26 +69,26 @@ def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner,
         if not isinstance(answer, EndingUnknown):
             return raise_if_error(answer)
         # A handler can wait as long as it takes. The task's successor may need its worker slot to write the outcome.
-        async with parked(sources, steps.run):
+        async with parked(for_cells, steps.run):
             done: Done = await services.ask_unless(partial(services.endings.outcome, task))
         return state_after_cancellation(done)
 
-    async def in_its_cell(sources: SourceServices) -> str:
-        found = await cells.locate(sources, task)
+    async def in_its_cell(for_cells: CellServices) -> str:
+        found = await cells.locate(for_cells, task)
         check_run(steps.run)
         if found is None:
             raise NoSuchTask(task)
-        return await cells.cancel_task.at(sources, found.slot, task)
+        return await cells.cancel_task.at(for_cells, found.slot, task)
 
     async def attempt() -> str:
         await services.wait(partial(services.barrier.when_open, steps.run))
-        if not sources.ledger.slots.cell:
+        if not for_cells.ledger.slots.cell:
             with steps.deadline.waiting():
                 return await in_this_mesh()
         with steps.deadline.waiting():
             if steps.run.spec.guard == "majority":  # another cell cannot take part in a proposal
                 await services.wait(partial(services.barrier.when_committed, steps.run))
-            return await for_handler(sources, steps.run, in_its_cell)
+            return await for_handler(for_cells, steps.run, in_its_cell)
 
     async def perform(steps: StepRunner) -> Any:
         if "/" not in task:

@@ -16,9 +16,9 @@ from actonce.model.run import retried_epoch
 from actonce.storage.ledger import Ledger
 from actonce.storage.open_tasks import may_have_ended
 from actonce.tasks.children import child_key
+from actonce.tasks.claiming.sleepers import Sleepers
 from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import task_id
-from actonce.tasks.sleepers import Sleepers
+from actonce.tasks.intake.inbox import task_id
 from actonce_crdt import (
     NOTES_VERSION,
     ClaimId,

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.core.sink import SINK_PREFIX
 from actonce.model.failures import PastEffect
 from actonce_crdt import EffectState, parse_ref, unpack_value, without_notes
 
-EFFECTS_VERSION = 4
-"""Release 0.3.0 cannot read a failure that lists effects."""
 EFFECTS_MAX = 100
 BYTES_MAX = 65_536
 """For names and values together. The engine writes a hook's payload inline."""

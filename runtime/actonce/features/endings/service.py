@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from typing import Any
 
+from actonce.core.versions import EFFECTS_VERSION, POLICY_VERSION
 from actonce.core.world import nothing
 from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.service import Conversations
 from actonce.features.conversations.taking import TAKE, results_of, taker_of
 from actonce.features.effects.resends import NOTICE, is_resend
-from actonce.features.endings.past_effects import EFFECTS_VERSION, list_effects
+from actonce.features.endings.past_effects import list_effects
 from actonce.features.memory.service import Memory
 from actonce.features.replay.recorded import MESSAGES, start_of_wait
 from actonce.model.agent import Agent
@@ -21,9 +22,8 @@ from actonce.tasks.cancel_answers import CancelReply
 from actonce.tasks.children import child_key
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.executor import Finished
-from actonce.tasks.inbox import Inbox, task_id
+from actonce.tasks.intake.inbox import Inbox, task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_queues import POLICY_VERSION
 from actonce_crdt import Done, TaskState, is_skipped, pack_value, unpack_value
 
 _CAUSES: dict[str, Cause] = {"aside": "crash", "cancelled": "cancelled", "interrupted": "interrupted"}

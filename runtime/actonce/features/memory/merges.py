@@ -29,7 +29,7 @@ from actonce.model.merges import Merge
 from actonce.model.writes import seen_before
 from actonce.storage.ledger import Ledger
 from actonce.tasks.control_state import ActiveControls
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Terms
 from actonce_crdt import Cell, CellState, ValueInvalid, pack_value, parse_place, unpack_value
 

@@ -19,7 +19,6 @@ from actonce.storage.ledger import Ledger
 from actonce.storage.slots import HeldSlots
 from actonce_crdt import QuotaState, Share
 
-DIVISION_VERSION = 5
 SOURCE = "^"
 """Stands for the holder in the `Share` that tells a new cell what its source had spent. It holds no permits."""
 

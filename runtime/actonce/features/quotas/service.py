@@ -15,16 +15,17 @@ from functools import partial
 
 from actonce.core.errors import ConfigError
 from actonce.core.settings import Settings
+from actonce.core.versions import DIVISION_VERSION, SUCCESSION_VERSION
 from actonce.core.world import World
 from actonce.features.quotas.cooldown import Cooldown
 from actonce.features.quotas.demand import NEED_KEPT_S, Demand
-from actonce.features.quotas.division import DIVISION_VERSION, Price, indivisible, spent_by_source
+from actonce.features.quotas.division import Price, indivisible, spent_by_source
 from actonce.features.quotas.escrow import Account, gone
 from actonce.features.quotas.leases import Leases
 from actonce.features.quotas.overdrafts import Overdrafts
 from actonce.features.quotas.pool import Pool
 from actonce.features.quotas.resource_state import ResourceState, SteadyWallClock
-from actonce.features.quotas.succession import SUCCESSION_VERSION, Succession, founders_of
+from actonce.features.quotas.succession import Succession, founders_of
 from actonce.features.quotas.transfers import Transfers
 from actonce.guards.electorate import Electorate
 from actonce.mesh.membership import Membership

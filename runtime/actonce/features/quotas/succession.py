@@ -6,14 +6,12 @@ never use one right, even across a partition.
 
 from __future__ import annotations
 
+from actonce.core.versions import SUCCESSION_VERSION
 from actonce.features.quotas.demand import Demand
 from actonce.mesh.membership import Membership
 from actonce.storage.founders import FOUNDER
 from actonce.storage.ledger import Ledger
 from actonce_crdt import TAKEN, Gift, QuotaState, stamp_wall_s
-
-SUCCESSION_VERSION = 6
-"""An earlier release would neither pass the right on nor give it back."""
 
 
 class Succession:

@@ -13,8 +13,6 @@ from actonce.features.replay.recorded import BESIDE, WAITS, Moment, Recorded, fi
 from actonce.features.replay.records import EFFECT, MAIN, POST, STEP, WAIT, Group, Position, Record, input_digest
 from actonce_crdt import Intent, Note, Step, pack_value, read_note, unpack_value
 
-RECORDS_VERSION = 4
-"""From this mesh version on, no replica needs `bound` notes."""
 ASSUMED_DELAY_MS = 100
 
 _NUMBERED = re.compile(r"(?P<scope>.*)#(?P<number>[1-9][0-9]{0,8})")

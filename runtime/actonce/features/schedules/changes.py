@@ -12,10 +12,11 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from actonce.core.errors import ActonceError
+from actonce.core.versions import SCHEDULES_VERSION
 from actonce.core.world import World
 from actonce.features.replay.recorded import moment_of
 from actonce.features.schedules.definitions import Definition, read_name
-from actonce.features.schedules.service import SCHEDULES_VERSION, Schedules
+from actonce.features.schedules.service import Schedules
 from actonce.features.schedules.store import digest
 from actonce.features.steps.service import Steps
 from actonce.model.conversations import split_conversation

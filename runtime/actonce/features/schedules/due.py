@@ -15,8 +15,8 @@ from actonce.core.errors import ArchiveDamaged, ConfigError
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.features.schedules.occurrences import NOT_BEFORE_MS, Occurrences, StoredSchedule
+from actonce.features.schedules.scheduler import MISSED_AFTER_S, SCAN_MAX, Delays, Progress, Scheduler
 from actonce.features.schedules.store import DUE, HEADS, IndexRow, ScheduleStore, Stored, before_due, due_of
-from actonce.features.sources.scheduler import MISSED_AFTER_S, SCAN_MAX, Delays, Progress, Scheduler
 from actonce.guards.guard import Guards
 from actonce.model.schedule import NEVER
 from actonce.storage.ledger import Ledger

@@ -10,20 +10,19 @@ from msgspec import structs
 
 from actonce.core.errors import ArchiveDamaged, ScheduleInvalid
 from actonce.core.settings import Settings
+from actonce.core.versions import LOCAL_TIME_VERSION, SCHEDULES_VERSION
 from actonce.core.world import nothing
 from actonce.features.schedules.definitions import Definition
 from actonce.features.schedules.listing import Scheduled, describe
 from actonce.features.schedules.occurrences import Occurrences, read_occurrence
+from actonce.features.schedules.scheduler import MISSED_AFTER_S
 from actonce.features.schedules.store import Head, ScheduleStore, Stored, digest, generation_of
-from actonce.features.sources.scheduler import MISSED_AFTER_S
-from actonce.model.schedule import LOCAL_TIME_VERSION, slot_text
+from actonce.model.schedule import slot_text
 from actonce.storage.ledger import Ledger
-from actonce.tasks.admission import Admission
 from actonce.tasks.commands import TaskCommands
+from actonce.tasks.intake.admission import Admission
 from actonce_crdt import stamp_wall_s
 
-SCHEDULES_VERSION = 3
-"""The first mesh version with these schedules. Release 0.2.0 would neither start nor withdraw an occurrence."""
 SPARED_MAX = 256
 
 

@@ -42,10 +42,10 @@ from actonce.features.sources.backoff import pause_s
 from actonce.features.sources.refusals import refuse
 from actonce.features.sources.services import SourceServices
 from actonce.model.sources import Source
-from actonce.tasks.admission import RETRY_AFTER_S, Limit
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.intake.admission import RETRY_AFTER_S, Limit
+from actonce.tasks.intake.inbox import Submitted
 from actonce.tasks.readiness import Terms, make_terms
-from actonce.tasks.turn_terms import with_source_conversation
+from actonce.tasks.turns.terms import with_source_conversation
 
 log = logging.getLogger("actonce.sources")
 

@@ -30,9 +30,9 @@ from actonce.model.errands import ERRAND
 from actonce.model.run import Run
 from actonce.model.sources import Item, Poll
 from actonce.tasks.children import check_run
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_terms import with_source_conversation
+from actonce.tasks.turns.terms import with_source_conversation
 from actonce.tasks.values import Hold
 from actonce_crdt import Cursor, Json, unpack_value
 

@@ -12,7 +12,6 @@ from typing import Any
 
 from actonce.core.errors import ActonceError, KeyReused
 from actonce.features.changes.arguments import Arguments
-from actonce.features.detector.places import Place
 from actonce.features.replay import identity
 from actonce.features.replay.identity import Branch, Identity
 from actonce.features.replay.legacy import pack_binding
@@ -67,8 +66,8 @@ class Call:
     is_running: bool = False
     cancellation: asyncio.CancelledError | None = None
     """In a replay, the one that it has caught in place of its function."""
-    lines: Sequence[Place] = ()
-    """For the detector: the app's lines that have made the call."""
+    lines: Sequence[Any] = ()
+    """The app's lines that have made the call, as `Watcher.lines` has returned them."""
     check_variables: Callable[[], None] | None = None
 
     @cached_property

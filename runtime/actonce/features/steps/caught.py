@@ -8,11 +8,11 @@ from collections.abc import Callable
 from functools import partial
 
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.features.replay.branches import GRACE_S
 from actonce.features.replay.matching import CURE
 from actonce.features.replay.operations import Divergence, Operation
+from actonce.features.replay.parallel.branches import GRACE_S
+from actonce.features.replay.parallel.timers import ResumedTimers
 from actonce.features.replay.recorded import CANCELLED, RELEASED
-from actonce.features.replay.timers import ResumedTimers
 from actonce.features.steps.attempt import Replay
 from actonce.features.steps.errors import is_control, pack_error, rebuild_error, related
 from actonce.features.steps.service import Steps

@@ -13,8 +13,8 @@ from functools import partial
 from typing import TypeVar
 
 from actonce.features.replay.operations import Operation
+from actonce.features.replay.parallel.timers import STEP_S_MIN, ResumedTimers
 from actonce.features.replay.records import Record
-from actonce.features.replay.timers import STEP_S_MIN, ResumedTimers
 from actonce.features.steps.attempt import Replay
 from actonce.features.steps.calls import Call
 from actonce.model.run import Run

@@ -21,10 +21,10 @@ from typing import Any, Literal, NamedTuple
 from weakref import WeakKeyDictionary
 
 from actonce.features.replay import identity
-from actonce.features.replay.branches import GRACE_S, JITTER_S, SLOWDOWN_MAX, Branches, siblings_of
 from actonce.features.replay.clock_readings import TimedInput
 from actonce.features.replay.debts import OWED_WAIT_S
 from actonce.features.replay.exact import ACCEPT, INPUT_CURE
+from actonce.features.replay.parallel.branches import GRACE_S, JITTER_S, SLOWDOWN_MAX, Branches, siblings_of
 from actonce.features.replay.records import MAIN, WAIT, Debt, Record, Slot
 from actonce.features.steps.calls import current_task
 from actonce.features.steps.functions import may_differ

@@ -16,14 +16,14 @@ from typing import Any, Protocol
 import anyio
 
 from actonce.core.blocks import contextmanager
+from actonce.core.versions import RECORDS_VERSION
 from actonce.features.changes.arguments import effect_changes
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.watch import NOTE_BYTES_MAX, TOO_LARGE, Batch, EffectChanges, Watch
-from actonce.features.detector.attempt import detector
-from actonce.features.replay.legacy import RECORDS_VERSION
 from actonce.features.steps.functions import within
 from actonce.features.steps.options import Step
 from actonce.features.steps.outside_steps import WatchedCall, watch_call
+from actonce.features.steps.watching import watcher
 from actonce.model.run import Run
 
 PATIENCE_S = 10.0
@@ -62,7 +62,7 @@ class RunState:
         self._mesh_version = mesh_version
         shared = Shared(run, run.spec.handler, state)
         self.watch = Watch(name, state, shared, warn=warn, cure=cure, is_exact=run.spec.is_exact)
-        if (watching := detector.get()) is not None:
+        if (watching := watcher.get()) is not None:
             watching.states.append(state)
         self._unconfirmed: list[Batch] = []
         self._waiting: list[anyio.CancelScope] = []

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple, TypedDict
 
 from actonce.core.errors import WrongState
-from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.core.sink import SINK_PREFIX
 from actonce.features.replay.conflicts import Conflict, Situation
 from actonce.features.replay.history import History
 from actonce.features.replay.records import CHILD, EFFECT, POST, STEP, Group

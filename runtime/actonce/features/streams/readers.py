@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from actonce.core.errors import ActonceError, NoSuchTask, NotSettled, StreamLost
 from actonce.core.streams import StreamReset
+from actonce.core.versions import STREAM_VERSION
 from actonce.core.world import World
 from actonce.features.conversations.taking import taker_of
 from actonce.features.streams.router import StreamRouter
@@ -25,7 +26,6 @@ from actonce.mesh.wire.stream_messages import StreamPage, StreamRead
 from actonce.storage.ledger import Ledger
 from actonce_crdt import TaskState
 
-STREAM_VERSION = 2
 ASK_AGAIN_S = 1.0
 """A request is repeated this often. That keeps it alive at the source, and replaces one that was lost."""
 NO_ROUTE_S = 0.1

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from actonce.core.events import Event
+from actonce.core.versions import BUNDLE_VERSION
 from actonce.core.world import World
 from actonce.mesh.followers.overlay import Overlay
 from actonce.mesh.session import PeerSession
 from actonce.mesh.wire.stream_messages import (
     BUNDLE_MAX,
-    BUNDLE_VERSION,
     PATH_NAMES_MAX,
     Bundled,
     StreamBundle,

@@ -10,7 +10,7 @@ from typing import Self
 from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepsChanged
 from actonce.core.logs import LogScope, log_scope
 from actonce.core.trace_context import Attributes, Span, TraceContext, current_trace_context, inherited
-from actonce.features.telemetry.meters import Outcome
+from actonce.features.telemetry.meters import OutcomeLabel
 from actonce.features.telemetry.service import Telemetry
 from actonce.model.run import Run
 from actonce.tasks.executor import Finished
@@ -19,7 +19,7 @@ BUILT_IN = "ctx."
 """Begins the names of the steps behind waits and `ctx.now`. They get spans, but would distort the step metrics."""
 UNKNOWN_ERROR = "_OTHER"
 """OpenTelemetry's `error.type` for an error without a known type."""
-TIMED = frozenset({Outcome.OK, Outcome.FAILED, Outcome.POSTED, Outcome.SKIPPED})
+TIMED = frozenset({OutcomeLabel.OK, OutcomeLabel.FAILED, OutcomeLabel.POSTED, OutcomeLabel.SKIPPED})
 """The outcomes whose durations are observed."""
 
 
@@ -39,7 +39,7 @@ class _Operation:
         attributes = {**self._telemetry.describe(run.task, run.spec.kind), **attributes}
         self._span = run.tracer.begin(name, attributes, parent=run.trace, is_nested=is_nested)
 
-    def _end_span(self, outcome: Outcome, attributes: Attributes, error_type: str) -> None:
+    def _end_span(self, outcome: OutcomeLabel, attributes: Attributes, error_type: str) -> None:
         assert self._span is not None
         self._span.end({"actonce.outcome": outcome.value, **attributes}, error_type=error_type)
 
@@ -78,7 +78,7 @@ class ObservedAttempt(_Operation):
         if outcome in TIMED:
             meters.attempt_duration.observe(label, self._elapsed_s())
         if self._span is not None:
-            self._end_span(outcome, {}, self._error_type() if outcome is Outcome.FAILED else "")
+            self._end_span(outcome, {}, self._error_type() if outcome is OutcomeLabel.FAILED else "")
 
     def _attributes(self) -> Attributes:
         """With those of OpenTelemetry's conventions, in which a task is a message and its kind a queue."""
@@ -93,12 +93,12 @@ class ObservedAttempt(_Operation):
             "messaging.message.id": run.task,
         }
 
-    def _outcome(self) -> Outcome:
+    def _outcome(self) -> OutcomeLabel:
         if self._run.unloaded:
-            return Outcome.SUSPENDED
+            return OutcomeLabel.SUSPENDED
         if self._run.revoked or self.finished is None or self.finished.again:
-            return Outcome.INTERRUPTED
-        return Outcome.FAILED if self.finished.result is None else Outcome.OK
+            return OutcomeLabel.INTERRUPTED
+        return OutcomeLabel.FAILED if self.finished.result is None else OutcomeLabel.OK
 
     def _error_type(self) -> str:
         assert self.finished is not None
@@ -137,16 +137,16 @@ class ObservedStep(_Operation):
             if outcome in TIMED:
                 meters.step_duration.observe(label, self._elapsed_s())
         if self._span is not None:
-            error_type = type(error).__name__ if outcome is Outcome.FAILED else ""
-            shown = Outcome.SUSPENDED if outcome is Outcome.INTERRUPTED and self._run.unloaded else outcome
-            self._end_span(shown, {"actonce.replayed": outcome is Outcome.REPLAYED}, error_type)
+            error_type = type(error).__name__ if outcome is OutcomeLabel.FAILED else ""
+            shown = OutcomeLabel.SUSPENDED if outcome is OutcomeLabel.INTERRUPTED and self._run.unloaded else outcome
+            self._end_span(shown, {"actonce.replayed": outcome is OutcomeLabel.REPLAYED}, error_type)
 
-    def _outcome(self, error: BaseException | None) -> Outcome:
+    def _outcome(self, error: BaseException | None) -> OutcomeLabel:
         if self._is_interrupted(error):
-            return Outcome.INTERRUPTED
+            return OutcomeLabel.INTERRUPTED
         if not self._is_new and not isinstance(error, StepsChanged | KeyReused | ConfigError):
-            return Outcome.REPLAYED
-        return Outcome.OK if error is None else Outcome.FAILED
+            return OutcomeLabel.REPLAYED
+        return OutcomeLabel.OK if error is None else OutcomeLabel.FAILED
 
 
 class ObservedPost(_Operation):
@@ -159,7 +159,7 @@ class ObservedPost(_Operation):
         self._sink = sink
         self._key = key
         self._label = telemetry.meters.sink_label(sink)
-        self._outcome: Outcome | None = None
+        self._outcome: OutcomeLabel | None = None
         self._error_type = ""
         self._errors = 0
         self._was_in_doubt = False
@@ -180,7 +180,7 @@ class ObservedPost(_Operation):
         self._errors += 1
         self._telemetry.meters.post_errors.add(self._label)
 
-    def decide(self, outcome: Outcome, error: BaseException | None = None) -> None:
+    def decide(self, outcome: OutcomeLabel, error: BaseException | None = None) -> None:
         """Fix the outcome when it goes to the engine, which records it even if the handler is cancelled next."""
         self._outcome = outcome
         self._error_type = type(error).__name__ if error is not None else ""
@@ -189,20 +189,20 @@ class ObservedPost(_Operation):
         if isinstance(error, GeneratorExit):
             return
         if self._outcome is None and error is not None and not self._is_interrupted(error):
-            self.decide(Outcome.FAILED, error)
-        unsent = Outcome.RESOLVED if self._was_in_doubt else Outcome.REPLAYED
-        outcome = self._outcome or (unsent if error is None else Outcome.INTERRUPTED)
+            self.decide(OutcomeLabel.FAILED, error)
+        unsent = OutcomeLabel.RESOLVED if self._was_in_doubt else OutcomeLabel.REPLAYED
+        outcome = self._outcome or (unsent if error is None else OutcomeLabel.INTERRUPTED)
         meters = self._telemetry.meters
         meters.posts.add(self._label, outcome)
         if outcome in TIMED:
             meters.post_duration.observe(self._label, self._elapsed_s())
         if self._span is not None:
             attributes = {
-                "actonce.replayed": outcome is Outcome.REPLAYED,
+                "actonce.replayed": outcome is OutcomeLabel.REPLAYED,
                 "actonce.in_doubt": self._was_in_doubt,
                 "actonce.failed_tries": self._errors,
             }
-            self._end_span(outcome, attributes, outcome.value if outcome is Outcome.SKIPPED else self._error_type)
+            self._end_span(outcome, attributes, outcome.value if outcome is OutcomeLabel.SKIPPED else self._error_type)
 
 
 def context_for_child(run: Run) -> TraceContext | None:

@@ -25,7 +25,7 @@ OTHER_MODEL = "(other)"
 UNNAMED_MODEL = "(unnamed)"
 
 
-class Outcome(StrEnum):
+class OutcomeLabel(StrEnum):
     """How an attempt, a step or a post ended."""
 
     OK = "ok"
@@ -56,15 +56,15 @@ class SpareReason(StrEnum):
     """It refuses this request."""
 
 
-ATTEMPT_OUTCOMES = (Outcome.OK, Outcome.FAILED, Outcome.SUSPENDED, Outcome.INTERRUPTED)
-STEP_OUTCOMES = (Outcome.OK, Outcome.FAILED, Outcome.REPLAYED, Outcome.INTERRUPTED)
+ATTEMPT_OUTCOMES = (OutcomeLabel.OK, OutcomeLabel.FAILED, OutcomeLabel.SUSPENDED, OutcomeLabel.INTERRUPTED)
+STEP_OUTCOMES = (OutcomeLabel.OK, OutcomeLabel.FAILED, OutcomeLabel.REPLAYED, OutcomeLabel.INTERRUPTED)
 POST_OUTCOMES = (
-    Outcome.POSTED,
-    Outcome.SKIPPED,
-    Outcome.FAILED,
-    Outcome.RESOLVED,
-    Outcome.REPLAYED,
-    Outcome.INTERRUPTED,
+    OutcomeLabel.POSTED,
+    OutcomeLabel.SKIPPED,
+    OutcomeLabel.FAILED,
+    OutcomeLabel.RESOLVED,
+    OutcomeLabel.REPLAYED,
+    OutcomeLabel.INTERRUPTED,
 )
 TASK_OUTCOMES = ("done", "failed", "set aside", "cancelled", "skipped", "interrupted", "merged")
 """As `actonce tasks` names them."""

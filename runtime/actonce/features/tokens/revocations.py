@@ -13,8 +13,9 @@ from functools import lru_cache, partial
 from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.cells import slot_of
 from actonce.core.errors import ActonceError
+from actonce.core.json_text import digest
 from actonce.core.user_keys import owner_of
-from actonce.features.chats.questions import digest
+from actonce.core.versions import REVOCATIONS_VERSION
 from actonce.features.memory.service import Memory
 from actonce.model.agent import Agent
 from actonce.model.conversations import split_conversation
@@ -23,8 +24,6 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import Cell, is_erased, pack_value, place, unpack_value
 
-REVOCATIONS_VERSION = 4
-"""Release 0.3.0 ignores revocations, and refuses a token that lists any."""
 REVOCATIONS = "\x02token-revocations"
 """A map from the digest of a conversation to the turn whose erasure has revoked its tokens last, or else to ""."""
 

@@ -17,12 +17,11 @@ from msgspec.structs import replace
 from actonce.core.auth.tokens import HOOK_SCOPE, Scope
 from actonce.core.errors import NoSuchTarget, PayloadInvalid, WrongState
 from actonce.core.naming import is_key_text
+from actonce.core.versions import CHAT_SCOPE_VERSION, TOKENS_VERSION
 from actonce.storage.ledger import Ledger
 from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import Token
 
-TOKENS_VERSION = 2
-CHAT_SCOPE_VERSION = 4
 ACTIVE_MAX = 1_000
 KEPT_MAX = 10_000
 """Tokens in any state. Those with and without an expiry count separately, since only the former are ever forgotten."""

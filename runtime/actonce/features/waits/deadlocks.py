@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from actonce.core.ownership import Member
+from actonce.core.versions import GATHERS_VERSION
 from actonce.core.world import World
 from actonce.features.steps.service import Steps
 from actonce.features.waits.wait_graph import Need, Node, WaitGraph, describe, waiting_for
@@ -22,13 +23,11 @@ from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.executor import Executor
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import Note, TaskState, ValueInvalid, pack_value, read_note, unpack_value
 
-GATHERS_VERSION = 4
-"""The first mesh version in which replicas tell each other what their handlers gather."""
 CHECK_S = 1.0
 """The pause between two rounds. A gather is first checked in the second round that finds it."""
 VISITS_PER_TICK = 500

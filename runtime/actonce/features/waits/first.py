@@ -11,9 +11,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
 from actonce.core.errors import ConfigError
-from actonce.core.signal_names import AWAITS_ANY, AWAITS_CALL, CALL, CALLS_VERSION
+from actonce.core.signal_names import AWAITS_ANY, AWAITS_CALL, CALL
+from actonce.core.versions import CALLS_VERSION
 from actonce.features.replay.recorded import FIRST, FIRST_WITH_APPROVAL
-from actonce.features.waits.service import SLEEP, TASK_END, OpenWait, Outcome
+from actonce.features.waits.service import SLEEP, TASK_END, OpenWait, WaitOutcome
 from actonce.features.waits.signals import SIGNAL
 from actonce.features.waits.specs import Until, WaitSpec, deadline_rule
 from actonce.features.waits.task_ends import name_of_gather
@@ -84,7 +85,7 @@ class Race:
         return replace(wait, parts=(*parts, replace(wait, source=AWAITS_ANY, name="")))
 
     async def keyword_of_winner(
-        self, outcome: Outcome, due: str, read_signal: Callable[[Json], Awaitable[Signal]]
+        self, outcome: WaitOutcome, due: str, read_signal: Callable[[Json], Awaitable[Signal]]
     ) -> str | None:
         """The keyword of the part that has ended the wait, or None if there is no such part any more."""
         if outcome is None:

@@ -14,8 +14,8 @@ from actonce.model.outages import AWAITS_OUTAGE
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.claiming.sleepers import DEPLOY, Sleepers, is_held
 from actonce.tasks.executor import Executor
-from actonce.tasks.sleepers import DEPLOY, Sleepers, is_held
 from actonce_crdt import AFTER_MAX, Condition, Waiting
 
 WHY_BYTES_MAX = 500

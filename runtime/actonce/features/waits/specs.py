@@ -13,7 +13,8 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
 from actonce.core.naming import parse_duration_s
 from actonce.core.times import LATEST_S, read_time_s
-from actonce.features.waits.service import WAITS_VERSION, OpenWait
+from actonce.core.versions import WAITS_VERSION
+from actonce.features.waits.service import OpenWait
 from actonce_crdt import Json
 
 Until = Duration | datetime

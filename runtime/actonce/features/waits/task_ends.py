@@ -13,7 +13,7 @@ from hashlib import blake2b
 from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake.inbox import Inbox
 from actonce_crdt import Condition, Json, is_moved, pack_value, stamp_wall_s
 
 

@@ -11,9 +11,9 @@ from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from actonce.storage.ledger import Ledger
-from actonce.tasks.concurrency import ConcurrencyGroups
+from actonce.tasks.claiming.concurrency import ConcurrencyGroups
 from actonce.tasks.readiness import failed_before
-from actonce.tasks.turn_queues import TurnQueues
+from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import TaskState
 
 NODES_MAX = 2_000

@@ -37,7 +37,7 @@ from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.run import MakeAgent, Work
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 from actonce_crdt import Claim, Done, Task, pack_value
 
 FORM_S = 60.0

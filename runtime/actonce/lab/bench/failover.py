@@ -32,7 +32,7 @@ from actonce.lab.demo.relay import Relay
 from actonce.lab.demo.report import count_posts
 from actonce.lab.mesh import Mesh, Replica
 from actonce.lab.processes import POLL_INTERVAL_S
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 KILLED = "killed"
 STOPPED = "stopped"

@@ -95,7 +95,7 @@ class Figures:
 
 def by_deaths(samples: Sequence[Sample]) -> tuple[list[float], list[float]]:
     """Waits of tasks whose first process died, and of those that had lost one before: these may have to wait, for one
-    of them may be what kills (`actonce.tasks.trials`)."""
+    of them may be what kills (`actonce.tasks.poison.trials`)."""
     first = list[float]()
     again = list[float]()
     seen = set[str]()

@@ -5,7 +5,8 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
-from actonce.core.archive import ARCHIVE_VERSION, ArchiveBatch
+from actonce.core.archive import ArchiveBatch
+from actonce.core.versions import ARCHIVE_VERSION
 from actonce.storage.sqlite.archive import SqliteArchive, create_tables, write_batch
 
 

@@ -22,7 +22,7 @@ from typing import Any
 from actonce.lab.bench.figures import rank
 from actonce.lab.bench.pool import WorkerPool
 from actonce.lab.demo.driver import Narrator
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 WARM_UP = 100
 """Tasks before anything counts."""

@@ -24,7 +24,7 @@ from actonce.lab.demo.report import Report, count_posts, takeover
 from actonce.lab.mesh import Replica
 from actonce.lab.processes import POLL_INTERVAL_S
 from actonce.lab.wire import Unreached
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 FIRST_EVENT_S = 0.6
 """Of undisturbed work before the first event, and between two of them."""

@@ -14,7 +14,7 @@ from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
 from actonce.core.settings import INLINE_BYTES_LIMIT, INPUT_BYTES_MAX
 from actonce.core.text_files import NotText, decode, read_lines
 from actonce.core.values.payloads import pack_payload
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 from actonce_transports.files import read_file
 
 BUNDLED_COUNT = 150

@@ -33,7 +33,7 @@ from actonce.features.steps.api import inside
 from actonce.lab.sim import plan as faults
 from actonce.lab.sim.adopt import Adopted, due, importing, left_out, work_of
 from actonce.lab.sim.plan import Mix, Plan, from_json, to_json
-from actonce.lab.sim.run import Outcome, Scenario, begin, run_seed
+from actonce.lab.sim.run import Scenario, SeedOutcome, begin, run_seed
 from actonce.model.loading import load_agent
 from actonce_crdt import Json
 
@@ -270,7 +270,7 @@ def _read(worker: subprocess.Popen[str], text: str, lines: SimpleQueue[dict[str,
         lines.put(None)
 
 
-def describe(outcome: Outcome, *, events: bool) -> dict[str, Any]:
+def describe(outcome: SeedOutcome, *, events: bool) -> dict[str, Any]:
     """One seed as JSON."""
     facts = {field.name: getattr(outcome, field.name) for field in fields(outcome)}
     return facts | {"plan": to_json(outcome.plan), "events": outcome.events if events else []}

@@ -17,7 +17,7 @@ LAST_CALLS_MAX = 100
 """Async calls that a cancelled handler may still try."""
 STALL_S = 30.0
 """Real seconds that the simulation waits for a thread before it prints a warning."""
-Outcome = Callable[[], Any]
+DeferredResult = Callable[[], Any]
 """Returns the result, or raises the error."""
 
 
@@ -27,8 +27,8 @@ async def hand_over(work: Callable[[RunAsync], Any]) -> Any:
     So it is as deterministic as `work` itself. If the caller is cancelled while an async call of `work` is under way,
     that call and all further ones fail: a thread that waited for ever would keep the whole simulation in memory.
     """
-    calls: SimpleQueue[tuple[Callable[[], Coroutine[Any, Any, Any]] | None, Outcome]] = SimpleQueue()
-    answers: SimpleQueue[Outcome] = SimpleQueue()
+    calls: SimpleQueue[tuple[Callable[[], Coroutine[Any, Any, Any]] | None, DeferredResult]] = SimpleQueue()
+    answers: SimpleQueue[DeferredResult] = SimpleQueue()
 
     def run_async(function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         calls.put((function, nothing))
@@ -75,11 +75,11 @@ def report_stall(thread: Thread) -> None:
     print(f"the simulation has stood still for {STALL_S:g} s: {why}:\n{where}", file=sys.stderr, flush=True)
 
 
-def _returning(value: Any) -> Outcome:
+def _returning(value: Any) -> DeferredResult:
     return lambda: value
 
 
-def _raising(error: BaseException) -> Outcome:
+def _raising(error: BaseException) -> DeferredResult:
     def fail() -> Any:
         raise error
 

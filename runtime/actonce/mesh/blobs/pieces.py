@@ -11,9 +11,6 @@ from actonce.core.settings import CUT_BYTES_MAX
 from actonce.mesh.blobs.uploads import UploadTerms
 from actonce_crdt import BlobRef
 
-PIECES_VERSION = 5
-"""The mesh version from which a reference may have pieces."""
-
 Reply = Callable[[bytes | ActonceError], None]
 
 

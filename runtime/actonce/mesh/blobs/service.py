@@ -11,6 +11,7 @@ from actonce.core.blob_store import BlobSlice, BlobStatus, WriteFailed
 from actonce.core.errors import ActonceError, PayloadInvalid, PayloadTooLarge, ValueUnavailable
 from actonce.core.settings import INLINE_BYTES_LIMIT, PAYLOAD_BYTES_MAX, Settings
 from actonce.core.values.payloads import before_upgrade, suits_version_1
+from actonce.core.versions import BLOBS_VERSION
 from actonce.core.world import World
 from actonce.mesh.blobs.downloads import Download, Downloads
 from actonce.mesh.blobs.pieces import CutValue, load_pieces, store_pieces
@@ -31,8 +32,6 @@ from actonce.storage.blobs.collector import PIN_S, BlobCollector
 from actonce.storage.ledger import Ledger
 from actonce_crdt import NOTES_VERSION, BlobRef, has_notes, without_notes
 
-BLOBS_VERSION = 2
-"""The mesh version from which entries may refer to blobs."""
 SHORT_PIN_WINDOWS = 2.5
 """The pin during an erasure, in contact windows. Authors then renew theirs once in each."""
 

@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from actonce.mesh.wire.base import Count, MessageBase
-
-INTRODUCTIONS_VERSION: Final = 6
-"""Peers from this version on know these messages."""
 
 
 class Origins(MessageBase, frozen=True, tag=12):

@@ -88,7 +88,7 @@ class Heartbeat(MessageBase, frozen=True, tag=1):
     throttled: tuple[str, ...] = ()
     """Kinds of task of which the sender begins no more for now, however many others it could start."""
     disk: Count = 0
-    """The sender's free disk space: a `DiskLevel` of `tasks/admission.py`. Not sent to version 1."""
+    """The sender's free disk space: a `DiskLevel` of `tasks/intake/admission.py`. Not sent to version 1."""
     condition: Count = 0
     """The bits of the sender's `Condition`: see `mesh/condition.py`."""
     held_ms: Count = 0
@@ -192,7 +192,10 @@ class Want(MessageBase, frozen=True, tag=16):
 
 
 class Stalled(MessageBase, frozen=True, tag=20):
-    """The GIL was held on the sender while it ran `task` under the claim of `epoch`: see `tasks/engine_stalls.py`."""
+    """The GIL was held on the sender while it ran `task` under the claim of `epoch`.
+
+    See `tasks/poison/engine_stalls.py`.
+    """
 
     task: Annotated[str, Meta(max_length=1024)]
     epoch: Count

@@ -12,7 +12,6 @@ from actonce.mesh.wire.base import Count, MessageBase, Name
 PATH_NAMES_MAX = 32
 PAGE_EVENTS_MAX = 256
 BUNDLE_MAX = 128
-BUNDLE_VERSION = 3
 
 Path: TypeAlias = Annotated[tuple[Name, ...], Meta(min_length=1, max_length=PATH_NAMES_MAX)]
 GenerationId: TypeAlias = Annotated[str, Meta(pattern=r"\A[0-9a-f.]{0,64}\Z")]

@@ -23,7 +23,7 @@ from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.streams import EventStreams
 from actonce.server.http.visit import POLL_S, Visit
 from actonce.server.large_values import LargeValues, blob_bytes
-from actonce.tasks.minority import CutOff
+from actonce.tasks.intake.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
 
 Send = Callable[[Callable[[Any], None]], object]

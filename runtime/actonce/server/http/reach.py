@@ -13,7 +13,7 @@ from actonce.core.user_keys import owner_of
 from actonce.server.http.allowances import TOKEN_BYTES, TOKEN_MESSAGES, TOKEN_STREAMS, TOKEN_UPLOADS
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Refused, json_response
-from actonce.tasks.turn_limits import QUEUED_TURNS
+from actonce.tasks.turns.limits import QUEUED_TURNS
 from actonce_transports import HttpResponse
 
 ABOUT_THE_REQUEST = frozenset(

@@ -20,9 +20,9 @@ from actonce.core.errors import GateClosed, WorkerCrashed
 from actonce.core.logs import log_scope
 from actonce.core.trace_context import current_trace_context
 from actonce.core.values.typed import Packed
-from actonce.engine.calling import ReplayAttempt
 from actonce.engine.context import handling
-from actonce.engine.context_calls import Calls
+from actonce.engine.handler.calling import ReplayAttempt
+from actonce.engine.handler.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.functions import inside, latest, may_differ, skippable
 from actonce.server.process import exclusive, messages

@@ -21,12 +21,11 @@ from actonce.core.values.payloads import pack_payload
 from actonce.core.values.receipts import pack_objects, unpack_receipt
 from actonce.core.values.typed import Packed, has_model, unpack_typed
 from actonce.core.world import RunAsync
-from actonce.engine.backend import Pending
 from actonce.engine.context import Context
-from actonce.engine.first import WaitCall
+from actonce.engine.handler.backend import Pending
+from actonce.engine.handler.first import WaitCall
 from actonce.features.changes.arguments import Arguments, Changes, Recorder, effect_changes
 from actonce.features.conversations.api import message_kind
-from actonce.features.detector.attempt import counting_writes
 from actonce.features.effects.function_sink import describe_call
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
@@ -257,7 +256,7 @@ class WorkerBackend:
         watch_arguments = partial(self._recorder.watch, options.name, fn, args, kwargs, is_step=not inside.get())
         watched = watch([*args, *kwargs.values()]) if watch else watch_arguments()
         changes = _ArgumentChanges(self._link, watched)
-        hooked = self._hooked("effect", options.name, counting_writes(fn, options))
+        hooked = self._hooked("effect", options.name, watch_writes(fn, options))
         main = Callback(
             fn=hooked,
             args=args,

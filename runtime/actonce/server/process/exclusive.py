@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import math
 
-from actonce.engine.services import HandlerServices
+from actonce.engine.handler.services import HandlerServices
 from actonce.model.run import Run
 from actonce.server.process.child import WorkerProcess
 

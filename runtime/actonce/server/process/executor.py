@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel
-from actonce.engine.context_calls import Calls
-from actonce.engine.services import HandlerServices
+from actonce.engine.handler.context_calls import Calls
+from actonce.engine.handler.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.process.attempt import ProcessAttempt

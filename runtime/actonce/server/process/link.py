@@ -26,7 +26,7 @@ from actonce.core.world import nothing
 from actonce.features.effects.function_sink import with_idempotency_key
 from actonce.features.replay import identity
 from actonce.features.replay.identity import MAIN_BRANCH, THREAD_BRANCH, Branch
-from actonce.features.replay.timers import Timers
+from actonce.features.replay.parallel.timers import Timers
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import count_cancel_requests, current_task, is_on_loop
 from actonce.features.steps.diagnostics import traceback_of

@@ -12,8 +12,8 @@ from typing import Any, Protocol
 
 from actonce.core.errors import GateClosed
 from actonce.core.values.typed import Packed
-from actonce.engine.context_calls import Calls
-from actonce.engine.first import WaitCall
+from actonce.engine.handler.context_calls import Calls
+from actonce.engine.handler.first import WaitCall
 from actonce.features.effects.function_sink import idempotency_key
 from actonce.features.effects.options import Effect
 from actonce.features.quotas.api import Spending

@@ -25,7 +25,7 @@ from actonce.core.logs import add_log_context, log_scope, revive_loggers
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.context import Context, SyncContext, set_current_context
-from actonce.engine.context_calls import Calls
+from actonce.engine.handler.context_calls import Calls
 from actonce.features.detector.attempt import handler_of, warn_once
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec

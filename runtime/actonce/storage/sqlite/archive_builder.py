@@ -8,7 +8,8 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from actonce.core.archive import ARCHIVE_VERSION, ArchiveBatch, RowWrite
+from actonce.core.archive import ArchiveBatch, RowWrite
+from actonce.core.versions import ARCHIVE_VERSION
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import Contents, make_row
 from actonce.storage.retention import to_stamp

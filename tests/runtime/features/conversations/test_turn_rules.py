@@ -14,9 +14,9 @@ from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.engine.status.selection import Selection
 from actonce.engine.status.steps import paced
-from actonce.tasks.claims import Claims
+from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_terms import with_conversation
+from actonce.tasks.turns.terms import with_conversation
 from actonce_crdt import unpack_value
 
 pytestmark = pytest.mark.modes(**OLDER_MODES)

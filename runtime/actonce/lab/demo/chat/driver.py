@@ -23,7 +23,7 @@ from actonce.lab.demo.feed import as_json
 from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.demo.messages import KIND, Message
 from actonce.lab.demo.report import Report
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 AGENT = "actonce.lab.demo.chat.agent:agent"
 COPY_LIMIT_S = 2.0

@@ -14,7 +14,7 @@ from actonce.lab.demo.chat.script import by_chat
 from actonce.lab.demo.feed import Post
 from actonce.lab.demo.messages import KIND, Message
 from actonce.lab.demo.relay import Delivery
-from actonce.tasks.inbox import task_id
+from actonce.tasks.intake.inbox import task_id
 
 SUBMITS_AT_ONCE = 16
 DECIDE_S = (0.3, 0.9)

@@ -11,11 +11,12 @@ from ag_ui import core as ag
 from ag_ui.encoder import EventEncoder
 
 from actonce.core.errors import ActonceError
+from actonce.core.json_text import digest, well_formed
 from actonce.engine.status.chats import ChatTurn
-from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error, well_formed
+from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error
 from actonce.features.chats.passages import arguments_of
-from actonce.features.chats.questions import Question, digest
 from actonce.features.chats.usage import Usage
+from actonce.features.waits.questions import Question
 from actonce.server.http.call import Call
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, tool_call_id

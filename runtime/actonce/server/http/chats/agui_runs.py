@@ -10,9 +10,10 @@ from ag_ui.core import AssistantMessage, Message, ResumeEntry, RunAgentInput, Us
 from pydantic import ValidationError
 
 from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, WrongState
+from actonce.core.json_text import digest, well_formed
+from actonce.core.versions import MESSAGE_KEYS_VERSION
 from actonce.engine.status.chats import ChatTurn
-from actonce.features.chats.events import well_formed
-from actonce.features.chats.questions import Question, Reply, digest
+from actonce.features.waits.questions import Question, Reply
 from actonce.server.http.chats.agui_events import RunWriter
 from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation
 from actonce.server.http.chats.dialogue import approval_id, resolve, send, task_of_approval
@@ -22,8 +23,6 @@ from actonce.server.http.streams import HEADERS
 from actonce_crdt import NOTES_VERSION
 from actonce_transports import HttpResponse
 
-MESSAGE_KEYS_VERSION = 4
-"""Below this mesh version a turn has the key of its run, by which release 0.3.0 looks for it."""
 ALIAS_TURNS = 10
 
 

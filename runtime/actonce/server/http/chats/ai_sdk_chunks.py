@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error
 from actonce.features.chats.passages import Passage, arguments_of, read_passages
-from actonce.features.chats.questions import Question
+from actonce.features.waits.questions import Question
 from actonce.server.http.chats.ai_sdk_ids import answer_id
 from actonce.server.http.chats.ai_sdk_messages import StoredMessage, usage_metadata
 from actonce.server.http.chats.ai_sdk_parts import (
@@ -25,7 +25,7 @@ from actonce.server.http.chats.ai_sdk_requests import ASKED_AGAIN, UiPart
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line, tool_call_id
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION, RESTART_NOTICE
-from actonce.tasks.minority import CutOff
+from actonce.tasks.intake.minority import CutOff
 
 Chunk: TypeAlias = dict[str, Any]
 FAILED_NOTICE = "*This answer has failed.*"

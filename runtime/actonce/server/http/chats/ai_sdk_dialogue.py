@@ -10,7 +10,7 @@ from itertools import islice
 from actonce.core.errors import KeyReused, WrongState
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.calls import held_signals
-from actonce.features.chats.questions import Reason, bounded, notes_in
+from actonce.features.waits.questions import Reason, bounded, notes_in
 from actonce.server.http.chats.ai_sdk_files import with_sent_files
 from actonce.server.http.chats.ai_sdk_ids import ID_CHARS_MAX, keep_id, tasks_from, turn_with_id
 from actonce.server.http.chats.ai_sdk_requests import UiApproval, UiRequest, read_page_data

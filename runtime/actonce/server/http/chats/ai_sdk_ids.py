@@ -11,7 +11,7 @@ from actonce.core.errors import ActonceError
 from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import paced
-from actonce.features.chats.questions import Sent, bounded, notes_in
+from actonce.features.waits.questions import Sent, bounded, notes_in
 from actonce.server.http.chats.conversation import Conversation
 
 ID_CHARS_MAX = 1_000

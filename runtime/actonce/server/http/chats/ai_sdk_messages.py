@@ -9,8 +9,8 @@ from typing import Any, NotRequired, TypedDict
 
 from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.selection import Cursor
-from actonce.features.chats.questions import Sent, notes_in
 from actonce.features.chats.usage import Usage, usage_between
+from actonce.features.waits.questions import Sent, notes_in
 from actonce.server.http.chats.ai_sdk_ids import answer_id, place, place_before, reminders_kept_by, sent_as, shown_turns
 from actonce.server.http.chats.ai_sdk_parts import Part, answer_parts, last_answered
 from actonce.server.http.chats.changes import Version, message_digest, read_version, settled_digest

@@ -12,7 +12,7 @@ from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.calls import ACTED, NOT_RUN, Fate
 from actonce.features.chats.events import PARAGRAPH, tool_error, with_answer
 from actonce.features.chats.passages import Passage, Reasoning, arguments_of, read_passages
-from actonce.features.chats.questions import Question, Reason, notes_in
+from actonce.features.waits.questions import Question, Reason, notes_in
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import tool_call_id
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION

@@ -12,13 +12,14 @@ from typing import NamedTuple
 import anyio
 
 from actonce.core.errors import ActonceError, PayloadInvalid
+from actonce.core.json_text import digest
 from actonce.core.streams import KEEP_ALIVE_S
 from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import paced
 from actonce.features.chats.passages import passage_notes
-from actonce.features.chats.questions import Reason, Sent, digest, notes_in
 from actonce.features.chats.service import conversation_topic
+from actonce.features.waits.questions import Reason, Sent, notes_in
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.following import KEEP_ALIVE, data_line
 from actonce.server.http.responses import Refused

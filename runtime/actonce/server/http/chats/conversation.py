@@ -12,19 +12,21 @@ import anyio.lowlevel
 
 from actonce.core.auth.tokens import Scope, allows
 from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, UnknownKind, WrongState, storable
+from actonce.core.json_text import digest
 from actonce.core.naming import key_text
 from actonce.core.settings import CUT_BYTES_MAX, PAYLOAD_BYTES_MAX
 from actonce.core.trace_context import read_trace_headers
 from actonce.core.user_keys import chat_key, chat_of
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
+from actonce.core.versions import PIECES_VERSION
 from actonce.engine.status.chats import ChatTurn, Outage, TurnState
 from actonce.engine.status.previews import message_start
 from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import paced
 from actonce.features.chats.events import as_text
-from actonce.features.chats.questions import Question, Reason, digest
-from actonce.mesh.blobs.pieces import PIECES_VERSION, CutValue
+from actonce.features.waits.questions import Question, Reason
+from actonce.mesh.blobs.pieces import CutValue
 from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
 from actonce.model.outages import GAVE_UP
@@ -39,8 +41,8 @@ from actonce.server.http.reach import check_owner
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
 from actonce.tasks.cancel_answers import EndingUnknown
-from actonce.tasks.inbox import Submitted
-from actonce.tasks.minority import CutOff
+from actonce.tasks.intake.inbox import Submitted
+from actonce.tasks.intake.minority import CutOff
 from actonce.tasks.readiness import Terms
 from actonce_crdt import parse_ref, unpack_value
 

@@ -11,7 +11,7 @@ from actonce.core.errors import KeyReused, PayloadInvalid
 from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.steps import paced
 from actonce.features.chats.events import PARAGRAPH
-from actonce.features.chats.questions import Question, Reply
+from actonce.features.waits.questions import Question, Reply
 from actonce.server.http.chats.conversation import Conversation, Message
 from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import RESTART_NOTICE, ReasoningText, Utterance, prompt

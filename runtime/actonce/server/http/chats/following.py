@@ -19,18 +19,18 @@ from operator import itemgetter
 import anyio.lowlevel
 
 from actonce.core.errors import ActonceError
+from actonce.core.json_text import digest
 from actonce.core.streams import KEEP_ALIVE_S
 from actonce.core.world import nothing
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import ChatEvent, Draft, read_event, with_answer
-from actonce.features.chats.questions import digest
 from actonce.features.chats.usage import Usage
 from actonce.features.streams.buffer import is_full_page
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row
 from actonce.server.http.responses import Refused
 from actonce.server.http.waking import Wakeup
-from actonce.tasks.minority import CutOff
+from actonce.tasks.intake.minority import CutOff
 from actonce_crdt import unpack_value
 
 STREAM_LAG_S = 0.5

@@ -7,9 +7,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from actonce.core.json_text import digest
 from actonce.core.replies import read_verdict
 from actonce.features.chats.events import PARAGRAPH
-from actonce.features.chats.questions import Question, Reply, digest
+from actonce.features.waits.questions import Question, Reply
 
 RESTART_NOTICE = "\n\n---\n*Disregard the text above. The answer starts again:*\n\n"
 ACTED_NOTICE = "*The same message has already led to an action, so it was not run again. To run it, send it once more.*"

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from actonce.core.cells import slot_of
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
-from actonce.features.chats.questions import digest
+from actonce.core.json_text import digest
 from actonce.features.chats.successors import UNNAMED
 from actonce.features.chats.usage import Usage
 from actonce.server.http.call import Call

@@ -1,0 +1,375 @@
+"""The posts and children of one attempt: gives each the key of its record or a new one, and carries it out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from functools import partial
+from typing import Any, TypeVar
+
+import anyio.lowlevel
+
+from actonce.core.errors import ConfigError, KeyReused
+from actonce.core.naming import Key
+from actonce.core.sink import is_stamping
+from actonce.core.versions import ATTRIBUTES_VERSION
+from actonce.engine.handler.messengers import Messenger
+from actonce.engine.handler.other_slots import OtherSlots
+from actonce.engine.handler.services import HandlerServices
+from actonce.features.effects.api import Post
+from actonce.features.effects.pausing import PausingEffect, guard_action
+from actonce.features.replay import legacy
+from actonce.features.replay.operations import Operation
+from actonce.features.replay.recorded import BEGINNING, CALL, Moment
+from actonce.features.replay.records import WAIT, Group, Record, input_digest
+from actonce.features.steps.api import StepRunner, inside
+from actonce.features.steps.blocks import Trace
+from actonce.features.steps.errors import is_control
+from actonce.features.steps.functions import check_has_position
+from actonce.tasks.children import check_run, child_key
+from actonce.tasks.intake.inbox import task_id
+from actonce.tasks.readiness import Terms
+from actonce.tasks.values import Hold, check_reads, reserve
+from actonce_crdt import Note, same_value, unpack_value
+
+CHILD_GAP_MAX = 16
+"""Earlier releases left no list of a task's children. The search for them ends after this many unused numbers."""
+
+_Result = TypeVar("_Result")
+
+
+class Actions:
+    """Used on the handler loop, unless a method says otherwise."""
+
+    def __init__(self, services: HandlerServices, steps: StepRunner, messenger: Messenger) -> None:
+        self._messenger = messenger
+        self._services = services
+        self._steps = steps
+        self._run = steps.run
+        self._replay = steps.replay
+        self.other_slots = OtherSlots(services, steps) if services.ledger.slots.cell else None
+        self.unfinished: dict[object, str] = {}
+        """Describes the calls that the handler has made, and that have not returned."""
+        self._keys: dict[str, str | None] = {}
+        """Keys of this attempt's posts -> the step that made each."""
+        self.raised: dict[tuple[str | None, str, bytes], str] = {}
+        """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
+        self._payloads: dict[str, bytes] = {}
+        """Children with a key -> their payloads."""
+        self._spawned: dict[str, tuple[bytes, str]] = {}
+        """The same children -> the digest of each payload, and the step that made it, until that step runs again."""
+        self._searched: set[Group] = set()
+        """The groups whose children without records have been looked for."""
+
+    def declare(
+        self, its_type: str, target: str, key: Key | None, perform: Callable[[Operation], Coroutine[Any, Any, _Result]]
+    ) -> Coroutine[Any, Any, _Result]:
+        """Note where the handler makes a call, and return the coroutine that performs it. Any thread."""
+        operation = self._replay.declare(its_type, str(target), has_key=key is not None)
+        self.unfinished[operation] = f"a {operation.group}"
+        if self._run.spec.channel is not None:
+            self._messenger.note_action(operation)
+
+        async def performed() -> _Result:
+            try:
+                self._replay.check()
+                check_reads(self._run)  # before its input is recorded or compared
+                operation.group = operation.group._replace(scope=_scope(key))
+                with self._replay.under_way(operation):
+                    return await perform(operation)
+            finally:
+                del self.unfinished[operation]
+
+        return performed()
+
+    def restart(self, step: str) -> None:
+        """The step's function is called again: its posts and children keep their keys."""
+        self._replay.matcher.retry_scope(step)
+        for key in [key for key, where in self._keys.items() if where == step and key not in self._run.doing]:
+            del self._keys[key]
+        self.raised = {post: key for post, key in self.raised.items() if key in self._keys}
+        self._spawned = {child: made for child, made in self._spawned.items() if made[1] != step}
+
+    def skip(self, trace: Trace) -> None:
+        """Take over the keys of a finished block's posts."""
+        self._keys.update(dict.fromkeys(trace.operations, ""))
+        self.raised = {post: key for post, key in self.raised.items() if key not in trace.operations}
+        self.raised.update(trace.failed_posts)
+
+    def _number(self, operation: Operation) -> str:
+        """The place of a new operation without a key, such as "#1" or "STEP#1"."""
+        labels = self._replay.labels
+        operation.number = labels.next_number(operation.group)
+        labels.count(operation)
+        return f"{operation.group.scope}#{operation.number}"
+
+    async def carry_out(
+        self,
+        operation: Operation,
+        perform: Callable[[], Coroutine[Any, Any, _Result]],
+        *,
+        ended: Moment | None,
+        is_repeat: bool = False,
+    ) -> _Result:
+        """Perform a matched post, child or gather in its turn, and record or replay its error.
+
+        Args:
+            ended: when it has ended in an earlier run, so that `perform` only reads its outcome.
+            is_repeat: this run has called it before, and got an error.
+        """
+        replay = self._replay
+        steps = self._steps
+        if operation.group.scope:  # only the outcome of its step counts
+            if ended is None:
+                await steps.begin(operation, is_part=is_repeat)
+            return await perform()
+        label = CALL + (replay.labels.next_call(f"{operation.id} again") if is_repeat else operation.id)
+        if replay.history.lineage:
+            await steps.open()
+            await steps.errors.replay(operation, label)
+        if ended is not None:
+            with replay.ticket(operation, replay.history.ended.get(label, ended)) as ticket:
+                result = await perform()
+                await replay.order.turn(ticket)
+            replay.delivered(operation)
+            return result
+        try:
+            await steps.begin(operation, is_part=is_repeat)
+            result = await perform()
+            await replay.deliver_new(operation, label, is_noted=operation.group.type == WAIT)
+        except BaseException as error:
+            if not (isinstance(error, Exception) and is_control(error)):
+                steps.errors.raised(operation, label, CALL, error)
+            if not is_control(error):
+                await replay.deliver_new(operation, label)
+            raise
+        return result
+
+    # Posts
+
+    def post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Coroutine[Any, Any, Any]:
+        """See `Context.post`."""
+        perform = partial(self._post, sink, body, key, operation)
+        if not self._pauses(sink):
+            return perform()
+        current_key = self._replay.history.current_key
+        services = self._services.for_effects
+        return guard_action(services, self._run, operation, lambda: current_key(operation.id), perform)
+
+    def _pauses(self, sink: str) -> bool:
+        spec = self._run.spec
+        if not spec.pauses or spec.on_doubt == "skip":
+            return False
+        return not getattr(self._services.agent.sinks.get(sink), "never_pauses", False)
+
+    async def _post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Any:
+        services = self._services
+        if sink not in services.agent.sinks:
+            known = ", ".join(sorted(services.agent.sinks)) or "none"
+            raise ConfigError(f"agent {services.agent.name!r} has no sink {sink!r}; it has: {known}")
+        target = services.agent.sinks[sink]
+        self._steps.note_branch()
+        replay = self._replay
+        history = replay.history
+        operation.body = services.values.pack("the body", body)
+        operation.describe_body(operation.body)
+        operation.id = "" if key is None else task_id(self._run.task, key)
+        post = (operation.id or inside.get(), sink, operation.input)
+        is_repeat = post in self.raised
+        if is_repeat:
+            operation.id = self.raised.pop(post)
+        else:
+            self._check_unused(operation.id)  # or a replay would compare it with the record of the first post
+            await self._match_post(operation)
+            self._check_unused(operation.id)
+            replay.take_stand_in(operation)
+        self._keys[operation.id] = inside.get()
+        if replay.approvals is not None:
+            replay.approvals.posted(operation)
+        packed = operation.body
+        if is_stamping(target):
+            packed = services.values.pack("the body", target.stamped(unpack_value(packed), services.world.wall()))
+        current_key = history.current_key(operation.id)
+        effect = (PausingEffect if self._pauses(sink) and current_key not in history.skipped else Post)(
+            services=services.for_effects,
+            run=self._run,
+            key=current_key,
+            sink_name=sink,
+            sink=target,
+            body=packed,
+            deadline=self._steps.deadline,
+        )
+        ended = history.ended.get(effect.key, BEGINNING) if effect.key in history.answered else None
+        try:
+            receipt = await self.carry_out(operation, effect.perform, ended=ended, is_repeat=is_repeat)
+        except BaseException:
+            self.raised[post] = operation.id
+            raise
+        if effect.key in history.skipped:
+            return None
+        if effect.lacks_receipt and self._run.spec.guard == "majority":
+            replay.note(Note.SKIPPED, effect.key, b"")
+        return receipt
+
+    def _check_unused(self, key: str) -> None:
+        if key in self._keys:
+            raise KeyReused(f"effect {key!r} was already posted by this handler: give each post its own key")
+
+    async def _match_post(self, operation: Operation) -> None:
+        replay = self._replay
+        await replay.match(operation, is_known=operation.id in replay.history.intents)
+        if not replay.history.is_empty:
+            replay.labels.saw(operation.id)
+            replay.questions.posted(operation)
+        if not operation.id or (operation.record is not None and not operation.record.is_binding):
+            with replay.checking():
+                self._send_displaced(operation)
+        operation.id = operation.id or f"{self._run.task}/{self._number(operation)}"
+
+    def _send_displaced(self, operation: Operation) -> None:
+        """If an earlier post has taken the record of this one, this one was sent and that one is due.
+
+        Raises:
+            Divergence: they cannot change places. With only posts between them, the handler just starts again.
+        """
+        replay = self._replay
+        matcher = replay.matcher
+        while not operation.has_key and (record := matcher.mistaken_for(operation)) is not None:
+            displaced = matcher.stand_ins[record]
+            is_adjacent = displaced.round == operation.round and not replay.history.is_empty
+            if is_adjacent and (displaced.statement == operation.statement or not record.is_legacy):
+                raise matcher.mistake(record, heals=True)
+            was_sent = any(one.has_acted and displaced.has_input_of(one) for one in matcher.unused)
+            if was_sent or displaced.group != operation.group:
+                raise matcher.mistake(record)
+            del matcher.stand_ins[record]
+            operation.body = displaced.body
+            operation.describe_body(displaced.body)
+
+    # Children
+
+    async def spawn(self, kind: str, packed: bytes, key: Key | None, terms: Terms, operation: Operation) -> str:
+        """See `Context.spawn`. Returns the child's id."""
+        replay = self._replay
+        reserve(self._run, self._run.footprint.used)
+        operation.describe_body(packed)
+        if replay.repairs is not None:
+            operation.body = packed
+        if replay.reads.is_active and not replay.history.is_empty:
+            operation.call = packed
+        operation.id = "" if key is None else self._child_id(kind, f"{key}")
+        reused = f"key {f'{key}'!r} names another child of this handler: give each its own key"
+        # Refuse it before it is matched, or a replay would compare it with the record of the first child.
+        if operation.id in self._spawned and self._spawned[operation.id][0] != operation.input:
+            raise KeyReused(reused)
+        if key is not None:
+            self._spawned[operation.id] = (operation.input, operation.group.scope)
+        try:
+            return await self._spawn(kind, packed, key, terms, operation, reused)
+        except Exception:
+            if replay.history.current_key(operation.id) not in self._payloads:  # so its key is still free
+                self._spawned.pop(operation.id, None)
+            raise
+
+    async def _spawn(
+        self, kind: str, packed: bytes, key: Key | None, terms: Terms, operation: Operation, reused: str
+    ) -> str:
+        services = self._services
+        replay = self._replay
+        with replay.order.busy():
+            is_known = await self._find_earlier_children(operation)
+        await replay.match(operation, is_known=is_known)
+        operation.id = operation.id or self._child_id(kind, self._number(operation))
+        replay.take_stand_in(operation)
+        task = replay.history.current_key(operation.id)
+        if replay.history.stand_ins.get(operation.id) == task:  # it exists, perhaps with another kind and payload
+            await self.carry_out(operation, anyio.lowlevel.checkpoint, ended=BEGINNING)
+            return task
+        if operation.record is not None:  # its run may have ended before the submission
+            with replay.order.busy():
+                is_known = await self._exists(task)
+                if not is_known and self.other_slots is not None:
+                    is_known = await self.other_slots.has_child(task, terms)
+                operation.record.has_acted = is_known
+
+        def add(stored: bytes, reply: Callable[[], None]) -> None:
+            check_run(self._run)
+            services.inbox.check_begun(kind)
+            is_guarded = self._run.spec.declared_guard != "available"
+            if is_guarded and services.agent.tasks[kind].declared_guard == "available":
+                services.steps.warn_of_unguarded_child(self._run, kind)
+            if terms.with_parent:
+                services.children.check_attachable()
+            if terms.attributes:
+                services.ledger.require_version(ATTRIBUTES_VERSION, "a child with attributes")
+            write = partial(services.inbox.add, task, kind, stored, replace(terms, parent=self._run.task))
+            services.commits.commit(self._run, write, reply)
+
+        def check_key(payload: bytes) -> None:
+            if key is not None and not same_value(self._payloads.setdefault(task, payload), payload):
+                raise KeyReused(reused)
+
+        async def submit() -> None:
+            if self.other_slots is not None:
+                check_reads(self._run)
+                check_key(packed)
+                if is_known or await self.other_slots.spawn(task, kind, packed, terms):
+                    return
+            with Hold() as hold:
+                stored = await services.values.store(packed, self._run, self._steps.deadline, hold=hold)
+                if self.other_slots is None:
+                    check_key(stored)
+                if terms.conversation:
+                    await services.wait(partial(services.conversations.when_writable, self._run))
+                with self._steps.deadline.for_others(services.gate, self._run):
+                    await services.wait(partial(add, stored))
+
+        await self.carry_out(operation, submit, ended=BEGINNING if is_known else None)
+        return task
+
+    def _child_id(self, kind: str, name: str) -> str:
+        return task_id(kind, child_key(self._run.task, name))
+
+    async def _find_earlier_children(self, operation: Operation) -> bool:
+        """Offer the children that an earlier release has left no record of. Returns whether its key names a child."""
+        replay = self._replay
+        group = operation.group
+        if group not in self._searched:
+            search = partial(self._children_without_notes, group, replay.labels.next_number(group))
+            found: list[Record] = await self._services.ask(lambda reply: reply(search()))
+            for child in found if group not in self._searched else ():
+                replay.labels.count(child)
+                replay.matcher.offer(child)
+            self._searched.add(group)
+        return operation.has_key and await self._exists(operation.id)
+
+    async def _exists(self, task: str) -> bool:
+        return bool(await self._services.ask(lambda reply: reply(self._services.children.submission(task))))
+
+    def _children_without_notes(self, group: Group, last: int) -> list[Record]:
+        """On the engine: the children that an earlier release has spawned, which numbered all kinds together."""
+        found = []
+        number = 0
+        while (number := number + 1) <= last + CHILD_GAP_MAX:
+            task = self._child_id(group.target, f"{group.scope}#{number}")
+            child = None if task in self._replay.history.records else self._services.children.submission(task)
+            if child is not None:
+                moment = self._replay.history.moment_at(child.stamp)
+                found.append(legacy.record(group, task, moment, input_digest(child.payload), number=number))
+                found[-1].has_acted = True
+                last = max(last, number)
+        return found
+
+
+def _scope(key: Key | None) -> str:
+    """The step in which a post or a child is made, or "".
+
+    Raises:
+        ConfigError: it has no key, and a rerun could not find it again.
+    """
+    step = inside.get()
+    if key is None:
+        if step is None:
+            raise ConfigError("a post or a child needs a key in a thread that the handler started: it knows of no step")
+        check_has_position("a post or a child")
+    return step or ""

@@ -1,0 +1,86 @@
+"""What is checked between a handler's return and its task's success."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from actonce.engine.handler.actions import Actions
+from actonce.engine.handler.services import HandlerServices
+from actonce.features.conversations.taking import TAKE
+from actonce.features.replay.records import ACTIONS
+from actonce.features.steps.api import StepRunner
+from actonce.features.steps.attempt import Replay
+from actonce.model.run import Run
+from actonce.tasks.children import check_run, child_key
+from actonce.tasks.intake.inbox import task_id
+from actonce.tasks.readiness import Terms
+from actonce.tasks.values import Hold
+from actonce_crdt import Step
+
+
+async def conclude(services: HandlerServices, steps: StepRunner, actions: Actions) -> None:
+    """Report what the run has left out, and queue the messages again that it has consumed without seeing them.
+
+    Raises:
+        StepsChanged: the handler has caught a divergence, or a write to memory would be lost.
+    """
+    replay = steps.replay
+    run = steps.run
+    with replay.checking():
+        steps.thread_writes.check_none_lost()
+        replay.check_end(has_returned=True)
+    await replay.before_new(None)
+    for what in [*actions.unfinished.values(), *steps.unfinished_effects()]:
+        replay.report(f"{what} was not awaited, so the task has ended without it: add `await`")
+    if replay.matcher.unused:
+        replay.report_omissions("")
+    if replay.reads.is_active:
+        replay.report_reuses()
+    for difference in differences_of(replay):
+        replay.report(difference)
+    if steps.services.intercept is not None:
+        with steps.deadline.waiting():
+            await steps.services.intercept(run, "return")
+    if not replay.may_skip_steps:
+        inherited = (label for label in replay.history.recorded.results if label.startswith(TAKE))
+        run.unseen_steps |= frozenset(inherited) - replay.matcher.delivered
+    if run.turn is not None and steps.has_waited_for_message:
+        ends: list[tuple[Step, bool]] = await services.ask(lambda reply: reply(services.steps.consumed_messages(run)))
+        for step, is_current in ends:
+            if not (is_current and step.name in replay.matcher.delivered):
+                await _queue_again(services, steps, step)
+
+
+def differences_of(replay: Replay) -> Iterator[str]:
+    """Describes where the run has gone on with a record that does not quite fit."""
+    for record, operation in replay.matcher.stand_ins.items():
+        if record.group.type in ACTIONS and not operation.has_statement_of(record) and not record.is_legacy:
+            yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
+    for key in replay.questions.answered_otherwise:
+        yield f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step"
+
+
+async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step) -> None:
+    """Make a new turn of the message, if any, with which this wait has ended."""
+    run = steps.run
+    assert run.turn is not None
+    outcome = await services.values.unpack(step.result, run, steps.deadline)
+    if outcome is None:
+        return
+    [(consumed, payload)] = outcome
+    task = task_id(run.spec.kind, child_key(consumed, "again"))
+    terms = Terms(conversation=run.turn.conversation)
+    with Hold() as hold:
+        stored = await services.values.store(payload, run, steps.deadline, hold=hold)
+        await services.wait(partial(services.conversations.when_writable, run))
+        with steps.deadline.for_others(services.gate, run):
+            await services.wait(partial(_add_turn, services, run, task, stored, terms))
+    steps.replay.report(f"it consumed the message {consumed} but did not use it, so that is queued again as {task}")
+
+
+def _add_turn(
+    services: HandlerServices, run: Run, task: str, payload: bytes, terms: Terms, reply: Callable[[], None]
+) -> None:
+    check_run(run)
+    services.commits.commit(run, partial(services.inbox.add, task, run.spec.kind, payload, terms), reply)

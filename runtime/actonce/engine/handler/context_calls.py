@@ -1,0 +1,539 @@
+"""What each call of `ctx` does in the replica, and the state of one attempt that the calls share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import cached_property, partial
+from typing import Any
+
+import msgspec
+
+from actonce.core.attributes import AttributeValue
+from actonce.core.durations import Duration
+from actonce.core.errors import ConfigError, PayloadInvalid
+from actonce.core.naming import Key, is_key_text, parse_duration_s
+from actonce.core.placement import Way
+from actonce.engine.context_calls import Child
+from actonce.engine.handler import signalling
+from actonce.engine.handler.actions import Actions
+from actonce.engine.handler.distant_ends import DistantEnds
+from actonce.engine.handler.first import WaitCall
+from actonce.engine.handler.gathering import Gathering
+from actonce.engine.handler.messengers import Messenger
+from actonce.engine.handler.services import HandlerServices
+from actonce.features.attributes.settings import FIRST_USE, AttributeSettings
+from actonce.features.chats.api import Asking
+from actonce.features.chats.events import read_approval
+from actonce.features.chats.recall import Recall
+from actonce.features.chats.senders import Sender
+from actonce.features.chats.usage import UsageLog, model_of, pack_usage
+from actonce.features.conversations.api import message_spec
+from actonce.features.conversations.taking_api import take_messages
+from actonce.features.effects.functions import FunctionEffects
+from actonce.features.endings import api as endings
+from actonce.features.memory.api import MemoryView
+from actonce.features.quotas.api import Spending
+from actonce.features.quotas.pool import Pool
+from actonce.features.replay.operations import Operation
+from actonce.features.replay.recorded import BEGINNING, GATHER
+from actonce.features.replay.records import CHILD, POST, WAIT
+from actonce.features.schedules.api import ScheduleCalls
+from actonce.features.schedules.definitions import Arguments
+from actonce.features.steps import entropy
+from actonce.features.steps.api import StepRunner, inside
+from actonce.features.steps.blocks import Block, unpack_trace, unpack_write
+from actonce.features.steps.diagnostics import Began, Ended
+from actonce.features.steps.entropy import UUID, Random
+from actonce.features.steps.functions import skippable
+from actonce.features.steps.numbering import Past, abandoned_runs
+from actonce.features.steps.options import Step, check_step_name
+from actonce.features.steps.timeouts import has_timed_out
+from actonce.features.streams.api import Emitter
+from actonce.features.telemetry.api import context_for_child
+from actonce.features.waits.api import WaitRunner
+from actonce.features.waits.first import first_spec, gather_spec
+from actonce.features.waits.questions import reason_of
+from actonce.features.waits.specs import Until, WaitSpec
+from actonce.model.failures import Failure
+from actonce.model.run import Run
+from actonce.tasks.deadline import AttemptDeadline
+from actonce.tasks.intake.inbox import check_kind
+from actonce.tasks.readiness import make_terms
+from actonce.tasks.turns.terms import with_conversation
+from actonce_crdt import Note, stamp_wall_s
+from actonce_crdt.fields import KEY_BYTES_MAX as TASK_ID_BYTES_MAX
+
+
+class Calls:
+    """Those of one attempt, wherever its handler runs. Create it in the attempt's asyncio task.
+
+    Each method is documented at its namesake in `Context`. One that is recorded notes its caller at once and returns a
+    coroutine, so that concurrent calls are ordered as they are written. A wait returns its `WaitSpec`.
+    """
+
+    def __init__(self, services: HandlerServices, run: Run, messenger: Messenger | None = None) -> None:
+        self.services = services
+        self.run = run
+        self._messenger = messenger or Messenger(services, run)
+        slots = services.ledger.slots
+        run.may_leave_home = bool(slots.cell) and (run.slot is not None or not slots.is_home)
+        run.home_uses = services.memory.home_uses
+        self.deadline = AttemptDeadline()
+        self.steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
+        self.steps.lead()
+        if run.attributes is not None:  # even if this run sets none, it finds out which of them still count
+            self._attribute_settings()
+        self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
+        self._asking: Asking | None = None
+        if (chat := services.agent.chats.get(run.spec.kind)) is not None:
+            self._asking = Asking(
+                chat,
+                run.steps,
+                emit=partial(self._emitter.emit, step=""),
+                record=partial(services.chats.record_question, run),
+                record_passage=self._record_passage,
+                has_answer=partial(services.for_waits.waits.has_wakeup, run),
+                questions=self.steps.replay.questions,
+                history=self.steps.replay.history,
+            )
+            if services.values.blobs.keeps_notes:
+                self.steps.call_log = UsageLog(
+                    services.world.now, self._write_note, note_usage=self._note_usage, records_inputs=run.records_inputs
+                )
+        self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
+        self.effects = FunctionEffects(services.for_effects, self.steps)
+        self.actions = Actions(services, self.steps, self._messenger)
+        self._schedules = ScheduleCalls(services.for_schedules, self.steps, self._messenger.schedule_note)
+        self.memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
+        self.memory._transaction.check_thread_write = self.steps.thread_writes.check
+        self.memory._transaction.replay = self.steps.replay
+
+    def _write_note(self, note: Note, subject: str, packed: bytes) -> None:
+        services = self.services.for_steps
+        services.tell(partial(services.steps.write_note, self.run, note, subject, packed))
+
+    def _record_passage(self, number: int, packed: bytes) -> None:
+        self.services.tell(partial(self.services.chats.record_passage, self.run, number, packed))
+
+    def end_stream(self, result: object) -> None:
+        """The handler has returned this, or has ended otherwise."""
+        if self._asking is not None:
+            self._asking.end(result)
+
+    def _restart(self, step: str) -> None:
+        """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
+        self._withdraw(step)
+        self.actions.restart(step)
+        self.effects.restart(step)
+        self._schedules.restart(step)
+
+    def _withdraw(self, step: str) -> None:
+        self._emitter.withdraw(step)
+        if self._asking is not None:
+            self._asking.withdraw(step)
+
+    # Steps
+
+    def step(self, name: str | Step, fn: Callable[..., Any], /, *args: Any) -> Coroutine[Any, Any, Any]:
+        return self.steps.perform(self.steps.declare(name, fn, args, {}))
+
+    async def has_step(self, label: str) -> bool:
+        return await self.steps.is_recorded(label)
+
+    def mesh_version(self) -> int:
+        return self.steps.services.values.blobs.mesh_version
+
+    def rerun_would_stop(self, text: str, *, stops: bool = True) -> None:
+        self.steps.warn(text, stops=stops)
+
+    def bar_key(self, key: str, is_barred: bool) -> None:
+        self.effects.bar(key, is_barred)
+
+    def bar_label(self, label: str) -> None:
+        self.effects.bar_label(label)
+
+    def observe(self, call: object, event: Began | Ended) -> None:
+        if self.steps.call_log is not None:
+            self.steps.call_log.report(call, event)
+        is_chat = self._asking is not None  # its `UsageLog` notes all usage, also that without a model's name
+        if not is_chat and isinstance(event, Ended) and event.model and self.services.values.blobs.keeps_notes:
+            self._note_usage(event)
+
+    def count_usage(self, model: str, usage: dict[str, int], cached_tokens: int) -> None:
+        if self.steps.call_log is not None:
+            self.steps.call_log.add_to_step(inside.get() or "", usage)
+        if self.services.values.blobs.keeps_notes:
+            self._note_usage(Ended(usage, "", "", False, model, cached_tokens))
+
+    def _note_usage(self, call: Ended) -> None:
+        """Store and count the tokens of a call. The note precedes the result of its step, which a replay skips."""
+        model = model_of(call)
+        self.steps.usage_notes.add(pack_usage(call, model), is_in_step=bool(inside.get()))
+        meters = self.services.for_steps.telemetry.meters
+        meters.count_tokens(self.run.spec.kind, model, call.usage or {}, cached=call.cached_tokens)
+
+    def past(self) -> Past:
+        replay = self.steps.replay
+        debts = replay.debts
+        run = self.steps.run
+        history = replay.history
+        abandoned = abandoned_runs(history.records.values(), attempt=run.attempt, reopened_epoch=run.reopened_epoch)
+        return Past(list(debts.slots()), debts.unnumbered(), not history.is_empty, debts.cleared > BEGINNING, abandoned)
+
+    async def await_branches(self, pause_s: float) -> None:
+        await self.steps.replay.pause(pause_s)
+
+    def diverge(self, why: str) -> None:
+        self.steps.replay.stop(why)
+
+    def skip_work(self, work: list[str]) -> None:
+        self.steps.replay.debts.skipped.update(work)
+
+    def has_unmarked_graph_effect(self) -> bool:
+        return self.steps.replay.debts.has_unmarked_graph_effect()
+
+    def skippable(self) -> None:
+        self.steps.replay.may_skip_steps = True
+
+    def legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
+        history = self.steps.replay.history
+        bodies: dict[str, list[bytes]] = {}
+        for key, intent in history.intents.items():
+            record = history.records.get(key)
+            if intent.sink == sink and (record is None or not record.app):
+                release = "0.3.0" if record is None or record.is_legacy else "0.4.0"
+                bodies.setdefault(release, []).append(intent.body)
+        return bodies
+
+    def patched(self, name: str) -> bool:
+        check_step_name(name, what="a patch")
+        if inside.get():
+            raise ConfigError(f"ctx.patched({name!r}) is inside a step, whose function may change freely: leave it out")
+        return self.steps.replay.patched(name, mesh_version=self.mesh_version())
+
+    def is_behind(self) -> bool:
+        return self.steps.replay.is_behind()
+
+    async def time_left_s(self) -> float:
+        return self.deadline.left_s()
+
+    def now(self, key: object) -> Coroutine[Any, Any, datetime]:
+        return entropy.now(self.steps, key)
+
+    def due_at(self) -> datetime:
+        task = self.run.submission
+        assert task is not None
+        return datetime.fromtimestamp(task.not_before_ms / 1000 or stamp_wall_s(task.stamp), UTC)
+
+    def uuid(self, key: object) -> Coroutine[Any, Any, UUID]:
+        return entropy.uuid(self.steps, key)
+
+    def random(self, key: object) -> Coroutine[Any, Any, Random]:
+        return entropy.random(self.steps, key)
+
+    # Blocks
+
+    async def skip_block(self, label: str) -> bool:
+        """Go past the block before the step with this label, if it has finished. Otherwise begin to trace it."""
+        replay = self.steps.replay
+        outcome = replay.history.recorded.outcomes.get(label)
+        if outcome is None or outcome.raised:
+            replay.block = Block()
+            return False
+        with replay.order.busy():
+            _, packed = await self.services.values.unpack(outcome.packed, self.run, self.deadline)
+        trace = unpack_trace(packed)
+        replay.skip(trace.operations)
+        self.actions.skip(trace)
+        self.effects.used.update(dict.fromkeys(trace.effects, ""))
+        self.waits.asked_ms = max(self.waits.asked_ms, trace.asked_ms)
+        if self._asking is not None:
+            for signal in trace.questions:
+                self._asking.skip(signal)
+        for replaced, write in trace.writes:
+            self.memory._transaction.redo([*map(unpack_write, replaced)], unpack_write(write) if write else None)
+        return True
+
+    def end_block(self) -> bytes | None:
+        """Return the block's trace. None if an earlier run has got further, so the block may have left its path."""
+        replay = self.steps.replay
+        block = replay.block
+        replay.block = None
+        if block is None or replay.is_behind():
+            return None
+        trace = block.trace
+        trace.operations = [one.id for one in list(block.operations) if one.id]
+        trace.effects = [one for one in trace.operations if one in self.effects.used]
+        trace.failed_posts = [(post, key) for post, key in self.actions.raised.items() if key in trace.operations]
+        trace.asked_ms = self.waits.asked_ms
+        return msgspec.msgpack.encode(trace)
+
+    # Waits
+
+    def sleep(self, duration: Until, name: str | None) -> WaitSpec:
+        return self.waits.sleep_spec(duration, name)
+
+    def wait_for(self, name: str, timeout: Until | None, returns: Any) -> WaitSpec:
+        return self._with_question(self.waits.signal_spec(name, timeout=timeout, returns=returns))
+
+    def next_message(self, timeout: Until | None) -> WaitSpec:
+        spec = message_spec(self.services.for_messages, self.services.agent, self.run, self.deadline, timeout)
+        return self._with_question(spec)
+
+    def next_call(self, name: str, timeout: Until | None) -> WaitSpec:
+        return self.waits.call_spec(name, timeout)
+
+    def first(self, calls: Mapping[str, WaitCall], wait_for: Callable[..., WaitSpec] | None = None) -> WaitSpec:
+        """A worker process passes a `wait_for` of its own, since the types of its signals stay there."""
+        methods: dict[str, Callable[..., WaitSpec]] = {
+            "wait_for": wait_for or self.wait_for,
+            "next_call": self.next_call,
+            "gather": self._gather_in_first,
+            "sleep": self.sleep,
+        }
+        parts = {keyword: methods[method](**arguments) for keyword, (method, arguments) in calls.items()}
+        spec = first_spec(parts, self.steps.replay.questions.is_approval)
+        gathered = [task for part in parts.values() for task in part.tasks]
+        if gathered and self.run.turn is not None:
+            check = partial(self.services.conversations.check_gather, self.run, gathered)
+            spec = replace(spec, check=partial(self.services.wait, check))
+        if gathered and self.actions.other_slots is not None:
+            return replace(spec, poll=DistantEnds(self.services, self.run, self.actions.other_slots, gathered).poll)
+        return spec
+
+    def _gather_in_first(
+        self, tasks: Sequence[Child | str], return_exceptions: bool, timeout: Until | None
+    ) -> WaitSpec:
+        ids = _ids("gather", tasks)
+        for task in ids:
+            if not is_key_text(task) or len(task.encode()) > TASK_ID_BYTES_MAX:
+                raise PayloadInvalid(f"gather: {task!r:.80} cannot be the id of a task")
+        if self.run.task in ids:
+            raise PayloadInvalid(f"task {self.run.task!r} waits for itself: it would never end")
+
+        async def is_withdrawn(wakeup: object) -> bool:
+            """An operator may have retried a failed task together with this one."""
+            children = self.services.children
+            is_open: bool = await self.services.ask(lambda reply: reply(children.is_any_open(ids)))
+            return is_open
+
+        return replace(gather_spec(ids, timeout), is_withdrawn=is_withdrawn)
+
+    def _with_question(self, spec: WaitSpec) -> WaitSpec:
+        asked = spec if self._asking is None else self._asking.with_question(spec)
+        block = self.steps.replay.block
+        if asked is not spec and block is not None and block.runs_here():
+            block.trace.questions.append(spec.name)
+        return asked
+
+    # Messages and endings
+
+    def take_messages(
+        self, *, quiet: Duration, limit: int, same: str | None, key: object
+    ) -> Coroutine[Any, Any, list[Any]]:
+        return take_messages(self.services.for_messages, self.steps, quiet=quiet, limit=limit, same=same, key=key)
+
+    def failures(self, key: object) -> Coroutine[Any, Any, list[Failure]]:
+        return endings.failures(self.services.for_endings, self.services.agent, self.steps, key)
+
+    async def failure_of_hook(self) -> Failure | None:
+        return await endings.failure_of_hook(self.services.for_endings, self.services.agent, self.steps)
+
+    def cancel(self, task: Child | str) -> Coroutine[Any, Any, str]:
+        return endings.cancel(self.services.for_endings, self.services.for_cells, self.steps, _ids("cancel", [task])[0])
+
+    # Signals, replies and attributes
+
+    def signal(self, task: Child | str, name: str, value: object, key: Key | None) -> Coroutine[Any, Any, bool]:
+        return signalling.signal(self.services, self.steps, _ids("signal", [task])[0], name, value, key)
+
+    def reply_to(self, name: str, call_id: str, value: object, is_refusal: bool) -> Coroutine[Any, Any, None]:
+        return signalling.reply_to(self.services, self.steps, name, call_id, value, is_refusal=is_refusal)
+
+    def set_attributes(self, values: dict[str, AttributeValue]) -> None:
+        if not has_timed_out():  # the thread of a step that was given up may still be running
+            self._attribute_settings().set(values, inside.get() or "")
+
+    def _attribute_settings(self) -> AttributeSettings:
+        """They are made at their first use, so that other tasks pay nothing for them."""
+        replay = self.steps.replay
+        with FIRST_USE:
+            if replay.attributes is None:
+                replay.attributes = AttributeSettings(
+                    self.run,
+                    replay.history,
+                    last_outcome=replay.last_outcome,
+                    is_replaying=lambda: not replay.has_begun_new_work and replay.is_behind(),
+                    on_change=self._attributes_changed,
+                )
+            return replay.attributes
+
+    def _attributes_changed(self, settings: AttributeSettings, at_once: bool) -> None:
+        self.services.tell(partial(self.services.attributes.changed, self.run, settings, at_once))
+
+    # Children, posts and events
+
+    def spawn(
+        self,
+        kind: str,
+        payload: object,
+        *,
+        key: Key | None,
+        priority: int,
+        delay: Duration | None,
+        after: Sequence[Child | str],
+        conversation: Key | None,
+        cancel_with_parent: bool,
+        attributes: Mapping[str, AttributeValue] | None = None,
+    ) -> Coroutine[Any, Any, Child]:
+        async def perform(operation: Operation) -> Child:
+            services = self.services
+            check_kind(services.agent, kind)
+            if services.agent.tasks[kind].placement.way is Way.LOCAL:
+                why = "and nobody receives a child: use 'spread' or 'primary'"
+                raise ConfigError(f"{kind!r} has placement='local', {why}")
+            ids = _ids("after", after)
+            trace = context_for_child(self.run)
+            terms = make_terms(
+                services.world.wall(), priority=priority, delay=delay, after=ids, trace=trace, attributes=attributes
+            )
+            packed = services.values.pack("the payload", payload, fits=services.agent.payload_type(kind))
+            terms = with_conversation(terms, services.agent, kind, packed, conversation, opens_users=True)
+            if cancel_with_parent:
+                terms = replace(terms, with_parent=True)
+            return Child(await self.actions.spawn(kind, packed, key, terms, operation))
+
+        return self.actions.declare(CHILD, kind, key, perform)
+
+    def gather(
+        self, tasks: Sequence[Child | str], return_exceptions: bool, timeout: Until | None
+    ) -> Coroutine[Any, Any, list[Any]]:
+        ids = _ids("gather", tasks)
+        operation = self.steps.replay.declare(WAIT, GATHER, has_key=True)  # the ids are its key
+        gathering = Gathering(self.services, self.steps, self.actions, operation, ids)
+        return gathering.results(return_exceptions=return_exceptions, limit=timeout)
+
+    def post(self, sink: str, body: object, key: Key | None) -> Coroutine[Any, Any, Any]:
+        return self.actions.declare(POST, sink, key, partial(self.actions.post, sink, body, key))
+
+    def emit(self, event: object) -> None:
+        if not has_timed_out():
+            step = inside.get() or ""
+            data = self._emitter.emit(event, step)
+            asking = self._asking
+            read = read_approval(event) if asking is None else asking.emitted(event, data, step)
+            if read is not None and read["type"] == "approval":
+                shown = [read.get(field, "") for field in ("question", "name", "arguments")]
+                self.steps.replay.questions.announced(read["signal"], shown)
+
+    def withdraw_events(self) -> None:
+        if (step := inside.get()) and not has_timed_out():
+            self._withdraw(step)
+
+    def count_spare_answer(self, reason: str) -> None:
+        self.services.for_steps.telemetry.meters.spare_answers.add(reason)
+
+    async def approval_reason(self, signal: str) -> str:
+        number = None if self._asking is None else self._asking.numbers.get(signal)
+        if number is None:
+            return ""
+        task = self.run.task
+        ledger = self.services.ledger
+        return await self.services.ask(lambda reply: reply(reason_of(ledger.view_of(task), task, number)))
+
+    # Tool calls
+
+    @cached_property
+    def _recall(self) -> Recall:
+        return Recall(self.steps, self.services.ledger, self.services.memory)
+
+    def is_chat(self) -> bool:
+        return self._asking is not None
+
+    def note_call(self, key: str, fields: dict[str, Any]) -> None:
+        self._recall.note(key, fields)
+
+    async def past_calls(self, history: str, known: list[str], patch: str) -> tuple[list[Any] | None, list[str]]:
+        return await self._recall.read(history, known, patch)
+
+    # Messengers
+
+    def set_answering(self, is_answering: bool) -> None:
+        self._messenger.set_answering(is_answering)
+
+    def set_notice(self, text: str) -> None:
+        self._messenger.text = text.replace("*", "")  # it is sent as plain text
+
+    async def origin(self) -> str | Sender | None:
+        return await self._messenger.origin()
+
+    # Schedules
+
+    def schedule(self, given: Arguments, key: Key | None) -> Coroutine[Any, Any, dict[str, Any]]:
+        return self._schedules.schedule(given, key)
+
+    def unschedule(self, name: str, key: Key | None) -> Coroutine[Any, Any, bool]:
+        return self._schedules.unschedule(name, key)
+
+    def schedules(self) -> Coroutine[Any, Any, list[dict[str, Any]]]:
+        return self._schedules.schedules()
+
+    # Erasure
+
+    async def erase_conversation(self) -> None:
+        step = inside.get()
+        within = "a thread, perhaps of a step" if step is None else step or skippable.get()
+        if not within and self.steps.replay.block is not None:
+            within = "a call of a tool"
+        await self.services.wait(partial(self.services.erasures.request, self.run, within))
+
+    # Quotas
+
+    def quota(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None,
+        nowait: bool,
+        priority: int,
+        scope: str,
+        units: dict[str, int],
+        unsent: tuple[type[BaseException], ...] = (),
+    ) -> Spending:
+        pool = self._quota_pool(name)
+        timeout_s = None if timeout is None else parse_duration_s(timeout)
+        return Spending(
+            self.services.for_quotas,
+            self.run,
+            self.deadline,
+            pool,
+            units,
+            timeout_s=timeout_s,
+            nowait=nowait,
+            priority=priority,
+            scope=scope,
+            unsent=unsent,
+            find_user=self._messenger.user,
+        )
+
+    def quota_limits(self, name: str) -> dict[str, int]:
+        pool = self._quota_pool(name)
+        return pool.spec.most_at_once(pool.price.now)
+
+    def _quota_pool(self, name: str) -> Pool:
+        pool = self.services.for_quotas.pools.get(name)
+        if pool is None:
+            known = ", ".join(sorted(self.services.agent.quotas)) or "none"
+            raise ConfigError(f"agent {self.services.agent.name!r} has no quota {name!r}; it has: {known}")
+        return pool
+
+
+def _ids(where: str, tasks: Sequence[Child | str]) -> list[str]:
+    ids = [one.id if isinstance(one, Child) else one for one in tasks]
+    for one in ids:
+        if not isinstance(one, str):
+            hint = ": give them one by one, as gather(*children)" if isinstance(one, list | tuple) else ""
+            raise PayloadInvalid(f"{where}: {one!r} is neither a child nor the id of a task{hint}")
+    return ids

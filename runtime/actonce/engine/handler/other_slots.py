@@ -1,0 +1,204 @@
+"""What a handler in a cell does with tasks of other hash slots.
+
+Another cell does not keep a task for a parent that it does not know. So the parent notes each such child, and keeps a
+copy of its result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property, partial
+from typing import Any
+
+import anyio
+
+from actonce.core.cells import slot_of
+from actonce.core.errors import NeedsUpgrade, NonRetryable, PayloadInvalid
+from actonce.core.versions import ERRANDS_VERSION
+from actonce.engine.handler.services import HandlerServices
+from actonce.features.cells import tasks as cells
+from actonce.features.cells.copies import copy_id, keep_result
+from actonce.features.cells.relay import concurrently, for_handler, parked
+from actonce.features.cells.tasks import LoadedOutcome
+from actonce.features.steps.api import StepRunner
+from actonce.storage.slots import slot_of_task
+from actonce.tasks.children import check_run
+from actonce.tasks.readiness import Terms
+from actonce_crdt import Done, Note, TaskState, is_moved, pack_value, read_note, unpack_value
+
+POLLS_MAX = 16
+"""Tasks that one attempt polls at a time."""
+POLL_S = 0.02
+POLL_S_MAX = 2.0
+
+
+class OtherSlots:
+    """The part of one attempt. Used on the handler loop."""
+
+    def __init__(self, services: HandlerServices, steps: StepRunner) -> None:
+        self._services = services
+        self._for_cells = services.for_cells
+        self._steps = steps
+        self._run = steps.run
+        self._polls = anyio.Semaphore(POLLS_MAX)
+
+    @cached_property
+    def _notes(self) -> dict[tuple[Note | None, str], bytes]:
+        return {read_note(step)[:2]: step.result for step in self._run.steps}
+
+    def _note(self, note: Note, task: str, packed: bytes) -> None:
+        self._notes[note, task] = packed
+        self._steps.replay.note(note, task, packed)
+
+    async def _states(self, tasks: Sequence[str]) -> dict[str, TaskState]:
+        return await self._services.ask(lambda reply: reply({one: self._for_cells.ledger.task(one) for one in tasks}))
+
+    # Children
+
+    def _is_apart(self, terms: Terms) -> bool:
+        return terms.conversation not in ("", self._run.conversation)
+
+    async def has_child(self, task: str, terms: Terms) -> bool:
+        """Whether an earlier run has submitted a child that this cell does not know."""
+        if (Note.SPAWNED, task) not in self._notes and self._is_apart(terms) and not self._for_cells.ledger.read_only:
+            with self._steps.deadline.waiting():
+                if (
+                    found := await for_handler(self._for_cells, self._run, partial(cells.locate, name=task))
+                ) is not None:
+                    self._note(Note.SPAWNED, task, pack_value(found.slot))
+        return (Note.SPAWNED, task) in self._notes
+
+    async def spawn(self, task: str, kind: str, packed: bytes, terms: Terms) -> bool:
+        """Submit a new child if it belongs to another conversation, and return whether it does.
+
+        Raises:
+            PayloadInvalid: it depends on a task from which a split could part it.
+        """
+        services = self._services
+        terms = replace(terms, parent=self._run.task)
+        slot = slot_of(terms.conversation) if terms.conversation else self._run.slot
+        if terms.with_parent and self._is_apart(terms):
+            why = "a child in another conversation may be in another cell"
+            raise PayloadInvalid(f"{why}, so it cannot have cancel_with_parent: use ctx.cancel, as in a failure hook")
+        for other in terms.after:
+            if (noted := self._notes.get((Note.SPAWNED, other))) and unpack_value(noted) != slot:
+                raise PayloadInvalid(f"{task!r} cannot come after {other!r}, which may be in another cell: gather that")
+        if not self._is_apart(terms):
+            await services.wait(partial(self._check_after, task, terms))
+            return False
+        if (Note.SPAWNED, task) not in self._notes:
+            with self._steps.deadline.waiting():
+                await services.wait(partial(services.barrier.when_safe, self._run))  # its record, as for an effect
+                await services.wait(partial(services.barrier.when_open, self._run))
+                check_run(self._run)
+                submit = partial(
+                    cells.submit, kind=kind, key=task.removeprefix(f"{kind}/"), payload=packed, terms=terms
+                )
+                await for_handler(self._for_cells, self._run, submit)
+            self._note(Note.SPAWNED, task, pack_value(slot))
+        return True
+
+    def _check_after(self, task: str, terms: Terms, reply: Callable[[], None]) -> None:
+        self._for_cells.inbox.check_after(task, terms)
+        reply()
+
+    # Outcomes
+
+    async def known(self, tasks: Sequence[str]) -> list[Done | LoadedOutcome] | None:
+        """As `Children.outcomes`."""
+        states = await self._states(tasks)
+        kept = await self._kept(tasks)
+        found = [kept.get(one) or (None if is_moved(states[one]) else states[one].done) for one in tasks]
+        return None if None in found else list(filter(None, found))
+
+    async def _kept(self, tasks: Sequence[str]) -> dict[str, LoadedOutcome]:
+        """The results that `_keep` has stored, and that were not erased since."""
+        copies = await self._states([copy_id(self._run.task, one) for one in tasks])
+        kept = {}
+        for task in tasks:
+            copy = copies[copy_id(self._run.task, task)].done
+            if (stored := copy.result if copy and copy.ok else self._notes.get((Note.RESULT, task))) is not None:
+                kept[task] = LoadedOutcome(True, stored)
+        return kept
+
+    async def _keep(self, task: str, slot: int, result: bytes) -> None:
+        """A conversation's result goes where its erasure reaches it, and any other into a note."""
+        conversation = ""
+        if self._for_cells.ledger.mesh_version >= ERRANDS_VERSION:
+            with suppress(NeedsUpgrade):
+                conversation = await cells.read_conversation.at(self._for_cells, slot, task)
+        stored = await self._services.values.store(result, self._run)
+        if conversation:
+            await self._services.wait(partial(keep_result, self._for_cells, self._run, task, conversation, stored))
+        else:
+            self._note(Note.RESULT, task, stored)
+
+    async def gather(
+        self, tasks: Sequence[str], gather_here: Callable[[Sequence[str]], Awaitable[list[Done] | str]]
+    ) -> list[Done | LoadedOutcome] | str:
+        """As `Children.gather`. That waits for the tasks of this cell, and so finds the deadlocks among them."""
+        kept = await self._kept(tasks)
+        states = await self._states([one for one in tasks if one not in kept])
+        here = [one for one, state in states.items() if state.task is not None and not is_moved(state)]
+        outcomes: dict[str, Done | LoadedOutcome] = dict(kept)
+        deadlock = ""
+
+        async def poll(task: str) -> None:
+            outcomes[task] = await self._poll(task, states[task])
+
+        async def wait_here() -> None:
+            nonlocal deadlock
+            ended = await gather_here(here)
+            if isinstance(ended, str):
+                deadlock = ended
+                return
+            outcomes.update(zip(here, ended, strict=True))
+            if movable := [one for one in here if slot_of_task(states[one]) != self._run.slot]:
+                await self._parked([partial(poll, one) for one in movable])
+
+        polls = [partial(poll, one) for one in sorted(states.keys() - here)]
+        await (self._parked([*polls, wait_here]) if polls else wait_here())
+        return deadlock or [outcomes[one] for one in tasks]
+
+    def known_slot(self, task: str, state: TaskState) -> int | None:
+        """The slot of a task that this cell knows, or that this task has spawned."""
+        noted = self._notes.get((Note.SPAWNED, task))
+        return slot_of_task(state) if noted is None else unpack_value(noted)
+
+    async def keep_outcome(self, task: str, state: TaskState) -> None:
+        """Copy the result of a task that has ended, since its own cell may forget it before it is gathered."""
+        if not await self.has_kept(task):
+            await self._poll(task, state)
+
+    async def has_kept(self, task: str) -> bool:
+        return bool(await self._kept([task]))
+
+    async def _parked(self, waits: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
+        async with parked(self._for_cells, self._run):
+            await concurrently(waits)
+
+    async def _poll(self, task: str, state: TaskState) -> LoadedOutcome:
+        if self._for_cells.ledger.read_only:  # a dry run ends here
+            await self._steps.replay.before_new(None)
+        noted = self._notes.get((Note.SPAWNED, task))
+        slot = self.known_slot(task, state)
+        was_submitted = noted is not None or state.task is not None
+        pause_s = POLL_S
+        while True:
+            async with self._polls:
+                check_run(self._run)
+                if slot is None and (found := await cells.locate(self._for_cells, task)) is not None:
+                    slot = found.slot
+                outcome = slot is not None and await cells.read_outcome.at(self._for_cells, slot, task)
+                if isinstance(outcome, LoadedOutcome):
+                    break
+                if was_submitted and not outcome:
+                    raise NonRetryable(f"task {task!r} has expired in its cell: gather sooner, or raise its retention")
+                await anyio.sleep(pause_s)
+            pause_s = min(1.5 * pause_s, POLL_S_MAX)
+        if outcome.ok:
+            assert slot is not None
+            await self._keep(task, slot, outcome.result)
+        return outcome

@@ -1,0 +1,33 @@
+"""What runs in place of the handler in a task that resends a skipped effect: see `features/effects/resends.py`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from actonce.engine.handler.context_calls import Calls
+from actonce.engine.handler.services import HandlerServices
+from actonce.features.effects.endpoints import sent_as
+from actonce.features.effects.resends import POST_KEY
+from actonce.model.run import Run
+from actonce_crdt import Intent, Json
+
+
+async def resend(services: HandlerServices, run: Run, calls: Calls, payload: Any) -> Json:
+    """Post the recorded body of the effect that the payload names, and return the receipt."""
+    key: str = payload["effect"]
+    resends = services.for_effects.doubts.resends
+    intent: Intent | None = await services.ask(lambda reply: reply(resends.wanted(run.task, key)))
+    if intent is None:
+        return None
+    body = await services.values.unpack(intent.body, run, calls.deadline)
+    run.spec = replace(run.spec, on_doubt="ask", pauses=False)  # an operator's answer covers one send
+    with sent_as(f"{run.task}/{POST_KEY}", key):
+        receipt: Json = await calls.post(intent.sink, body, POST_KEY)
+
+    def finish(reply: Any) -> None:
+        resends.finish(run.task, key)
+        reply(None)
+
+    await services.ask(finish)
+    return receipt

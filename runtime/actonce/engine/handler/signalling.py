@@ -1,0 +1,206 @@
+"""`ctx.signal`, and the reply to a call: steps of the runtime that write a signal.
+
+Such a step may run again after a crash, so the signal's id must be the same in every run. It comes from the step's
+label, or from the key or the call that the handler names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from hashlib import blake2b
+from typing import Any
+
+from actonce.core.errors import ConfigError, NoSuchTask
+from actonce.core.naming import Key, key_text
+from actonce.core.signal_names import FROM_HANDLER
+from actonce.engine.handler.services import HandlerServices
+from actonce.features.cells import tasks as cells
+from actonce.features.cells.relay import for_handler
+from actonce.features.cells.services import CellServices
+from actonce.features.replay.operations import Divergence, Operation
+from actonce.features.replay.recorded import REPLY, SEND
+from actonce.features.steps.api import StepRunner, inside
+from actonce.features.steps.functions import may_differ
+from actonce.features.steps.options import Step
+from actonce.features.steps.stops import shown_input
+from actonce.features.waits.signals import check_label
+from actonce.storage.slots import slot_of_task
+from actonce.tasks.children import check_run
+from actonce.tasks.values import Hold
+from actonce_crdt import Json, Note, pack_value
+
+INPUT_CURE = (
+    "take what varies from a step, ctx.now or ctx.uuid, or use `with ctx.may_differ()`; "
+    "`actonce dead retry --accept-differences` lets the sent one stand"
+)
+
+_StepFunction = Callable[[StepRunner], Coroutine[Any, Any, Any]]
+
+
+def signal(
+    services: HandlerServices, steps: StepRunner, task: str, name: str, value: object, key: Key | None
+) -> Coroutine[Any, Any, bool]:
+    """See `Context.signal`."""
+    check_label("the name of a signal", name)
+    if "/" not in task and ":" not in task:
+        raise NoSuchTask(f"{task!r} is no task id: a task is named KIND/KEY")
+    if key is None and inside.get() != "":
+        raise ConfigError("ctx.signal needs key= inside a step or a thread, because those may run again")
+    key = None if key is None else key_text(key)
+    packed = services.values.pack("the value", value, with_notes=True)
+    sending = _Sending(services, steps, {"to": task, "value": shown_input(packed)}, has_own_step=not inside.get())
+    run = steps.run
+
+    async def send(steps: StepRunner) -> Any:
+        assert run.submission is not None
+        signal_id = f"={key}"
+        if key is None:  # the stamp tells this task from an expired one with the same id
+            signal_id = FROM_HANDLER + _digest(run.task, run.submission.stamp, inside.get())
+        request = cells.SignalRequest(task, name, signal_id, packed)
+        with suppress(NoSuchTask):
+            return await sending.deliver(request)
+        # The task may be so new that only other replicas have it.
+        await services.wait(partial(services.barrier.when_all_read, run, heard_after=services.world.now()))
+        return await sending.deliver(request)
+
+    return sending.perform(Step(SEND + name, key=None if key is None else _digest(task, key)), send, [task, packed])
+
+
+def reply_to(
+    services: HandlerServices, steps: StepRunner, name: str, call_id: str, value: object, *, is_refusal: bool
+) -> Coroutine[Any, Any, None]:
+    """See `IncomingCall.answer`."""
+    packed = services.values.pack("the answer", value, with_notes=True)
+    shown = {"refusal" if is_refusal else "answer": shown_input(packed)}
+    sending = _Sending(services, steps, shown, has_own_step=not inside.get())
+    write = partial(
+        services.for_waits.calls.write_reply,
+        steps.run.task,
+        name,
+        call_id,
+        is_refusal=is_refusal,
+        # Inside a step, no replay compares it. So the stored reply is compared, as a keyed signal is.
+        must_be_equal=not sending.has_own_step and not may_differ.get(),
+    )
+
+    async def send(steps: StepRunner) -> Any:
+        await sending.commit(packed, write)
+
+    return sending.perform(Step(REPLY + name, key=_digest(call_id)), send, [is_refusal, packed])
+
+
+@dataclass(frozen=True, slots=True)
+class _Sending:
+    """One signal or reply on its way."""
+
+    services: HandlerServices
+    steps: StepRunner
+    shown: dict[str, Any]
+    """What an operator sees of it."""
+    has_own_step: bool
+    """False if it is sent from within a step of the user."""
+
+    def perform(self, step: Step, send: _StepFunction, sent: Json) -> Coroutine[Any, Any, Any]:
+        """Call `send` in a step whose input is what it sends.
+
+        Other steps of the runtime have no input. Without one, a task could send 40, and after a deploy believe that it
+        has sent 80. The input also lets a loop that runs in another order find its records.
+        """
+        steps = self.steps
+        if not self.has_own_step:
+            return send(steps)
+        call = steps.declare(step, send, (steps,), {}, is_draw=True)
+        call.operation.describe_body(pack_value(sent))
+        call.operation.body = pack_value(self.shown)
+        call.operation.may_differ = may_differ.get()
+
+        async def performed() -> Any:
+            result = await steps.perform(call)
+            self._check_input(call.operation)
+            return result
+
+        return performed()
+
+    def _check_input(self, operation: Operation) -> None:
+        """An exact agent has compared it already. A lenient one stops too, or it could refuse a call and then ship."""
+        replay = self.steps.replay
+        record = operation.record
+        if record is None or record.id not in replay.history.sent or record.ran <= replay.history.accepted:
+            return
+        if not (operation.may_differ or operation.has_own_input_of(record)):
+            with replay.checking():
+                raise Divergence(f"{record.id!r} was sent with other input than this run gives it: {INPUT_CURE}")
+
+    async def deliver(self, request: cells.SignalRequest) -> bool:
+        for_cells = self.services.for_cells
+        if for_cells.ledger.slots.cell:
+            # The id of an unknown task does not show its slot, since it may be a turn of any conversation.
+            slot: int | None = await for_cells.ask(
+                lambda reply: reply(slot_of_task(for_cells.ledger.task(request.task)))
+            )
+            if slot is None or slot != self.steps.run.slot:
+                with self.steps.deadline.waiting():
+                    return await for_handler(for_cells, self.steps.run, partial(self._deliver_in_its_cell, request))
+        write = partial(for_cells.signals.write_for_handler, request.task, request.name, request.id)
+        return await self.commit(request.value, write)
+
+    async def _deliver_in_its_cell(self, request: cells.SignalRequest, for_cells: CellServices) -> bool:
+        """Another cell cannot take part in a proposal. So our note must be safe first, as an effect's intent is."""
+        services, run = self.services, self.steps.run
+        label = inside.get() or ""
+
+        def prepare(reply: Callable[[], None]) -> None:
+            self._prepare()
+            self._note_as_sent(label)
+            reply()
+
+        found = await cells.locate(for_cells, request.task)
+        if found is None:
+            raise NoSuchTask(f"no task {request.task!r} is known in any cell")
+        await services.wait(prepare)
+        await services.wait(partial(services.barrier.when_safe, run))
+        await services.wait(partial(services.barrier.when_open, run))
+        check_run(run)
+        return await cells.signal_task.at(for_cells, found.slot, request)
+
+    async def commit(self, packed: bytes, write: Callable[[bytes], bool]) -> bool:
+        """Call `write` with the stored value, and return its result once its entry has taken effect."""
+        services, steps, run = self.services, self.steps, self.steps.run
+        label = inside.get() or ""
+
+        def on_engine(stored: bytes, reply: Callable[[bool], None]) -> None:
+            self._prepare()
+            results: list[bool] = []
+            services.commits.commit(run, lambda: results.append(write(stored)), lambda: reply(results[0]))
+            if results[0]:
+                self._note_as_sent(label)
+
+        with Hold() as hold:
+            stored = await services.values.store(packed, run, steps.deadline, hold=hold)
+            with steps.deadline.waiting():
+                await services.wait(partial(services.barrier.when_open, run))
+                is_written: bool = await services.ask(partial(on_engine, stored))
+        check_run(run)
+        return is_written
+
+    def _prepare(self) -> None:
+        """On the engine thread: write what must precede the signal in our log."""
+        run = self.steps.run
+        check_run(run)
+        self.services.steps.write_record(run)
+        self.services.attributes.flush(run)
+
+    def _note_as_sent(self, label: str) -> None:
+        """On the engine thread. From now on the step's record binds a replay, even without a result.
+
+        A crash may come before that result, and `dead retry --from` may drop it.
+        """
+        if self.has_own_step and label not in self.steps.replay.history.sent:
+            self.services.steps.write_note(self.steps.run, Note.SIGNALLED, label, pack_value(self.shown))
+
+
+def _digest(*parts: Json) -> str:
+    return blake2b(pack_value(list(parts)), digest_size=12).hexdigest()

@@ -1,0 +1,392 @@
+"""Task submission and result delivery.
+
+`submit` is acknowledged once the task is on disk here and read by one live peer, if there is any. The death of any one
+replica then cannot lose it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from actonce.core.cells import slot_of, slot_of_id, slot_of_submission
+from actonce.core.errors import Draining, KeyReused, NotInCell, PayloadInvalid, UnknownKind
+from actonce.core.events import Event
+from actonce.core.naming import key_text
+from actonce.core.placement import Way
+from actonce.core.values.refused_payloads import refusal_in
+from actonce.core.versions import ATTRIBUTES_VERSION, POLICY_VERSION, TRACE_VERSION
+from actonce.core.world import World, nothing
+from actonce.mesh.membership import Membership
+from actonce.model.agent import Agent
+from actonce.model.errands import ERRAND
+from actonce.model.failures import is_hook
+from actonce.storage.ledger import Ledger
+from actonce.tasks.control_state import ActiveControls
+from actonce.tasks.intake.admission import Admission
+from actonce.tasks.readiness import Terms
+from actonce.tasks.turns.limits import TurnLimits
+from actonce.tasks.turns.queues import TurnQueues
+from actonce_crdt import (
+    ERASURE_VERSION,
+    Attributes,
+    Done,
+    Origin,
+    Policy,
+    Task,
+    Trace,
+    is_erased,
+    is_moved,
+    pack_value,
+    same_value,
+)
+
+CROWD = 100
+"""With more waiters than this, a new one does not trigger a scan; the engine's next pump does it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Submitted:
+    """A durably submitted task. `new` is False if it was already known, from this or another replica."""
+
+    task: str
+    new: bool
+
+
+def task_id(kind: str, key: object) -> str:
+    """The deterministic id of a task: equal kind and key are one task, wherever they come in.
+
+    Raises:
+        PayloadInvalid: the key is empty, too long, or holds control characters.
+    """
+    return f"{kind}/{key_text(key)}"
+
+
+def check_kind(agent: Agent, kind: object) -> None:
+    """
+    Raises:
+        UnknownKind: the agent has no handler for such tasks; or it is a polled source, of which there is one task only.
+    """
+    if isinstance(kind, str) and is_hook(kind):
+        raise UnknownKind(f"{kind!r} is a failure hook: only a failure submits it")
+    if not isinstance(kind, str) or kind not in agent.tasks or agent.tasks[kind].poll is not None or kind == ERRAND:
+        kinds = (
+            ", ".join(sorted({name for name, spec in agent.tasks.items() if spec.poll is None} - {ERRAND})) or "none"
+        )
+        raise UnknownKind(f"agent {agent.name!r} has no handler for {kind!r}; it has: {kinds}")
+
+
+class Inbox:
+    """Submissions that await replication, and callers that await outcomes."""
+
+    def __init__(
+        self,
+        world: World,
+        agent: Agent,
+        ledger: Ledger,
+        membership: Membership,
+        controls: ActiveControls,
+        admission: Admission,
+        turns: TurnQueues,
+        turn_limits: TurnLimits,
+    ) -> None:
+        self._turns = turns
+        self._turn_limits = turn_limits
+        self._admission = admission
+        self._controls = controls
+        self._world = world
+        self._agent = agent
+        self._ledger = ledger
+        self._membership = membership
+        self._declared = frozenset(agent.tasks)
+        self._pending: list[tuple[int, Callable[[], None]]] = []
+        self._waiting: dict[str, list[Callable[[Done], None]]] = {}
+        self.titled: Event[[str, str]] = Event()
+        """This conversation has got a message with this `Terms.title`. The submission waits for what is written."""
+        self.identified: Event[[str, str]] = Event()
+        """This new task has this `Terms.message_id`. What is written for it joins the task's own update."""
+
+    def submit(
+        self,
+        kind: str,
+        payload: bytes,
+        key: str | None,
+        reply: Callable[[Submitted], None],
+        terms: Terms | None = None,
+        *,
+        first_counts: bool = False,
+        source: bool = False,
+    ) -> None:
+        """Accept a task. `reply` comes once it is replicated, which may be never, so the caller needs a timeout.
+
+        The terms of the first submission win; with `first_counts`, so does its payload. `source` says that a
+        listener submits it: see `Admission.reached`.
+
+        Raises:
+            UnknownKind: the agent has no handler for it.
+            KeyReused: the key was used with another payload, and `first_counts` is not set.
+            PayloadInvalid: the key is invalid.
+            Draining: a drain command refuses new tasks of this kind.
+            Overloaded: a limit is reached, the key is new, and no accepted work waits for it.
+            NeedsUpgrade: it has attributes, and the mesh cannot store those yet.
+            NotAMember: this replica is a follower.
+            NotInCell: this mesh does not serve the task's slot.
+        """
+        self._check_kind(kind, source=source)
+        task = self._task_id(kind, key if key is not None else self._world.new_id())
+        self._check_slot(task, terms or Terms())
+        known_task = self._ledger.task_if_intact(task)
+        if is_moved(known_task) and not first_counts:
+            raise KeyReused(f"key {key!r} was used before in another conversation: keys are unique for each kind")
+        if known_task.task is not None or known_task.done is not None:
+            first_counts = first_counts or is_erased(known_task)  # no payload is left to compare
+            if known_task.task is not None and not first_counts and not same_value(known_task.task.payload, payload):
+                raise KeyReused(f"key {key!r} was used before with another payload for {kind!r}")
+            turn = known_task.turn
+            if (
+                turn is not None
+                and not first_counts
+                and terms is not None
+                and terms.conversation not in ("", turn.conversation)
+            ):
+                raise KeyReused(f"key {key!r} was used before in another conversation: keys are unique for each kind")
+            # Perhaps from a peer, and on its way to our disk: wait for all that is queued there.
+            known = Submitted(task, new=False)
+            self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
+        else:
+            terms = terms or Terms()
+            if terms.attributes:
+                self._ledger.require_version(ATTRIBUTES_VERSION, "a task with attributes")
+            self._check_admitted(kind, task, terms, source=source)
+            self._accept(task, kind, payload, terms, reply)
+
+    def is_repeat(self, kind: str, key: str | None, terms: Terms | None = None, *, source: bool = False) -> bool:
+        """Whether `submit` would find the task known. Raises what `submit` would, apart from `KeyReused`."""
+        self._check_kind(kind, source=source)
+        task = self._task_id(kind, key) if key is not None else None
+        if task is not None:
+            known = self._ledger.task_if_intact(task)
+            if known.task is not None or known.done is not None:
+                return True
+        self._check_admitted(kind, task, terms or Terms(), source=source)
+        return False
+
+    def _task_id(self, kind: str, key: str) -> str:
+        task = task_id(kind, key)
+        return f"{task}@{self._membership.me.name}" if self._agent.tasks[kind].placement.way is Way.LOCAL else task
+
+    def _check_slot(self, task: str, terms: Terms) -> None:
+        if self._ledger.slots.cell:
+            slot = slot_of_submission(task, terms.conversation)
+            if slot not in self._ledger.slots.served:
+                raise NotInCell(slot)
+            self.check_after(task, terms)
+
+    def _slot_of(self, task: str, terms: Terms) -> int | None:
+        """What `slot_of_task` will say of a new task."""
+        origin = self._ledger.task(terms.parent).conversation if terms.parent else terms.origin
+        conversation = terms.conversation or origin
+        return slot_of(conversation) if conversation else slot_of_id(terms.parent or task)
+
+    def check_after(self, task: str, terms: Terms) -> None:
+        """
+        Raises:
+            PayloadInvalid: a split could part the task from one that it comes after.
+        """
+        for other in terms.after if self._ledger.slots.cell else ():
+            if self._ledger.slot_of(other) != self._slot_of(task, terms):
+                raise PayloadInvalid(
+                    f"{task!r} cannot come after {other!r}, which may be in another cell: give both the same "
+                    "conversation, key or parent"
+                )
+
+    def _check_admitted(self, kind: str, task: str | None, terms: Terms, *, source: bool) -> None:
+        if terms.parent:  # a child from another slot is a part of accepted work
+            return
+        if not self._controls.accepts(kind):
+            raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
+        if task is not None and self._admission.is_exempt(task):
+            return
+        self._turn_limits.check(terms)
+        if not self._turn_limits.has_headroom(terms.conversation):
+            self._admission.check(source=source)
+
+    def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:
+        caught_up = self._membership.settled is not None
+        first_stamp = self._ledger.clock.last
+        clock = self._write(task, kind, payload, terms)
+        if terms.message_id:
+            self.identified.emit(task, terms.message_id)
+        if terms.title is not None:
+            self.titled.emit(terms.conversation, terms.title)
+            clock = self._ledger.next_clock
+
+        def confirm() -> None:
+            # A replica that was still catching up learns only now whether the mesh had the task already.
+            known = None if caught_up else self._ledger.task(task).task
+            is_new = known is None or (known.author == self._membership.me.name and known.stamp > first_stamp)
+            reply(Submitted(task, new=is_new))
+
+        self.when_kept(clock, confirm)
+
+    def _check_kind(self, kind: str, *, source: bool) -> None:
+        self._ledger.check_writes()
+        if not (source and kind == ERRAND and kind in self._agent.tasks):
+            check_kind(self._agent, kind)
+        self.check_begun(kind)
+
+    def check_begun(self, kind: str) -> None:
+        """
+        Raises:
+            UnknownKind: it was declared once we had begun, as in a later cell of a notebook, and no other has it.
+        """
+        if kind not in self._declared and not any(map(self._membership.able(kind), self._membership.in_play())):
+            late = f"{kind!r} was declared after this replica had begun, so nobody would run it"
+            raise UnknownKind(f"{late}: declare it before, and start the replica again")
+
+    def add(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
+        """Write a task down, unless it is known; returns the clock that must be durable for it to be so."""
+        state = self._ledger.task(task)
+        if state.task is not None or state.done is not None:
+            return self._ledger.next_clock
+        return self._write(task, kind, payload, terms)
+
+    def _write(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
+        slots = self._ledger.slots
+        if slots.foreign and (slot := self._slot_of(task, terms)) is not None and slot in slots.foreign:
+            raise NotInCell(slot)  # it would be dropped as one that has moved
+        me = self._membership.me.name
+        stamp = self._ledger.stamp()
+        if (refusal := refusal_in(payload)) is not None:  # in one update with its task, which therefore never runs
+            self._ledger.write(Done(key=task, stamp=stamp, author=me, epoch=0, ok=False, result=pack_value(refusal)))
+        self.write_policy(task, stamp, terms)
+        is_chat = terms.conversation.partition("/")[0] in self._agent.chats
+        listed_at = self._turns.stamp_after_turns(terms.conversation, stamp) if is_chat else stamp
+        if terms.conversation:  # first, or the task would be an ordinary one for a moment
+            self._ledger.write(self._turns.new_turn(task, terms.conversation, stamp))
+        origin = self._ledger.task(terms.parent).conversation if terms.parent else terms.origin
+        if origin and terms.conversation in ("", origin) and self._ledger.mesh_version >= ERASURE_VERSION:
+            self._ledger.write(Origin(task, stamp, me, task=task, required=False, conversation=origin))
+        if terms.attributes:
+            self._ledger.write(
+                Attributes(task, stamp, me, task=task, required=False, epoch=0, values=terms.attributes, places=b"")
+            )
+        if terms.trace is not None and self._ledger.mesh_version >= TRACE_VERSION:
+            self._ledger.write(
+                Trace(
+                    key=task,
+                    stamp=stamp,
+                    author=me,
+                    task=task,
+                    required=False,
+                    traceparent=terms.trace.traceparent,
+                    tracestate=terms.trace.state,
+                )
+            )
+        return self._ledger.write(
+            Task(
+                key=task,
+                stamp=listed_at,
+                author=me,
+                kind=kind,
+                payload=payload,
+                priority=terms.priority,
+                not_before_ms=terms.not_before_ms,
+                after=terms.after,
+                needs_ok=terms.needs_ok,
+                parent=terms.parent,
+            )
+        )
+
+    def write_policy(self, task: str, stamp: int, terms: Terms) -> None:
+        """Write the terms that the task's own entry has no field for, if there are any and the mesh knows them."""
+        position = self._turns.jump_position(terms)
+        if (position or terms.group or terms.with_parent) and self._ledger.mesh_version >= POLICY_VERSION:
+            self._ledger.write(
+                Policy(
+                    key=task,
+                    stamp=stamp,
+                    author=self._ledger.name,
+                    task=task,
+                    required=True,
+                    position=position,
+                    interrupts=terms.interrupts and bool(position),
+                    group=terms.group,
+                    with_parent=terms.with_parent,
+                )
+            )
+
+    def when_kept(self, clock: int, reply: Callable[[], None]) -> None:
+        """Reply once our entries below this clock are on disk, and read by one live peer where there is one."""
+        self._pending.append((clock, reply))
+        if len(self._pending) <= CROWD and clock <= self._ledger.durable_clock:  # else the disk causes a pump
+            self.pump()
+
+    def outcome(self, task: str) -> Done | None:
+        """That of `task`, if there is one. It may not be on disk yet: for what comes after it in our own log only."""
+        return self._ledger.task(task).done
+
+    def result(self, task: str, reply: Callable[[Done], None], *, intact: bool = False) -> Callable[[], None]:
+        """Reply with the outcome of `task` once there is one, and on disk: a crash before that could make another.
+        Returns how to stop waiting.
+
+        Raises:
+            ArchiveDamaged: with `intact`, the task's row is damaged.
+        """
+        done = self._ledger.task_if_intact(task).done if intact else self.outcome(task)
+        if done is not None:
+            self._tell(task, done, reply)
+            return nothing
+        self._waiting.setdefault(task, []).append(reply)
+        return lambda: self._forget(task, reply)
+
+    def _forget(self, task: str, reply: Callable[[Done], None]) -> None:
+        waiting = self._waiting.get(task, [])
+        if reply in waiting:
+            waiting.remove(reply)
+            if not waiting:
+                del self._waiting[task]
+
+    def changed(self, keys: list[str]) -> None:
+        """Entries of these keys came: an outcome is told once it is on disk, or came from a peer's disk."""
+        if self._waiting:
+            for key in keys:
+                if key in self._waiting and (done := self.outcome(key)) is not None:
+                    for reply in self._waiting.pop(key):
+                        self._tell(key, done, reply)
+
+    def _tell(self, task: str, done: Done, reply: Callable[[Done], None]) -> None:
+        """While our disk was stalled, another replica may have taken the task over. Its outcome then counts."""
+
+        def durable() -> None:
+            latest = self.outcome(task)
+            reply(latest if latest is not None and latest.author != self._ledger.name else done)
+
+        self._ledger.when_durable(durable)
+
+    def pending_count(self) -> int:
+        """The number of submissions and commands that wait for their acknowledgement."""
+        return len(self._pending)
+
+    @property
+    def waits(self) -> bool:
+        """A submission waits for a peer to read it."""
+        return bool(self._pending)
+
+    def pump(self) -> None:
+        """Disk or a peer made progress."""
+        if self._pending and self._membership.settled is not None:
+            safe = self._safe_clock()
+            ready = [entry for entry in self._pending if entry[0] <= safe]
+            if ready:
+                self._pending = [entry for entry in self._pending if entry[0] > safe]
+                for _, reply in ready:
+                    reply()
+
+    def _safe_clock(self) -> int:
+        """Our entries below this clock are on disk here, and read by one live peer where there is one."""
+        client = self._ledger.client_id
+        peers = self._membership.peers
+        live = [member for member in self._membership.view.members if member != self._membership.me]
+        read = [peers[member.name].read.get(client, 0) for member in live if member.name in peers]
+        return min(self._ledger.durable_clock, max(read)) if read else self._ledger.durable_clock

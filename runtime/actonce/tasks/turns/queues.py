@@ -1,0 +1,483 @@
+"""The order of each conversation's unfinished turns. `runtime/docs/internals/conversations.md` has the argument.
+
+Every replica keeps the same queues, from the entries alone. Only the *head* of a queue may run. A turn that has been
+claimed stands ahead of all that have not, so it keeps the head through takeovers and retries. While it waits for
+a person or for the end of an outage, reminders may pass it: see `turn_passing`.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import IntEnum
+from itertools import islice, takewhile
+from typing import NamedTuple
+
+from actonce.core.errors import ArchiveDamaged
+from actonce.core.events import Event
+from actonce.core.ownership import CLAIMS_OF_A_VIEW, Member
+from actonce.core.user_keys import owner_of
+from actonce.core.versions import PASSING_VERSION
+from actonce.mesh.membership import Membership
+from actonce.model.conversations import split_conversation
+from actonce.model.failures import is_hook
+from actonce.model.run import is_reminder
+from actonce.storage.archive_rows import conversation_link
+from actonce.storage.ledger import Ledger
+from actonce.storage.retention import to_stamp
+from actonce.tasks.readiness import Terms, failed_before, waits
+from actonce.tasks.turns.passing import AWAITS_MESSAGE, asked_at, choose_head, has_given_way, next_in_line
+from actonce_crdt import TaskState, Turn
+from actonce_crdt.stamps import STAMP_MAX
+
+FRONT = 1
+"""The position before all others."""
+
+STALE_MAX = 16
+"""Stale heap entries that a queue tolerates, beyond one for each turn."""
+
+
+class Stage(IntEnum):
+    """How far a turn has got. Earlier members stand nearer to the head."""
+
+    CLAIMED = 1
+    """It has a claim, or was unloaded during a wait."""
+    ENDING = 2
+    """It is claimed and cancelled: no handler will start, but one may still be running. It displaces no other claim."""
+    QUEUED = 3
+    OUTSIDE = 4
+    """It is not due yet, or will end without a handler. It is never the head."""
+
+
+class Place(NamedTuple):
+    """The sort key of a turn, smallest first."""
+
+    stage: Stage
+    votes: int
+    """Minus the number of voters that granted it, so that a stray vote does not displace a decided claim."""
+    claim_age: int
+    """Minus the view number of its claim. Of two claimed turns the later claim leads: the other may be the last act of
+    a replica that died or stalled before anybody read it."""
+    position: int
+    order: int
+    """0, or the own position of a turn that interrupts. That has the `position` of the turn that it is to follow."""
+    task: str
+
+
+@dataclass(slots=True)
+class TurnHeap:
+    """Turns by place. To remove one, delete it from `places`."""
+
+    places: dict[str, Place] = field(default_factory=dict)
+    heap: list[Place] = field(default_factory=list)
+    highest: int = 0
+    """No turn that is due has a higher position."""
+    arrived_s: float = 0.0
+    """When the latest turn arrived here, in unix seconds."""
+
+    @property
+    def head(self) -> Place | None:
+        """The first turn, unless none is due."""
+        while self.heap and self.places.get(self.heap[0].task) != self.heap[0]:
+            heapq.heappop(self.heap)
+        return self.heap[0] if self.heap and self.heap[0].stage is not Stage.OUTSIDE else None
+
+    def put(self, place: Place) -> None:
+        """Add or move a turn."""
+        self.places[place.task] = place
+        if len(self.heap) > 2 * len(self.places) + STALE_MAX:
+            self.heap = sorted(self.places.values())
+        else:
+            heapq.heappush(self.heap, place)
+        if place.stage is not Stage.OUTSIDE:
+            self.highest = max(self.highest, place.position, place.order)
+
+
+@dataclass(slots=True)
+class _Queue(TurnHeap):
+    begun: set[str] = field(default_factory=set)
+    """The turns that are claimed or ending."""
+    asleep: set[str] = field(default_factory=set)
+    current: str | None = None
+    """The head. It differs from that of the heap only while reminders pass."""
+
+
+def placement_key(task: str, state: TaskState) -> str:
+    """What replicas are ranked by for this task: its conversation, so that one replica owns all of its turns."""
+    return task if state.turn is None else state.turn.conversation
+
+
+def is_message(state: TaskState) -> bool:
+    """Whether a turn is what somebody has just said, and no retry of it."""
+    return state.reopen is None and was_said(state)
+
+
+def was_said(state: TaskState) -> bool:
+    """Whether a turn is a message, and not a reminder, a hook or a delayed turn."""
+    if state.task is None or state.turn is None:
+        return False
+    is_delayed = bool(state.task.not_before_ms or state.task.after)
+    return not is_delayed and state.task.kind == split_conversation(state.turn.conversation)[0]
+
+
+class TurnQueues:
+    """The queues of all conversations that have unfinished turns, on one replica."""
+
+    def __init__(self, *, ledger: Ledger, membership: Membership, wall: Callable[[], float]) -> None:
+        self._ledger = ledger
+        self._membership = membership
+        self._wall = wall
+        self._queues: dict[str, _Queue] = {}
+        self._user_chats: dict[str, set[str]] = {}
+        """The `owner_of` a conversation -> those of its chats that have a queue."""
+        self._reminders: dict[str, set[str]] = {}
+        """Conversation -> its unfinished reminders."""
+        self._resident_turns: dict[str, set[str]] = {}
+        self._newest: dict[str, int] = {}
+        """Conversation -> the highest stamp among the submissions of its resident turns."""
+        self.resident: dict[str, str] = {}
+        """Each turn in the state, finished or not -> its conversation."""
+        self.moved: Event[[str]] = Event()
+        """The `blocker` of this turn may have come or gone."""
+
+        self._ran_elsewhere: dict[str, str] = {}
+        """Conversation -> its latest finished turn, if another process ran it and it is not archived yet."""
+        self._interrupters: dict[str, dict[str, Place]] = {}
+        """Conversation -> its queued turns that interrupt."""
+
+    # Reading
+
+    @property
+    def conversations(self) -> Collection[str]:
+        """The conversations with unfinished turns that are not dormant: a live view."""
+        return self._queues.keys()
+
+    def queued(self, conversation: str) -> Collection[str] | None:
+        """The resident part of `AllTasks.turns_of`: a live view, or None if the conversation has no queue."""
+        queue = self._queues.get(conversation)
+        return queue.places.keys() if queue is not None else None
+
+    def dormant_conversations(self, start: str) -> Iterator[str]:
+        """The conversations that are dormant, in order and once for each turn, from `start` on."""
+        return self._ledger.dormant.conversations(start)
+
+    def resident_chats(self, owner: str) -> Collection[str]:
+        """The part of `conversations` that has this `owner_of`: a live view."""
+        return self._user_chats.get(owner, ())
+
+    def dormant_chats(self, owner: str) -> Iterator[str]:
+        """The part of `dormant_conversations` that has this `owner_of`."""
+        return takewhile(lambda one: one.startswith(owner), self.dormant_conversations(owner))
+
+    def load(self, conversation: str) -> None:
+        """Give a conversation its queue again if its turns are dormant. Only `AllTasks` sees them otherwise."""
+        if self._ledger.residency.has_dormant and conversation not in self._queues:
+            self._ledger.dormant.load_conversation(conversation)
+            self._ledger.announce_loaded()
+
+    def resident_turns(self, conversation: str) -> list[str]:
+        """The turns of a conversation that are in RAM, finished or not, in any order."""
+        return list(self._resident_turns.get(conversation, ()))
+
+    def head(self, conversation: str) -> str | None:
+        """The turn that runs, or runs next."""
+        queue = self._queues.get(conversation)
+        return queue.current if queue is not None else None
+
+    def party(self, conversation: str) -> dict[str, TaskState]:
+        """The turn that reminders pass, and then those of them that have begun. Empty while none can pass."""
+        reminders = self._reminders.get(conversation)
+        if not reminders or self._ledger.mesh_version < PASSING_VERSION:
+            return {}
+        queue = self._queues[conversation]
+        begun = sorted(queue.places[task] for task in queue.begun)
+        passing = sorted((one for one in begun if one.task in reminders), key=lambda one: (one.position, one.task))
+        # Any other claimed turn was displaced, as after a partition, and stays behind.
+        passed = [one for one in begun if one.task not in reminders and self._ledger.task(one.task).waiting][:1]
+        if not begun or begun[0] not in (*passed, *passing):
+            return {}
+        return {one.task: self._ledger.task(one.task) for one in (*passed, *passing)}
+
+    def begun_beside(self, task: str) -> list[str]:
+        """The others in the `party` of a turn's conversation."""
+        return [other for other in self.party(self.resident.get(task, "")) if other != task]
+
+    def passed_by(self, task: str) -> list[str]:
+        """Those of them that stand before it."""
+        return list(takewhile(lambda other: other != task, self.party(self.resident.get(task, ""))))
+
+    def heads_to_unload(self) -> Iterator[str]:
+        """The heads that wait in RAM, while another turn would run if they were unloaded."""
+        for conversation in list(self._reminders):
+            head = self.head(conversation) or ""
+            state = self._ledger.task(head)
+            if state.current_wait is not None and state.suspended is None and (party := self.party(conversation)):
+                asleep = {head, *self._queues[conversation].asleep}
+                if next_in_line(party, asleep=asleep, reminder=self._next_reminder(conversation)):
+                    yield head
+
+    def place(self, task: str) -> Place | None:
+        """The place of an unfinished turn."""
+        queue = self._queues.get(self.resident.get(task, ""))
+        return queue.places.get(task) if queue is not None else None
+
+    def blocker(self, task: str) -> str | None:
+        """The head of this turn's queue, if the turn has to wait for it. A damaged turn may be the head."""
+        place = self.place(task)
+        if place is None or place.stage in (Stage.ENDING, Stage.OUTSIDE):
+            return None
+        damaged = self._ledger.dormant.damaged_turns(self.resident[task])
+        head = damaged[0] if damaged else self.head(self.resident[task])
+        return head if head != task else None
+
+    def messages(self, conversation: str, limit: int) -> list[str]:
+        """The first queued messages; none while one of them interrupts.
+
+        A reminder gets none while it passes a turn, and that turn none that may answer the reminder.
+        """
+        head = self.head(conversation)
+        if conversation in self._interrupters or head is None or self.passed_by(head):
+            return []
+        others = self.begun_beside(head)
+        queued = sorted(place for place in self._queues[conversation].places.values() if place.stage is Stage.QUEUED)
+        turns = (state.turn for place in queued if is_message(state := self._ledger.task(place.task)))
+        return list(islice((turn.key for turn in turns if turn is not None and turn.during not in others), limit))
+
+    def quiet_s(self, conversation: str) -> float:
+        """How long ago the latest turn arrived here."""
+        return max(0.0, self._wall() - self._queues.get(conversation, TurnHeap()).arrived_s)
+
+    def interrupter_of(self, state: TaskState) -> str | None:
+        """The later turn that interrupts this one. A reminder must have been running by then, and a hook never is."""
+        if state.turn is None or state.task is None or is_hook(state.task.kind):
+            return None
+        for place in self._interrupters.get(state.turn.conversation, {}).values():
+            turn = self._ledger.task(place.task).turn
+            was_running = turn is not None and turn.during == state.turn.key
+            if turn is not None and turn.during and is_reminder(state) and self._ledger.mesh_version >= PASSING_VERSION:
+                was_running = state.claim is not None and not has_given_way(state)  # `during` names only one
+            if place.order > self._position(state) and (was_running or is_message(state)):
+                return place.task
+        return None
+
+    def interrupted_heads(self) -> list[str]:
+        """The heads, and the turns that have begun beside them, that have an `interrupter_of`."""
+        if not self._interrupters:
+            return []
+        heads = (task for one in self._interrupters for task in self.party(one) or [self.head(one)])
+        return [head for head in heads if head and self.interrupter_of(self._ledger.task(head))]
+
+    def jump_position(self, terms: Terms) -> int:
+        """The `Policy.position` of a new turn; 0 for one that queues at the end."""
+        if terms.goes_first and terms.conversation:
+            return FRONT
+        self.load(terms.conversation)
+        head = self._queues.get(terms.conversation, TurnHeap()).head if terms.interrupts else None
+        if head is None or self.head(terms.conversation) == terms.parent or terms.not_before_ms or terms.after:
+            return 0
+        head = self.place(next(iter(self.party(terms.conversation)), "")) or head
+        return max(place.position for place in (head, *self._interrupters.get(terms.conversation, {}).values()))
+
+    def needs_sync(self, state: TaskState) -> bool:
+        """Whether this turn may start only after a full exchange with all members.
+
+        Otherwise the previous outcome precedes our claim in our own log, or has been read by everybody.
+        """
+        assert state.turn is not None
+        is_delegated = state.standing is not None and bool(state.standing.holder)
+        return is_delegated or state.turn.conversation in self._ran_elsewhere or bool(self.begun_beside(state.turn.key))
+
+    def new_turn(self, task: str, conversation: str, stamp: int) -> Turn:
+        """The entry that puts a task behind all turns that are known here, whatever our clock shows."""
+        self.load(conversation)
+        queue = self._queues.get(conversation, TurnHeap())
+        during = self._addressee(conversation)
+        return Turn(
+            key=task,
+            stamp=stamp,
+            author=self._membership.me.name,
+            task=task,
+            required=True,
+            conversation=conversation,
+            position=min(max(stamp, queue.highest + 1), STAMP_MAX),
+            during=during,
+            posts=len(self._ledger.state.effects_of(during)) if during else 0,
+        )
+
+    def stamp_after_turns(self, conversation: str, stamp: int) -> int:
+        """Raise the stamp of a new turn above those of all known turns, since transcripts are sorted by it."""
+        newest = self._newest.get(conversation, 0)
+        with suppress(ArchiveDamaged):
+            row = next(self._ledger.archive.linked(conversation_link(conversation), reverse=True), None)
+            newest = max(newest, row.stamp if row is not None else 0)
+        return min(max(stamp, newest + 1), STAMP_MAX)
+
+    def _addressee(self, conversation: str) -> str:
+        """The turn that a new message may answer: the one that has asked last, or else the one that runs."""
+        party = self.party(conversation)
+        asked = {task: asked_at(state, [AWAITS_MESSAGE]) for task, state in party.items()}
+        asking = sorted(filter(asked.get, asked), key=asked.__getitem__, reverse=True)
+        places = map(self.place, [*asking, self.head(conversation) or "", *party])
+        return next((place.task for place in places if place is not None and place.stage is Stage.CLAIMED), "")
+
+    # Following the state. Each method returns the other turns that have gained or lost the head.
+
+    def update(self, task: str, state: TaskState) -> list[str]:
+        """Place a turn anew, after its entries have changed or it has become due."""
+        assert state.turn is not None
+        conversation = state.turn.conversation
+        moved = self.forget(task) if self.resident.get(task, conversation) != conversation else []
+        is_news = task not in self.resident or self.place(task) is not None
+        self.resident[task] = conversation
+        self._resident_turns.setdefault(conversation, set()).add(task)
+        if state.task is not None and state.task.stamp > self._newest.get(conversation, 0):
+            self._newest[conversation] = state.task.stamp
+        if state.done is not None and is_news:
+            self._note_outcome(task, conversation, state)
+        return moved + self._move(task, conversation, self._place_of(task, state) if state.done is None else None)
+
+    def forget(self, task: str) -> list[str]:
+        """Drop a turn that has left the state."""
+        conversation = self.resident.pop(task)
+        self._resident_turns[conversation].remove(task)
+        if not self._resident_turns[conversation]:
+            del self._resident_turns[conversation]
+            self._newest.pop(conversation, None)
+        if self._ran_elsewhere.get(conversation) == task:
+            del self._ran_elsewhere[conversation]
+        return self._move(task, conversation, None)
+
+    def set_asleep(self, task: str, is_asleep: bool) -> list[str]:
+        """Call it after `update` for an unfinished turn, with `Sleepers.only_waits`."""
+        conversation = self.resident[task]
+        asleep = self._queues[conversation].asleep
+        if is_asleep:
+            asleep.add(task)
+        else:
+            asleep.discard(task)
+        return self._choose_head(task, conversation)
+
+    def reminders(self) -> list[str]:
+        """Those that are unfinished, which may pass once the mesh version has risen."""
+        return [task for tasks in self._reminders.values() for task in sorted(tasks)]
+
+    def repaired(self, conversation: str) -> list[str]:
+        """A turn of this conversation is no longer damaged, so it blocks the others only if it is the head."""
+        turns = list(self._queues.get(conversation, TurnHeap()).places)
+        for task in turns:
+            self.moved.emit(task)
+        return turns
+
+    def _move(self, task: str, conversation: str, place: Place | None) -> list[str]:
+        queue = self._queues.get(conversation)
+        if place == (queue.places.get(task) if queue is not None else None):
+            return []
+        if queue is None:
+            queue = self._queues[conversation] = _Queue()
+            if owner := owner_of(conversation):
+                self._user_chats.setdefault(owner, set()).add(conversation)
+        if task not in queue.places:
+            queue.arrived_s = self._wall()
+        if place is not None:
+            queue.put(place)
+        else:
+            del queue.places[task]
+            queue.asleep.discard(task)
+        self._note_stage(task, conversation, place)
+        concerned = self._note_interrupter(task, conversation, place)
+        self.moved.emit(task)
+        heads = self._choose_head(task, conversation)
+        if not queue.places:
+            del self._queues[conversation]
+            if owner := owner_of(conversation):
+                self._user_chats[owner].remove(conversation)
+                if not self._user_chats[owner]:
+                    del self._user_chats[owner]
+        return heads + concerned
+
+    def _note_stage(self, task: str, conversation: str, place: Place | None) -> None:
+        if place is not None and place.stage < Stage.QUEUED:
+            self._queues[conversation].begun.add(task)
+        else:
+            self._queues[conversation].begun.discard(task)
+        if place is not None and is_reminder(self._ledger.task(task)):
+            self._reminders.setdefault(conversation, set()).add(task)
+        elif conversation in self._reminders:
+            self._reminders[conversation].discard(task)
+            if not self._reminders[conversation]:
+                del self._reminders[conversation]
+
+    def _choose_head(self, task: str, conversation: str) -> list[str]:
+        queue = self._queues[conversation]
+        before = queue.current
+        if party := self.party(conversation):
+            going = {one: state for one, state in party.items() if queue.places[one].stage is Stage.CLAIMED}
+            if any(state.suspended is None for state in going.values()):  # a cancelled turn displaces no claim
+                party = going
+            queue.current = choose_head(party, asleep=queue.asleep, reminder=self._next_reminder(conversation))
+        else:
+            queue.current = queue.head.task if queue.head is not None else None
+        heads = [head for head in (before, queue.current) if head is not None] if before != queue.current else []
+        for head in heads:
+            self.moved.emit(head)
+        return [head for head in heads if head != task]
+
+    def _next_reminder(self, conversation: str) -> str | None:
+        places = (self._queues[conversation].places[task] for task in self._reminders[conversation])
+        first = min((place for place in places if place.stage is Stage.QUEUED), default=None)
+        return first.task if first is not None and conversation not in self._interrupters else None
+
+    def _note_interrupter(self, task: str, conversation: str, place: Place | None) -> list[str]:
+        """Returns the turns whose stage may depend on it."""
+        if place is not None and place.order and place.stage is Stage.QUEUED:
+            self._interrupters.setdefault(conversation, {})[task] = place
+            return [one.task for one in self._queues[conversation].places.values() if one.stage is Stage.OUTSIDE]
+        if self._interrupters.get(conversation, {}).pop(task, None) and not self._interrupters[conversation]:
+            del self._interrupters[conversation]
+        return []
+
+    def _note_outcome(self, task: str, conversation: str, state: TaskState) -> None:
+        assert state.done is not None
+        me = self._membership.me
+        if state.claim is None:
+            return
+        if Member(*state.claim.claimant) != me or state.done.author != me.name:
+            self._ran_elsewhere[conversation] = task
+        elif state.done.ok:
+            self._ran_elsewhere.pop(conversation, None)
+
+    def _place_of(self, task: str, state: TaskState) -> Place:
+        stage = self._stage(state)
+        votes = 0
+        claim_age = 0
+        if stage is Stage.CLAIMED and state.claim is not None:
+            votes = -sum(state.reopen is None or grant.epoch > state.reopen.epoch for grant in state.grants)
+            claim_age = -(state.claim.epoch // CLAIMS_OF_A_VIEW)
+        position = self._position(state)
+        order = 0
+        if state.policy is not None and state.policy.position and state.reopen is None:
+            order = position if state.policy.interrupts else 0
+            position = state.policy.position
+        return Place(stage=stage, votes=votes, claim_age=claim_age, position=position, order=order, task=task)
+
+    def _stage(self, state: TaskState) -> Stage:
+        assert state.task is not None
+        is_doomed = state.cancel is not None or failed_before(state.task, self._ledger.task) is not None
+        if state.cancel is not None and self.interrupter_of(state):  # which is to find it among the failures
+            return Stage.ENDING
+        if state.standing is None and state.suspended is None:
+            is_due = waits(state, self._ledger.task, self._wall() * 1000) is None
+            return Stage.QUEUED if is_due and not is_doomed else Stage.OUTSIDE
+        return Stage.ENDING if is_doomed else Stage.CLAIMED
+
+    def _position(self, state: TaskState) -> int:
+        """A turn that was delayed or retried joins the queue when it becomes due."""
+        assert state.task is not None
+        assert state.turn is not None
+        stamps = [state.turn.position, to_stamp(state.task.not_before_ms / 1000)]
+        if state.reopen is not None:
+            stamps.append(state.reopen.stamp)
+        outcomes = (self._ledger.task(other).done for other in state.task.after)
+        return max(*stamps, *(done.stamp for done in outcomes if done is not None))
