@@ -27,6 +27,7 @@ from actonce.engine.handler.first import WaitCall
 from actonce.features.changes.arguments import Arguments, Changes, Recorder, effect_changes
 from actonce.features.conversations.api import message_kind
 from actonce.features.effects.function_sink import describe_call
+from actonce.features.effects.functions import watch_writes
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
