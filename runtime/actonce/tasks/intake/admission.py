@@ -4,6 +4,7 @@ Only new tasks from outside are checked. Children, retries, merges, reclaims, op
 and tasks that accepted work waits for are not. Each limit has hysteresis: once reached, it refuses until usage has
 fallen to `RESUME` of it.
 
+The *reserve* is the disk space that must stay free for accepted work: a fixed amount, and room for copies of the data.
 Every member stores every task, so disk space concerns the whole mesh, and heartbeats carry each member's `DiskLevel`.
 A member that is short of space refuses what is submitted to it. Its peers, and all sources, carry on while a majority
 of the members has room, and every replica warns. One small disk therefore cannot stop a healthy mesh: if it fills up,
@@ -55,9 +56,11 @@ class DiskLevel(IntEnum):
 
     ENOUGH = 0
     LOW = 1
+    """The free space is nearly down to the reserve, which causes a warning."""
     SHORT = 2
+    """The free space is down to the reserve, so the member refuses submissions."""
     NEARLY_FULL = 3
-    """Releases up to 0.3.0 take this for `SHORT`."""
+    """The member has used half of its reserve. Releases up to 0.3.0 take this for `SHORT`."""
 
 
 RETRY_AFTER_S = {
@@ -68,7 +71,7 @@ RETRY_AFTER_S = {
     Limit.WAITING: 60.0,
 }
 RETRY_AFTER_UPGRADE_S = 60.0
-"""Before the upgrade, the document shrinks only as outcomes expire."""
+"""For a mesh whose version has no archive yet. Until its upgrade, the document shrinks only as outcomes expire."""
 
 
 @dataclass(slots=True)
@@ -83,7 +86,10 @@ class Gauge:
         """Record a reading, with hysteresis."""
         self.used = used
         self.allowed = allowed
-        self.reached = used > 0 and (used > RESUME * allowed if self.reached else used >= allowed)
+        if self.reached:
+            self.reached = used > 0 and used > RESUME * allowed
+        else:
+            self.reached = used > 0 and used >= allowed
 
     @property
     def is_near(self) -> bool:
@@ -118,15 +124,16 @@ class Admission:
         self.refused = dict.fromkeys(Limit, 0)
         """Submissions refused since the start."""
         self._inherited_bytes = 0
-        """What the document held before the upgrade, as far as it is not archived yet."""
+        """What the document held before the mesh version got an archive, as far as it is not archived yet."""
         self._refusing: Limit | None = None
+        """The limit that refused new tasks at the last tick."""
         self._running_room = Gauge()
-        """As the disk's gauge, for the part of the reserve that is left to the tasks that already run."""
+        """A second gauge of the disk, for the half of the reserve that is left to the tasks that already run."""
         self._ticked_level = DiskLevel.ENOUGH
         self._ticked_free_bytes = 0
         self._pause = ""
         self.pause_changed: Event[[str]] = Event()
-        """Why no task may start for lack of disk space; empty when they may again."""
+        """Emitted with the reason when a lack of disk space keeps tasks from starting, and with "" when that ends."""
 
     def tick(self) -> None:
         """Take a reading, and note when refusals or a pause begin or end."""
@@ -195,7 +202,7 @@ class Admission:
 
     @property
     def needs_compaction(self) -> bool:
-        """Whether the document is near its limit or adds to a pause, and compaction could archive finished tasks."""
+        """Whether compaction should make room, because the document or the disk is under pressure."""
         is_pressed = self.gauges[Limit.DOCUMENT].is_near or self._inherited_bytes > 0 or self._running_room.reached
         return is_pressed and self._ledger.archives
 
@@ -203,7 +210,7 @@ class Admission:
 
     @property
     def disk_level(self) -> DiskLevel:
-        """That of this replica."""
+        """The level of this replica's own disk."""
         gauge = self.gauges[Limit.DISK]
         if self._running_room.reached:
             return DiskLevel.NEARLY_FULL
@@ -220,7 +227,9 @@ class Admission:
     @property
     def is_mesh_short_of_disk(self) -> bool:
         """Whether at least half of the members are short of space."""
-        return self._is_half_of_mesh(len(self.peers_low_on_disk(DiskLevel.SHORT)) + self.gauges[Limit.DISK].reached)
+        short_peers = len(self.peers_low_on_disk(DiskLevel.SHORT))
+        are_we_short = self.gauges[Limit.DISK].reached
+        return self._is_half_of_mesh(short_peers + are_we_short)
 
     def _nearly_full_members(self) -> list[str]:
         peers = self.peers_low_on_disk(DiskLevel.NEARLY_FULL)
@@ -232,6 +241,7 @@ class Admission:
     # Readings
 
     def _measure(self) -> None:
+        """Update every gauge."""
         settings = self._settings
         document_bytes = self._ledger.document_bytes
         free_bytes = self._world.disk_free_bytes()
@@ -239,7 +249,8 @@ class Admission:
             self.gauges[Limit.DISK].update(used=0, allowed=free_bytes or 0)
             self._running_room.update(used=0, allowed=free_bytes or 0)
         else:
-            replaced = self._ledger.snapshot_bytes + self._ledger.journal_bytes  # a snapshot zeroes them via the WAL
+            # A new snapshot overwrites the old one and the journal with zeros, which pass through SQLite's WAL file.
+            replaced = self._ledger.snapshot_bytes + self._ledger.journal_bytes
             copies = DOCUMENT_COPIES * document_bytes + replaced
             backlog = self._ledger.archive.head.open_size  # each task on disk may grow by as much as it holds
             self.gauges[Limit.DISK].update(used=settings.disk_reserve_bytes + copies + backlog, allowed=free_bytes)
@@ -251,12 +262,17 @@ class Admission:
         self.gauges[Limit.PENDING_SUBMISSIONS].update(used=count_pending(), allowed=settings.pending_submissions_max)
 
     def _document_limit(self, document_bytes: int) -> int:
-        """The history of a mesh that was just upgraded does not count while it moves to the archive."""
+        """Return the size that the document may have, and update `_inherited_bytes`.
+
+        A mesh whose version has no archive keeps its whole history in the document, so only the hard cap applies.
+        After the upgrade, that history does not count against the limit while it moves to the archive.
+        """
         limit = self._settings.document_bytes_max
         if not self._ledger.archives:
             self._inherited_bytes = document_bytes
             return DOCUMENT_BYTES_CAP
-        self._inherited_bytes = min(self._inherited_bytes, document_bytes) if document_bytes >= WARN * limit else 0
+        is_near_limit = document_bytes >= WARN * limit
+        self._inherited_bytes = min(self._inherited_bytes, document_bytes) if is_near_limit else 0
         return min(limit + self._inherited_bytes, DOCUMENT_BYTES_CAP)
 
     # Messages
@@ -284,7 +300,7 @@ class Admission:
             )
 
     def fact(self, limit: Limit) -> str:
-        """The last reading of a limit."""
+        """Describe the last reading of a limit, for a message."""
         gauge = self.gauges[limit]
         match limit:
             case Limit.DISK if not gauge.reached and self.is_mesh_short_of_disk:

@@ -1,7 +1,12 @@
-"""Task submission and result delivery.
+"""Stores submitted tasks, and delivers their outcomes to the callers that wait for them.
 
-`submit` is acknowledged once the task is on disk here and read by one live peer, if there is any. The death of any one
-replica then cannot lose it.
+A task's id is its kind and its key, such as `reply/42`. Submitting that key again is a *repeat*: it finds the first
+task and stores nothing. The *terms* of a submission are its options, such as its start time or its conversation.
+
+A *clock* is a position in one replica's log of entries. Our entries below a clock are *kept* once they are on disk here
+and one live peer has read them, if there is a live peer.
+
+Invariant: a submission is acknowledged only once it is kept. The death of any one replica then cannot lose it.
 """
 
 from __future__ import annotations
@@ -34,6 +39,7 @@ from actonce_crdt import (
     Origin,
     Policy,
     Task,
+    TaskState,
     Trace,
     is_erased,
     is_moved,
@@ -63,17 +69,26 @@ def task_id(kind: str, key: object) -> str:
 
 
 def check_kind(agent: Agent, kind: object) -> None:
-    """
+    """Check that callers may submit tasks of this kind.
+
     Raises:
-        UnknownKind: the agent has no handler for such tasks; or it is a polled source, of which there is one task only.
+        UnknownKind: the agent has no handler for it, or only the runtime submits it. That is so for a failure hook, for
+            the one task of a polled source, and for a queued call to another cell (`ERRAND`).
     """
     if isinstance(kind, str) and is_hook(kind):
         raise UnknownKind(f"{kind!r} is a failure hook: only a failure submits it")
     if not isinstance(kind, str) or kind not in agent.tasks or agent.tasks[kind].poll is not None or kind == ERRAND:
-        kinds = (
-            ", ".join(sorted({name for name, spec in agent.tasks.items() if spec.poll is None} - {ERRAND})) or "none"
-        )
+        submittable = {name for name, spec in agent.tasks.items() if spec.poll is None} - {ERRAND}
+        kinds = ", ".join(sorted(submittable)) or "none"
         raise UnknownKind(f"agent {agent.name!r} has no handler for {kind!r}; it has: {kinds}")
+
+
+def _check_same_submission(known: TaskState, kind: str, key: str | None, payload: bytes, terms: Terms | None) -> None:
+    """Raise `KeyReused` if a repeat has another payload than the known task, or names another conversation."""
+    if known.task is not None and not same_value(known.task.payload, payload):
+        raise KeyReused(f"key {key!r} was used before with another payload for {kind!r}")
+    if known.turn is not None and terms is not None and terms.conversation not in ("", known.turn.conversation):
+        raise KeyReused(f"key {key!r} was used before in another conversation: keys are unique for each kind")
 
 
 class Inbox:
@@ -99,12 +114,15 @@ class Inbox:
         self._ledger = ledger
         self._membership = membership
         self._declared = frozenset(agent.tasks)
+        """The kinds that the agent had when this replica started."""
         self._pending: list[tuple[int, Callable[[], None]]] = []
+        """Each reply that waits in `when_kept`, behind the clock that it waits for."""
         self._waiting: dict[str, list[Callable[[Done], None]]] = {}
+        """Task -> the replies that wait for its outcome."""
         self.titled: Event[[str, str]] = Event()
-        """This conversation has got a message with this `Terms.title`. The submission waits for what is written."""
+        """Emitted with a new turn's conversation and `Terms.title`. The reply also waits for what subscribers write."""
         self.identified: Event[[str, str]] = Event()
-        """This new task has this `Terms.message_id`. What is written for it joins the task's own update."""
+        """Emitted with a new task and its `Terms.message_id`. What subscribers write joins the task's own update."""
 
     def submit(
         self,
@@ -140,17 +158,10 @@ class Inbox:
             raise KeyReused(f"key {key!r} was used before in another conversation: keys are unique for each kind")
         if known_task.task is not None or known_task.done is not None:
             first_counts = first_counts or is_erased(known_task)  # no payload is left to compare
-            if known_task.task is not None and not first_counts and not same_value(known_task.task.payload, payload):
-                raise KeyReused(f"key {key!r} was used before with another payload for {kind!r}")
-            turn = known_task.turn
-            if (
-                turn is not None
-                and not first_counts
-                and terms is not None
-                and terms.conversation not in ("", turn.conversation)
-            ):
-                raise KeyReused(f"key {key!r} was used before in another conversation: keys are unique for each kind")
-            # Perhaps from a peer, and on its way to our disk: wait for all that is queued there.
+            if not first_counts:
+                _check_same_submission(known_task, kind, key, payload, terms)
+            # The task may have come from a peer, and still be on its way to our disk. The empty append calls back once
+            # the journal has written all that is queued before it.
             known = Submitted(task, new=False)
             self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
         else:
@@ -172,10 +183,12 @@ class Inbox:
         return False
 
     def _task_id(self, kind: str, key: str) -> str:
+        """The id of a task. With local placement each replica has its own task, so the id includes our name."""
         task = task_id(kind, key)
         return f"{task}@{self._membership.me.name}" if self._agent.tasks[kind].placement.way is Way.LOCAL else task
 
     def _check_slot(self, task: str, terms: Terms) -> None:
+        """In a cell, refuse a task whose hash slot this cell does not serve."""
         if self._ledger.slots.cell:
             slot = slot_of_submission(task, terms.conversation)
             if slot not in self._ledger.slots.served:
@@ -183,17 +196,20 @@ class Inbox:
             self.check_after(task, terms)
 
     def _slot_of(self, task: str, terms: Terms) -> int | None:
-        """What `slot_of_task` will say of a new task."""
+        """The hash slot that `slot_of_task` will compute for this task once it is stored."""
         origin = self._ledger.task(terms.parent).conversation if terms.parent else terms.origin
         conversation = terms.conversation or origin
         return slot_of(conversation) if conversation else slot_of_id(terms.parent or task)
 
     def check_after(self, task: str, terms: Terms) -> None:
-        """
+        """In a cell, check that the tasks in `terms.after` have the hash slot of this task.
+
         Raises:
-            PayloadInvalid: a split could part the task from one that it comes after.
+            PayloadInvalid: one has another hash slot, so a split of the cell could separate the two.
         """
-        for other in terms.after if self._ledger.slots.cell else ():
+        if not self._ledger.slots.cell:
+            return
+        for other in terms.after:
             if self._ledger.slot_of(other) != self._slot_of(task, terms):
                 raise PayloadInvalid(
                     f"{task!r} cannot come after {other!r}, which may be in another cell: give both the same "
@@ -201,7 +217,8 @@ class Inbox:
                 )
 
     def _check_admitted(self, kind: str, task: str | None, terms: Terms, *, source: bool) -> None:
-        if terms.parent:  # a child from another slot is a part of accepted work
+        """Raise `Draining` or `Overloaded` if a new task must be refused. `task` is None if it has no key yet."""
+        if terms.parent:  # a child from another hash slot is part of work that was already accepted
             return
         if not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
@@ -212,8 +229,9 @@ class Inbox:
             self._admission.check(source=source)
 
     def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:
+        """Write a new task, and reply once it is kept."""
         caught_up = self._membership.settled is not None
-        first_stamp = self._ledger.clock.last
+        stamp_before = self._ledger.clock.last
         clock = self._write(task, kind, payload, terms)
         if terms.message_id:
             self.identified.emit(task, terms.message_id)
@@ -224,48 +242,55 @@ class Inbox:
         def confirm() -> None:
             # A replica that was still catching up learns only now whether the mesh had the task already.
             known = None if caught_up else self._ledger.task(task).task
-            is_new = known is None or (known.author == self._membership.me.name and known.stamp > first_stamp)
+            is_new = known is None or (known.author == self._membership.me.name and known.stamp > stamp_before)
             reply(Submitted(task, new=is_new))
 
         self.when_kept(clock, confirm)
 
     def _check_kind(self, kind: str, *, source: bool) -> None:
         self._ledger.check_writes()
-        if not (source and kind == ERRAND and kind in self._agent.tasks):
+        is_call_to_other_cell = source and kind == ERRAND and kind in self._agent.tasks
+        if not is_call_to_other_cell:
             check_kind(self._agent, kind)
         self.check_begun(kind)
 
     def check_begun(self, kind: str) -> None:
-        """
+        """Check that some replica can run this kind. A replica runs only the kinds that it had when it started.
+
         Raises:
-            UnknownKind: it was declared once we had begun, as in a later cell of a notebook, and no other has it.
+            UnknownKind: the kind was declared after this replica started, as can happen in a notebook, and no other
+                member has it.
         """
         if kind not in self._declared and not any(map(self._membership.able(kind), self._membership.in_play())):
             late = f"{kind!r} was declared after this replica had begun, so nobody would run it"
             raise UnknownKind(f"{late}: declare it before, and start the replica again")
 
     def add(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
-        """Write a task down, unless it is known; returns the clock that must be durable for it to be so."""
+        """Write a task unless it is known, bypassing admission control. Return the clock that must become durable."""
         state = self._ledger.task(task)
         if state.task is not None or state.done is not None:
             return self._ledger.next_clock
         return self._write(task, kind, payload, terms)
 
     def _write(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
+        """Write the entries of a new task, and return the clock after them. The `Task` entry comes last."""
         slots = self._ledger.slots
         if slots.foreign and (slot := self._slot_of(task, terms)) is not None and slot in slots.foreign:
-            raise NotInCell(slot)  # it would be dropped as one that has moved
+            raise NotInCell(slot)  # this cell drops all data of that hash slot, and would drop the task too
         me = self._membership.me.name
         stamp = self._ledger.stamp()
-        if (refusal := refusal_in(payload)) is not None:  # in one update with its task, which therefore never runs
+        if (refusal := refusal_in(payload)) is not None:
+            # The payload is a placeholder for an item that could not be stored. The failure is written in the same
+            # update as the task, which therefore never runs.
             self._ledger.write(Done(key=task, stamp=stamp, author=me, epoch=0, ok=False, result=pack_value(refusal)))
         self.write_policy(task, stamp, terms)
         is_chat = terms.conversation.partition("/")[0] in self._agent.chats
         listed_at = self._turns.stamp_after_turns(terms.conversation, stamp) if is_chat else stamp
-        if terms.conversation:  # first, or the task would be an ordinary one for a moment
+        if terms.conversation:  # before the `Task` entry, or the turn would be an ordinary task for a moment
             self._ledger.write(self._turns.new_turn(task, terms.conversation, stamp))
         origin = self._ledger.task(terms.parent).conversation if terms.parent else terms.origin
-        if origin and terms.conversation in ("", origin) and self._ledger.mesh_version >= ERASURE_VERSION:
+        descends_from_conversation = origin and terms.conversation in ("", origin)
+        if descends_from_conversation and self._ledger.mesh_version >= ERASURE_VERSION:
             self._ledger.write(Origin(task, stamp, me, task=task, required=False, conversation=origin))
         if terms.attributes:
             self._ledger.write(
@@ -301,7 +326,8 @@ class Inbox:
     def write_policy(self, task: str, stamp: int, terms: Terms) -> None:
         """Write the terms that the task's own entry has no field for, if there are any and the mesh knows them."""
         position = self._turns.jump_position(terms)
-        if (position or terms.group or terms.with_parent) and self._ledger.mesh_version >= POLICY_VERSION:
+        needs_policy = position or terms.group or terms.with_parent
+        if needs_policy and self._ledger.mesh_version >= POLICY_VERSION:
             self._ledger.write(
                 Policy(
                     key=task,
@@ -319,19 +345,25 @@ class Inbox:
     def when_kept(self, clock: int, reply: Callable[[], None]) -> None:
         """Reply once our entries below this clock are on disk, and read by one live peer where there is one."""
         self._pending.append((clock, reply))
-        if len(self._pending) <= CROWD and clock <= self._ledger.durable_clock:  # else the disk causes a pump
+        # If the entries are not on disk yet, the engine pumps when they get there.
+        if len(self._pending) <= CROWD and clock <= self._ledger.durable_clock:
             self.pump()
 
     def outcome(self, task: str) -> Done | None:
-        """That of `task`, if there is one. It may not be on disk yet: for what comes after it in our own log only."""
+        """Return the outcome of a task, if it has one.
+
+        The outcome may not be on disk yet. Use it only for entries that follow it in our own log, and use `result` to
+        tell anybody else.
+        """
         return self._ledger.task(task).done
 
     def result(self, task: str, reply: Callable[[Done], None], *, intact: bool = False) -> Callable[[], None]:
-        """Reply with the outcome of `task` once there is one, and on disk: a crash before that could make another.
-        Returns how to stop waiting.
+        """Reply with the outcome of a task once that is on disk. Return a function that cancels the wait.
+
+        An earlier reply could be wrong, since after a crash the task could end differently.
 
         Raises:
-            ArchiveDamaged: with `intact`, the task's row is damaged.
+            ArchiveDamaged: `intact` is set, and the task's row in the archive is damaged.
         """
         done = self._ledger.task_if_intact(task).done if intact else self.outcome(task)
         if done is not None:
@@ -348,7 +380,7 @@ class Inbox:
                 del self._waiting[task]
 
     def changed(self, keys: list[str]) -> None:
-        """Entries of these keys came: an outcome is told once it is on disk, or came from a peer's disk."""
+        """Handle new entries for these keys: answer the callers whose task now has an outcome."""
         if self._waiting:
             for key in keys:
                 if key in self._waiting and (done := self.outcome(key)) is not None:
@@ -356,7 +388,10 @@ class Inbox:
                         self._tell(key, done, reply)
 
     def _tell(self, task: str, done: Done, reply: Callable[[Done], None]) -> None:
-        """While our disk was stalled, another replica may have taken the task over. Its outcome then counts."""
+        """Reply with an outcome once our entries are on disk.
+
+        If our disk stalls, another replica may take the task over in the meantime. The reply is then its outcome.
+        """
 
         def durable() -> None:
             latest = self.outcome(task)
@@ -370,21 +405,21 @@ class Inbox:
 
     @property
     def waits(self) -> bool:
-        """A submission waits for a peer to read it."""
+        """Whether a submission or a command waits for its acknowledgement."""
         return bool(self._pending)
 
     def pump(self) -> None:
-        """Disk or a peer made progress."""
+        """Send the replies whose entries are kept by now. None is sent while this replica is still catching up."""
         if self._pending and self._membership.settled is not None:
             safe = self._safe_clock()
-            ready = [entry for entry in self._pending if entry[0] <= safe]
+            ready = [reply for clock, reply in self._pending if clock <= safe]
             if ready:
-                self._pending = [entry for entry in self._pending if entry[0] > safe]
-                for _, reply in ready:
+                self._pending = [(clock, reply) for clock, reply in self._pending if clock > safe]
+                for reply in ready:
                     reply()
 
     def _safe_clock(self) -> int:
-        """Our entries below this clock are on disk here, and read by one live peer where there is one."""
+        """Return the clock below which our entries are kept."""
         client = self._ledger.client_id
         peers = self._membership.peers
         live = [member for member in self._membership.view.members if member != self._membership.me]

@@ -1,7 +1,8 @@
-"""Tells requests when this replica is cut off from the replicas that a guard lets act.
+"""Detects that this replica is on the wrong side of a partition, so that requests can be sent to another one.
 
-Such a replica can neither finish a guarded task nor make a command on it count, so it sends its callers to the others.
-`runtime/docs/internals/chats.md` has the rules.
+A guard such as "majority" lets only one side of a partition act. A replica on any other side is *cut off*. It can
+neither finish a guarded task nor make a command on one take effect, so it answers such requests with `CutOff`.
+`runtime/docs/internals/chats.md` has the rules, under "In a minority".
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class CutOff(NotSettled):
 
 
 class Minority:
-    """Whether one replica is cut off, by the name of a guard. It never is under "available"."""
+    """Knows for each guard whether this replica is cut off. Under the guard "available", it never is."""
 
     def __init__(
         self,
@@ -61,15 +62,20 @@ class Minority:
         self._guards = guards
         self._is_in_touch = is_in_touch
         self._has_formed = False
+        """Whether this process has ever been in contact with a majority of the voters."""
         self._had_majority = False
         self._lost_majority_at = math.inf
+        """When the majority was lost. Infinite while we have it, and before we first had it."""
         self._watchers: dict[str, dict[Callable[[], None], None]] = {}
+        """Guard -> the callbacks of `watch`, as an ordered set."""
 
     def is_cut_off(self, guard: str) -> bool:
-        """False while a member catches up after its start, since requests wait for that.
+        """Whether this replica is cut off under the guard with this name.
 
-        A member that hears the others but is not heard keeps them in its view. So does one that must catch up again.
-        Either counts as cut off once it has lacked a majority for a whole lease.
+        A member that catches up after its start is not cut off, since requests wait for it to finish.
+
+        The view alone does not always show it. A member that hears the others but is not heard keeps them in its view,
+        and so does one that must catch up again. Either counts as cut off once it has lacked a majority for a lease.
         """
         if guard not in self._guards:
             return False
@@ -80,12 +86,12 @@ class Minority:
         return self._membership.settled is not None and self._guards[guard].is_cut_off()
 
     def is_forming(self) -> bool:
-        """Whether this process has founded the mesh, and a majority of its first voters has yet to join."""
+        """Whether this process has bootstrapped the mesh, and a majority of its first voters has yet to join."""
         is_founder = self._membership.settled is Settled.NEW
         return is_founder and not self._has_formed and self._guards["majority"].is_cut_off()
 
     def has_majority_read(self, client: int, clock: int) -> bool:
-        """Whether a majority of the voters has read this client's entries below a clock. We have."""
+        """Whether a majority of the voters has read this client's entries below a clock. We count as a reader."""
         readers = {peer.member for peer in self._membership.peers.values() if peer.read.get(client, 0) >= clock}
         return self._electorate.is_majority(readers | {self._membership.me})
 

@@ -1,7 +1,12 @@
-"""The way in for submissions of any size: a large payload becomes a blob before the inbox sees it.
+"""The entry point for submissions. It wraps `Inbox.submit`, and adds three things.
 
-A turn is a confirmed command, so whoever writes one gives it a position above every acknowledged one. Under a guard
-only one side of a partition runs tasks, so the others refuse them, and the sender tries another replica.
+1. A payload that is too large for an entry is stored as a blob first. The inbox gets the reference to that blob.
+2. A turn of a conversation is a confirmed command (`tasks/confirmed.py`). Its writer therefore knows every acknowledged
+   turn, and gives the new one a position behind them.
+3. Under a guard, only one side of a partition runs tasks. A replica on another side is *cut off*: it refuses the
+   submission, and the sender tries another replica. Under "majority", the reply waits until a majority has the task.
+
+A *repeat* is a submission whose key is already known. It stores nothing, not even a blob.
 """
 
 from __future__ import annotations
@@ -31,6 +36,7 @@ _SUBMISSION = UploadTerms(quorum=Quorum.ONE_PEER)
 TURNS_PER_PUMP = 256
 
 Write = Callable[[Callable[[Submitted], None]], None]
+"""A call of `Inbox.submit` that lacks only its reply."""
 Reply = Callable[[Submitted | ActonceError], None]
 
 
@@ -57,6 +63,7 @@ class Intake:
         self._ledger = ledger
         self._confirmations = confirmations
         self.turns = CommandQueue(confirmations, per_pump=TURNS_PER_PUMP)
+        """The turns that wait to be written until this replica may act."""
         self._world = world
         self._inbox = inbox
         self._blobs = blobs
@@ -72,9 +79,12 @@ class Intake:
         first_counts: bool = False,
         source: bool = False,
     ) -> None:
-        """Like `Inbox.submit`. An error that shows only after the payload was stored is passed to `reply`.
+        """Submit a task with a payload of any size. The arguments and errors are those of `Inbox.submit`.
 
-        So is one that shows only when a turn is written.
+        An error that shows only later, after a blob was stored or when a turn is written, is passed to `reply`.
+
+        Args:
+            payload: the packed value, or a `CutValue`, which is a large one that has been cut into pieces already.
         """
         if (refusal := self._watchdog.refusal(STORAGE_STALLED)) is not None:
             reply(refusal)
@@ -82,25 +92,30 @@ class Intake:
         is_repeat = partial(self._inbox.is_repeat, kind, key, terms, source=source)
 
         def accept(stored: bytes) -> None:
+            """Pass the task to the inbox. `stored` is the payload itself, or the reference to its blob."""
             write = partial(
                 self._inbox.submit, kind, stored, key, terms=terms, first_counts=first_counts, source=source
             )
             if terms is not None and terms.conversation:
-                self.turns.add(self._write_turn(write, reply, kind, is_repeat()), reply)  # a refusal does not wait
+                # `is_repeat` raises if the turn is not admitted, so that refusal does not wait in the queue.
+                self.turns.add(self._write_turn(write, reply, kind, is_repeat()), reply)
                 if len(self.turns) == 1:
                     self.turns.pump()
             elif (guard := self._guard_of(kind)) == "available" or self._minority.is_forming():
                 write(reply)
             elif self._minority.is_cut_off(guard) and not is_repeat():
                 reply(CutOff.refusal())
-            else:  # a listener would submit a refused item again, which without a key makes a second task
-                write(partial(self._await_majority, guard, reply, may_refuse=key is not None or not source))
+            else:
+                # A listener submits a refused item again. Without a key, that would make a second task.
+                may_refuse = key is not None or not source
+                write(partial(self._await_majority, guard, reply, may_refuse=may_refuse))
 
         if isinstance(payload, bytes) and (refusal_in(payload) is not None or self._blobs.is_inline(payload)):
             accept(payload)
             return
 
-        def submit(stored: bytes | ActonceError) -> None:
+        def accept_or_fail(stored: bytes | ActonceError) -> None:
+            """Like `accept`, for use as a callback: any error goes to `reply`."""
             try:
                 accept(raise_if_error(stored))
             except ActonceError as error:
@@ -108,27 +123,29 @@ class Intake:
 
         if isinstance(payload, CutValue):
             if is_repeat():
-                submit(payload.ref.encode())
+                accept_or_fail(payload.ref.encode())
             else:
-                self._blobs.store_cut(payload, _SUBMISSION, submit)
+                self._blobs.store_cut(payload, _SUBMISSION, accept_or_fail)
             return
 
-        def compare(ref: BlobRef) -> None:
+        def accept_repeat(ref: BlobRef) -> None:
+            """Let the inbox compare the hash of a repeat's payload with that of the first submission."""
             try:
                 if is_repeat():
-                    submit(ref.encode())
+                    accept_or_fail(ref.encode())
                 else:  # the task expired while its payload was being hashed
-                    self._blobs.save("the payload", payload, _SUBMISSION, submit)
+                    self._blobs.save("the payload", payload, _SUBMISSION, accept_or_fail)
             except ActonceError as error:
                 reply(error)
 
         # Checked first, so that a repeated or refused submission writes nothing to the disk.
         if not is_repeat():
-            self._blobs.save("the payload", payload, _SUBMISSION, submit)
+            self._blobs.save("the payload", payload, _SUBMISSION, accept_or_fail)
         elif len(payload) <= self._blobs.inline_bytes_max:
-            submit(without_notes(payload))
+            # It is small, and only its form is too new for the mesh version. Its type notes are not needed to compare.
+            accept_or_fail(without_notes(payload))
         else:
-            self._world.blobs.identify(payload, compare)
+            self._world.blobs.identify(payload, accept_repeat)
 
     def _guard_of(self, kind: object) -> str:
         """Return the guard of a kind. It may be any value, since the inbox has not checked it yet."""
@@ -136,14 +153,18 @@ class Intake:
         return "available" if spec is None else spec.guard
 
     def _write_turn(self, write: Write, reply: Reply, kind: str, is_repeat: bool) -> Command:
+        """The command that writes a turn. Its queue runs it once this replica may act."""
         self._ledger.require_version(CONVERSATIONS_VERSION, "a conversation")
         if not is_repeat and (refusal := self._confirmations.refusal(kind)) is not None:
             raise refusal
         write(lambda submitted: self._acknowledge(submitted, kind, reply))
-        yield from ()  # a command of one step
+        yield from ()  # makes this a generator, which ends in its first step
 
     def _acknowledge(self, submitted: Submitted, kind: str, reply: Reply) -> None:
-        """The turn is safe. If it was a repeat, it is another replica's entry that all must have read."""
+        """Reply for a stored turn once every member in play has read it, or refuse if we are cut off by then.
+
+        For a repeat, the entry that they must have read may be another replica's.
+        """
         if (entry := self._entry_of(submitted.task)) is None:
             reply(submitted)
             return
@@ -151,23 +172,36 @@ class Intake:
         confirmations.when_read_by_all(*entry, lambda: reply(confirmations.refusal(kind) or submitted))
 
     def _entry_of(self, task: str) -> tuple[int, int] | None:
-        """Return the client id and the clock that hold a submission. None if it has ended or is archived."""
+        """Locate a task's `Task` entry: return the client id of a log that holds it, and the clock just after it.
+
+        Our own log is preferred if several replicas have submitted the task. None if it has ended or is archived.
+        """
         entries = self._ledger.state.entries_of_task(task).items()
         clocks = {client: clock + 1 for (client, clock), record in entries if isinstance(record, Task)}
-        clocks.pop(NO_CLIENT, None)
+        clocks.pop(NO_CLIENT, None)  # an entry from the archive is in no log
         if not clocks or self._ledger.task(task).done is not None:
             return None
         client = self._ledger.client_id if self._ledger.client_id in clocks else min(clocks)
         return client, clocks[client]
 
     def _await_majority(self, guard: str, reply: Reply, submitted: Submitted, *, may_refuse: bool) -> None:
-        """Acknowledge a stored task once the side that may run it has it. We may have been cut off unawares."""
+        """Acknowledge a stored task once the side that may run it has it. We may be cut off without knowing it yet.
+
+        Args:
+            may_refuse: reply with `CutOff` if we turn out to be cut off. Otherwise the reply keeps waiting.
+        """
         minority = self._minority
         entry = self._entry_of(submitted.task)
 
         def answer() -> bool:
             is_cut_off = minority.is_cut_off(guard)
-            if entry is None or (minority.has_majority_read(*entry) if guard == "majority" else not is_cut_off):
+            if entry is None:  # it has ended or is archived, so there is nothing to wait for
+                is_confirmed = True
+            elif guard == "majority":
+                is_confirmed = minority.has_majority_read(*entry)
+            else:
+                is_confirmed = not is_cut_off
+            if is_confirmed:
                 reply(submitted)
             elif is_cut_off and may_refuse:
                 reply(CutOff.unconfirmed())
@@ -181,7 +215,7 @@ class Intake:
     def confirm(self) -> None:
         """Answer the submissions that a majority has read by now, or that it will not read."""
         waiting = self.unconfirmed
-        self.unconfirmed = []
+        self.unconfirmed = []  # collects the submissions that the replies below may make
         self.unconfirmed += [answer for answer in waiting if not answer()]
 
     @property
