@@ -1,8 +1,20 @@
-"""The order of each conversation's unfinished turns. `runtime/docs/internals/conversations.md` has the argument.
+"""Keeps the unfinished turns of each conversation in order, so that they run one at a time.
 
-Every replica keeps the same queues, from the entries alone. Only the *head* of a queue may run. A turn that has been
-claimed stands ahead of all that have not, so it keeps the head through takeovers and retries. While it waits for
-a person or for the end of an outage, reminders may pass it: see `turn_passing`.
+A *turn* is a task that belongs to a conversation. No queue is stored: every replica derives the same queues from the
+entries of the turns. Each turn has a sort key, its `Place`, and only the *head* of a queue may run.
+
+Invariant: a turn that has been claimed stands ahead of all that have not. So it keeps the head through failovers and
+retries.
+
+Two kinds of turn do not simply wait at the end:
+
+- An *interrupter* queues right behind the head, which is then cancelled (`tasks/cancellations.py`).
+- A *reminder*, which a schedule has made, may *pass* a turn that waits for a person or for the end of an outage. That
+  turn and the reminders that have begun are the *party*, and `passing.py` chooses the head among them.
+
+A *resident* turn is in RAM. A *dormant* one waits on disk, and its conversation has no queue until it is loaded.
+
+`runtime/docs/internals/conversations.md` explains why this is safe.
 """
 
 from __future__ import annotations
@@ -43,7 +55,7 @@ class Stage(IntEnum):
     """How far a turn has got. Earlier members stand nearer to the head."""
 
     CLAIMED = 1
-    """It has a claim, or was unloaded during a wait."""
+    """It has a claim, or was suspended during a wait."""
     ENDING = 2
     """It is claimed and cancelled: no handler will start, but one may still be running. It displaces no other claim."""
     QUEUED = 3
@@ -62,13 +74,13 @@ class Place(NamedTuple):
     a replica that died or stalled before anybody read it."""
     position: int
     order: int
-    """0, or the own position of a turn that interrupts. That has the `position` of the turn that it is to follow."""
+    """0, except for an interrupter. That borrows the `position` of the turn that it follows, and has its own here."""
     task: str
 
 
 @dataclass(slots=True)
 class TurnHeap:
-    """Turns by place. To remove one, delete it from `places`."""
+    """Turns, sorted by place. To remove one, delete it from `places`: its entry in `heap` is then *stale*."""
 
     places: dict[str, Place] = field(default_factory=dict)
     heap: list[Place] = field(default_factory=list)
@@ -79,7 +91,7 @@ class TurnHeap:
 
     @property
     def head(self) -> Place | None:
-        """The first turn, unless none is due."""
+        """The first turn, or None if none is due. Drops the stale entries before it."""
         while self.heap and self.places.get(self.heap[0].task) != self.heap[0]:
             heapq.heappop(self.heap)
         return self.heap[0] if self.heap and self.heap[0].stage is not Stage.OUTSIDE else None
@@ -97,20 +109,23 @@ class TurnHeap:
 
 @dataclass(slots=True)
 class _Queue(TurnHeap):
+    """The unfinished turns of one conversation."""
+
     begun: set[str] = field(default_factory=set)
     """The turns that are claimed or ending."""
     asleep: set[str] = field(default_factory=set)
+    """The suspended turns none of whose waits has ended."""
     current: str | None = None
     """The head. It differs from that of the heap only while reminders pass."""
 
 
 def placement_key(task: str, state: TaskState) -> str:
-    """What replicas are ranked by for this task: its conversation, so that one replica owns all of its turns."""
+    """The key by which replicas are ranked for a task. A turn uses its conversation, so one replica owns all turns."""
     return task if state.turn is None else state.turn.conversation
 
 
 def is_message(state: TaskState) -> bool:
-    """Whether a turn is what somebody has just said, and no retry of it."""
+    """Whether a turn is a message that has not been retried by an operator."""
     return state.reopen is None and was_said(state)
 
 
@@ -131,16 +146,17 @@ class TurnQueues:
         self._wall = wall
         self._queues: dict[str, _Queue] = {}
         self._user_chats: dict[str, set[str]] = {}
-        """The `owner_of` a conversation -> those of its chats that have a queue."""
+        """A user, as `owner_of` names it -> those of the user's chats that have a queue."""
         self._reminders: dict[str, set[str]] = {}
         """Conversation -> its unfinished reminders."""
         self._resident_turns: dict[str, set[str]] = {}
+        """Conversation -> its resident turns, finished or not."""
         self._newest: dict[str, int] = {}
         """Conversation -> the highest stamp among the submissions of its resident turns."""
         self.resident: dict[str, str] = {}
-        """Each turn in the state, finished or not -> its conversation."""
+        """Each resident turn, finished or not -> its conversation."""
         self.moved: Event[[str]] = Event()
-        """The `blocker` of this turn may have come or gone."""
+        """Emitted with a turn whose `blocker` may have changed."""
 
         self._ran_elsewhere: dict[str, str] = {}
         """Conversation -> its latest finished turn, if another process ran it and it is not archived yet."""
@@ -155,7 +171,7 @@ class TurnQueues:
         return self._queues.keys()
 
     def queued(self, conversation: str) -> Collection[str] | None:
-        """The resident part of `AllTasks.turns_of`: a live view, or None if the conversation has no queue."""
+        """A live view of a conversation's unfinished turns in RAM, or None if it has no queue."""
         queue = self._queues.get(conversation)
         return queue.places.keys() if queue is not None else None
 
@@ -164,15 +180,15 @@ class TurnQueues:
         return self._ledger.dormant.conversations(start)
 
     def resident_chats(self, owner: str) -> Collection[str]:
-        """The part of `conversations` that has this `owner_of`: a live view."""
+        """A live view of the chats of this user that have a queue. `owner` is a result of `owner_of`."""
         return self._user_chats.get(owner, ())
 
     def dormant_chats(self, owner: str) -> Iterator[str]:
-        """The part of `dormant_conversations` that has this `owner_of`."""
-        return takewhile(lambda one: one.startswith(owner), self.dormant_conversations(owner))
+        """The dormant chats of this user, once for each turn."""
+        return takewhile(lambda conversation: conversation.startswith(owner), self.dormant_conversations(owner))
 
     def load(self, conversation: str) -> None:
-        """Give a conversation its queue again if its turns are dormant. Only `AllTasks` sees them otherwise."""
+        """Load a conversation's dormant turns into a queue. Until then, only `AllTasks` sees them."""
         if self._ledger.residency.has_dormant and conversation not in self._queues:
             self._ledger.dormant.load_conversation(conversation)
             self._ledger.announce_loaded()
@@ -187,33 +203,36 @@ class TurnQueues:
         return queue.current if queue is not None else None
 
     def party(self, conversation: str) -> dict[str, TaskState]:
-        """The turn that reminders pass, and then those of them that have begun. Empty while none can pass."""
+        """The turn that reminders pass, followed by the reminders that have begun. Empty while none can pass."""
         reminders = self._reminders.get(conversation)
         if not reminders or self._ledger.mesh_version < PASSING_VERSION:
             return {}
         queue = self._queues[conversation]
         begun = sorted(queue.places[task] for task in queue.begun)
-        passing = sorted((one for one in begun if one.task in reminders), key=lambda one: (one.position, one.task))
-        # Any other claimed turn was displaced, as after a partition, and stays behind.
-        passed = [one for one in begun if one.task not in reminders and self._ledger.task(one.task).waiting][:1]
-        if not begun or begun[0] not in (*passed, *passing):
+        passing = [place for place in begun if place.task in reminders]
+        passing.sort(key=lambda place: (place.position, place.task))
+        waiting = [place for place in begun if place.task not in reminders and self._ledger.task(place.task).waiting]
+        # Only the first can be passed. Any other claimed turn was displaced, as after a partition, and stays behind.
+        members = [*waiting[:1], *passing]
+        if not begun or begun[0] not in members:
             return {}
-        return {one.task: self._ledger.task(one.task) for one in (*passed, *passing)}
+        return {place.task: self._ledger.task(place.task) for place in members}
 
     def begun_beside(self, task: str) -> list[str]:
-        """The others in the `party` of a turn's conversation."""
+        """The other turns in the party of this turn's conversation."""
         return [other for other in self.party(self.resident.get(task, "")) if other != task]
 
     def passed_by(self, task: str) -> list[str]:
-        """Those of them that stand before it."""
+        """The turns that stand before this one in the party, and which it has therefore passed."""
         return list(takewhile(lambda other: other != task, self.party(self.resident.get(task, ""))))
 
     def heads_to_unload(self) -> Iterator[str]:
-        """The heads that wait in RAM, while another turn would run if they were unloaded."""
+        """The heads that wait in RAM and should be suspended now, because another turn could then run."""
         for conversation in list(self._reminders):
             head = self.head(conversation) or ""
             state = self._ledger.task(head)
-            if state.current_wait is not None and state.suspended is None and (party := self.party(conversation)):
+            waits_in_ram = state.current_wait is not None and state.suspended is None
+            if waits_in_ram and (party := self.party(conversation)):
                 asleep = {head, *self._queues[conversation].asleep}
                 if next_in_line(party, asleep=asleep, reminder=self._next_reminder(conversation)):
                     yield head
@@ -224,7 +243,10 @@ class TurnQueues:
         return queue.places.get(task) if queue is not None else None
 
     def blocker(self, task: str) -> str | None:
-        """The head of this turn's queue, if the turn has to wait for it. A damaged turn may be the head."""
+        """The head of this turn's queue, if the turn has to wait for it.
+
+        A dormant turn whose row on disk is damaged might be the head, so it blocks the others until it is repaired.
+        """
         place = self.place(task)
         if place is None or place.stage in (Stage.ENDING, Stage.OUTSIDE):
             return None
@@ -233,64 +255,85 @@ class TurnQueues:
         return head if head != task else None
 
     def messages(self, conversation: str, limit: int) -> list[str]:
-        """The first queued messages; none while one of them interrupts.
+        """The first queued messages that the head may take. There are none while an interrupter is queued.
 
-        A reminder gets none while it passes a turn, and that turn none that may answer the reminder.
+        A reminder gets none while it passes a turn. That turn gets none that may be the answer to the reminder.
         """
         head = self.head(conversation)
         if conversation in self._interrupters or head is None or self.passed_by(head):
             return []
         others = self.begun_beside(head)
         queued = sorted(place for place in self._queues[conversation].places.values() if place.stage is Stage.QUEUED)
-        turns = (state.turn for place in queued if is_message(state := self._ledger.task(place.task)))
-        return list(islice((turn.key for turn in turns if turn is not None and turn.during not in others), limit))
+        states = (self._ledger.task(place.task) for place in queued)
+        turns = (state.turn for state in states if is_message(state))
+        for_head = (turn.key for turn in turns if turn is not None and turn.during not in others)
+        return list(islice(for_head, limit))
 
     def quiet_s(self, conversation: str) -> float:
         """How long ago the latest turn arrived here."""
         return max(0.0, self._wall() - self._queues.get(conversation, TurnHeap()).arrived_s)
 
     def interrupter_of(self, state: TaskState) -> str | None:
-        """The later turn that interrupts this one. A reminder must have been running by then, and a hook never is."""
+        """The later turn that interrupts this one, if there is one.
+
+        Any later interrupter cancels a message. Another turn, such as a reminder, is cancelled only if it was running
+        by then. A failure hook is never interrupted.
+        """
         if state.turn is None or state.task is None or is_hook(state.task.kind):
             return None
         for place in self._interrupters.get(state.turn.conversation, {}).values():
             turn = self._ledger.task(place.task).turn
-            was_running = turn is not None and turn.during == state.turn.key
-            if turn is not None and turn.during and is_reminder(state) and self._ledger.mesh_version >= PASSING_VERSION:
-                was_running = state.claim is not None and not has_given_way(state)  # `during` names only one
-            if place.order > self._position(state) and (was_running or is_message(state)):
+            during = turn.during if turn is not None else ""
+            if during and is_reminder(state) and self._ledger.mesh_version >= PASSING_VERSION:
+                # `during` names only one turn, but all reminders of a party may have begun.
+                was_running = state.claim is not None and not has_given_way(state)
+            else:
+                was_running = turn is not None and during == state.turn.key
+            is_later = place.order > self._position(state)
+            if is_later and (was_running or is_message(state)):
                 return place.task
         return None
 
     def interrupted_heads(self) -> list[str]:
-        """The heads, and the turns that have begun beside them, that have an `interrupter_of`."""
+        """The heads and the members of parties that a later turn interrupts."""
         if not self._interrupters:
             return []
-        heads = (task for one in self._interrupters for task in self.party(one) or [self.head(one)])
-        return [head for head in heads if head and self.interrupter_of(self._ledger.task(head))]
+        interrupted: list[str] = []
+        for conversation in self._interrupters:
+            candidates = self.party(conversation) or [self.head(conversation)]
+            interrupted += [task for task in candidates if task and self.interrupter_of(self._ledger.task(task))]
+        return interrupted
 
     def jump_position(self, terms: Terms) -> int:
-        """The `Policy.position` of a new turn; 0 for one that queues at the end."""
+        """The position at which a new turn jumps the queue (`Policy.position`), or 0 if it queues at the end."""
         if terms.goes_first and terms.conversation:
             return FRONT
         self.load(terms.conversation)
         head = self._queues.get(terms.conversation, TurnHeap()).head if terms.interrupts else None
-        if head is None or self.head(terms.conversation) == terms.parent or terms.not_before_ms or terms.after:
+        if head is None:
             return 0
-        head = self.place(next(iter(self.party(terms.conversation)), "")) or head
-        return max(place.position for place in (head, *self._interrupters.get(terms.conversation, {}).values()))
+        is_child_of_head = self.head(terms.conversation) == terms.parent
+        is_delayed = terms.not_before_ms or terms.after
+        if is_child_of_head or is_delayed:
+            return 0
+        # An interrupter follows the first turn of the party or else the head, and any earlier interrupters.
+        first_of_party = next(iter(self.party(terms.conversation)), "")
+        interrupted = self.place(first_of_party) or head
+        earlier_interrupters = self._interrupters.get(terms.conversation, {}).values()
+        return max(place.position for place in (interrupted, *earlier_interrupters))
 
     def needs_sync(self, state: TaskState) -> bool:
-        """Whether this turn may start only after a full exchange with all members.
+        """Whether this turn may start only after a full exchange of entries with all members.
 
-        Otherwise the previous outcome precedes our claim in our own log, or has been read by everybody.
+        Every member must know how the previous turn ended. If this returns False, that outcome precedes our claim in
+        our own log, or everybody has read it.
         """
         assert state.turn is not None
         is_delegated = state.standing is not None and bool(state.standing.holder)
         return is_delegated or state.turn.conversation in self._ran_elsewhere or bool(self.begun_beside(state.turn.key))
 
     def new_turn(self, task: str, conversation: str, stamp: int) -> Turn:
-        """The entry that puts a task behind all turns that are known here, whatever our clock shows."""
+        """Make the entry that puts a task behind all turns that are known here, even if our clock is behind."""
         self.load(conversation)
         queue = self._queues.get(conversation, TurnHeap())
         during = self._addressee(conversation)
@@ -317,10 +360,14 @@ class TurnQueues:
     def _addressee(self, conversation: str) -> str:
         """The turn that a new message may answer: the one that has asked last, or else the one that runs."""
         party = self.party(conversation)
-        asked = {task: asked_at(state, [AWAITS_MESSAGE]) for task, state in party.items()}
-        asking = sorted(filter(asked.get, asked), key=asked.__getitem__, reverse=True)
-        places = map(self.place, [*asking, self.head(conversation) or "", *party])
-        return next((place.task for place in places if place is not None and place.stage is Stage.CLAIMED), "")
+        asked_ms = {task: asked_at(state, [AWAITS_MESSAGE]) for task, state in party.items()}
+        asking = [task for task in party if asked_ms[task]]
+        asking.sort(key=asked_ms.__getitem__, reverse=True)
+        for task in [*asking, self.head(conversation) or "", *party]:
+            place = self.place(task)
+            if place is not None and place.stage is Stage.CLAIMED:
+                return place.task
+        return ""
 
     # Following the state. Each method returns the other turns that have gained or lost the head.
 
@@ -328,18 +375,20 @@ class TurnQueues:
         """Place a turn anew, after its entries have changed or it has become due."""
         assert state.turn is not None
         conversation = state.turn.conversation
-        moved = self.forget(task) if self.resident.get(task, conversation) != conversation else []
-        is_news = task not in self.resident or self.place(task) is not None
+        was_in_other_conversation = self.resident.get(task, conversation) != conversation
+        moved = self.forget(task) if was_in_other_conversation else []
+        was_unknown_or_open = task not in self.resident or self.place(task) is not None
         self.resident[task] = conversation
         self._resident_turns.setdefault(conversation, set()).add(task)
         if state.task is not None and state.task.stamp > self._newest.get(conversation, 0):
             self._newest[conversation] = state.task.stamp
-        if state.done is not None and is_news:
+        if state.done is not None and was_unknown_or_open:
             self._note_outcome(task, conversation, state)
-        return moved + self._move(task, conversation, self._place_of(task, state) if state.done is None else None)
+        place = self._place_of(task, state) if state.done is None else None
+        return moved + self._move(task, conversation, place)
 
     def forget(self, task: str) -> list[str]:
-        """Drop a turn that has left the state."""
+        """Drop a turn that is no longer resident."""
         conversation = self.resident.pop(task)
         self._resident_turns[conversation].remove(task)
         if not self._resident_turns[conversation]:
@@ -350,7 +399,7 @@ class TurnQueues:
         return self._move(task, conversation, None)
 
     def set_asleep(self, task: str, is_asleep: bool) -> list[str]:
-        """Call it after `update` for an unfinished turn, with `Sleepers.only_waits`."""
+        """Record whether an unfinished turn only waits (`Sleepers.only_waits`). Call it after `update`."""
         conversation = self.resident[task]
         asleep = self._queues[conversation].asleep
         if is_asleep:
@@ -360,19 +409,21 @@ class TurnQueues:
         return self._choose_head(task, conversation)
 
     def reminders(self) -> list[str]:
-        """Those that are unfinished, which may pass once the mesh version has risen."""
+        """All unfinished reminders. They may be able to pass once the mesh version has risen."""
         return [task for tasks in self._reminders.values() for task in sorted(tasks)]
 
     def repaired(self, conversation: str) -> list[str]:
-        """A turn of this conversation is no longer damaged, so it blocks the others only if it is the head."""
+        """Return all turns of a conversation whose damaged turn was repaired, since it may no longer block them."""
         turns = list(self._queues.get(conversation, TurnHeap()).places)
         for task in turns:
             self.moved.emit(task)
         return turns
 
     def _move(self, task: str, conversation: str, place: Place | None) -> list[str]:
+        """Give a turn a new place, or remove it if `place` is None. Creates and deletes the queue as needed."""
         queue = self._queues.get(conversation)
-        if place == (queue.places.get(task) if queue is not None else None):
+        old_place = queue.places.get(task) if queue is not None else None
+        if place == old_place:
             return []
         if queue is None:
             queue = self._queues[conversation] = _Queue()
@@ -398,6 +449,7 @@ class TurnQueues:
         return heads + concerned
 
     def _note_stage(self, task: str, conversation: str, place: Place | None) -> None:
+        """Update the sets of turns that have begun, and of unfinished reminders."""
         if place is not None and place.stage < Stage.QUEUED:
             self._queues[conversation].begun.add(task)
         else:
@@ -410,35 +462,41 @@ class TurnQueues:
                 del self._reminders[conversation]
 
     def _choose_head(self, task: str, conversation: str) -> list[str]:
+        """Choose the head again after `task` has changed."""
         queue = self._queues[conversation]
         before = queue.current
         if party := self.party(conversation):
-            going = {one: state for one, state in party.items() if queue.places[one].stage is Stage.CLAIMED}
-            if any(state.suspended is None for state in going.values()):  # a cancelled turn displaces no claim
-                party = going
+            not_ending = {turn: state for turn, state in party.items() if queue.places[turn].stage is Stage.CLAIMED}
+            if any(state.suspended is None for state in not_ending.values()):  # a cancelled turn displaces no claim
+                party = not_ending
             queue.current = choose_head(party, asleep=queue.asleep, reminder=self._next_reminder(conversation))
         else:
             queue.current = queue.head.task if queue.head is not None else None
-        heads = [head for head in (before, queue.current) if head is not None] if before != queue.current else []
+        if queue.current == before:
+            return []
+        heads = [head for head in (before, queue.current) if head is not None]
         for head in heads:
             self.moved.emit(head)
         return [head for head in heads if head != task]
 
     def _next_reminder(self, conversation: str) -> str | None:
+        """The first queued reminder. None while an interrupter is queued, since no reminder may pass then."""
         places = (self._queues[conversation].places[task] for task in self._reminders[conversation])
         first = min((place for place in places if place.stage is Stage.QUEUED), default=None)
         return first.task if first is not None and conversation not in self._interrupters else None
 
     def _note_interrupter(self, task: str, conversation: str, place: Place | None) -> list[str]:
-        """Returns the turns whose stage may depend on it."""
+        """Record whether a turn is a queued interrupter. If it is, return the turns whose stage may depend on that."""
         if place is not None and place.order and place.stage is Stage.QUEUED:
             self._interrupters.setdefault(conversation, {})[task] = place
-            return [one.task for one in self._queues[conversation].places.values() if one.stage is Stage.OUTSIDE]
-        if self._interrupters.get(conversation, {}).pop(task, None) and not self._interrupters[conversation]:
+            return [other.task for other in self._queues[conversation].places.values() if other.stage is Stage.OUTSIDE]
+        removed = self._interrupters.get(conversation, {}).pop(task, None)
+        if removed and not self._interrupters[conversation]:
             del self._interrupters[conversation]
         return []
 
     def _note_outcome(self, task: str, conversation: str, state: TaskState) -> None:
+        """Record whether another process ran the turn that has just finished. `needs_sync` depends on that."""
         assert state.done is not None
         me = self._membership.me
         if state.claim is None:
@@ -457,6 +515,7 @@ class TurnQueues:
             claim_age = -(state.claim.epoch // CLAIMS_OF_A_VIEW)
         position = self._position(state)
         order = 0
+        # A turn that an operator has retried does not jump the queue again.
         if state.policy is not None and state.policy.position and state.reopen is None:
             order = position if state.policy.interrupts else 0
             position = state.policy.position
@@ -465,15 +524,17 @@ class TurnQueues:
     def _stage(self, state: TaskState) -> Stage:
         assert state.task is not None
         is_doomed = state.cancel is not None or failed_before(state.task, self._ledger.task) is not None
-        if state.cancel is not None and self.interrupter_of(state):  # which is to find it among the failures
+        if state.cancel is not None and self.interrupter_of(state):
+            # It stays ahead until it has its outcome, so that the interrupter finds it among the failures.
             return Stage.ENDING
-        if state.standing is None and state.suspended is None:
+        has_begun = state.standing is not None or state.suspended is not None
+        if not has_begun:
             is_due = waits(state, self._ledger.task, self._wall() * 1000) is None
             return Stage.QUEUED if is_due and not is_doomed else Stage.OUTSIDE
         return Stage.ENDING if is_doomed else Stage.CLAIMED
 
     def _position(self, state: TaskState) -> int:
-        """A turn that was delayed or retried joins the queue when it becomes due."""
+        """The turn's own position. One that was delayed or retried joins the queue at the time when it became due."""
         assert state.task is not None
         assert state.turn is not None
         stamps = [state.turn.position, to_stamp(state.task.not_before_ms / 1000)]

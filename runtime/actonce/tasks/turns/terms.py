@@ -1,4 +1,12 @@
-"""Completes the terms of a submission from its payload. This unpacks that, and calls the user's functions."""
+"""Completes the options of a submission, its `Terms`, with those that depend on its payload.
+
+A kind can declare three functions of the payload. `conversation=` names the task's conversation, `interrupt=` says
+whether it interrupts the running turn, and `concurrency=` names the group whose limit it shares. This module unpacks
+the payload and calls them, so it runs the user's code.
+
+A *user's chat* is a conversation that belongs to the holder of a user token (`core/user_keys.py`). A key from outside
+must not name one, since another end user may have chosen that key.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +29,11 @@ log = logging.getLogger("actonce.sources")
 def with_conversation(
     terms: Terms, agent: Agent, kind: object, packed: bytes, key: object = None, *, opens_users: bool = False
 ) -> Terms:
-    """These terms, with the conversation named by `key`, if any, and the answers of the kind's functions.
+    """Return the terms, completed with the conversation and with the results of the kind's functions.
 
     Args:
+        packed: the packed payload.
+        key: the key of the conversation, if the submitter names one. The `conversation=` function is then not called.
         opens_users: the conversation may be a user's chat, because that user or a handler submits the task.
 
     Raises:
@@ -46,9 +56,9 @@ def _with_key(terms: Terms, spec: TaskSpec, key: object) -> Terms:
 
 
 def with_source_conversation(terms: Terms, agent: Agent, kind: object, packed: bytes, key: object = None) -> Terms:
-    """The same for a source, which must go on if a function fails.
+    """Like `with_conversation`, for a task from a source. A source must go on even if one of the functions fails.
 
-    The task is then stored without their answers. Unless it has an explicit conversation, its first attempt calls them
+    The task is then stored without their results. Unless `key` names its conversation, its first attempt calls them
     again, and so leaves the error in a dead letter.
     """
     spec = agent.tasks.get(kind) if isinstance(kind, str) else None
@@ -66,7 +76,7 @@ def with_source_conversation(terms: Terms, agent: Agent, kind: object, packed: b
 
 
 def with_functions(terms: Terms, spec: TaskSpec, packed: bytes, *, opens_users: bool = False) -> Terms:
-    """These terms, with what the kind's functions say of a payload. They get it as the handler will.
+    """Return the terms, completed with the results of the kind's functions. They get the payload as the handler will.
 
     Raises:
         PayloadInvalid: the payload does not fit its type, or a function failed.
@@ -74,7 +84,7 @@ def with_functions(terms: Terms, spec: TaskSpec, packed: bytes, *, opens_users: 
     name_conversation = None if terms.conversation else spec.conversation
     if name_conversation is None and spec.interrupt is None and spec.concurrency is None:
         return terms
-    if (refusal := refusal_in(packed)) is not None:
+    if (refusal := refusal_in(packed)) is not None:  # a placeholder for an item that could not be stored
         raise PayloadInvalid(refusal)
     payload = unpack_typed(packed, spec.payload_type, what="the payload")
     if name_conversation is not None:
@@ -82,7 +92,8 @@ def with_functions(terms: Terms, spec: TaskSpec, packed: bytes, *, opens_users: 
         if not opens_users:
             refuse_user_key(terms.conversation)
     if spec.interrupt is not None and terms.conversation:
-        terms = replace(terms, interrupts=bool(call_payload_function("interrupt", spec.kind, spec.interrupt, payload)))
+        interrupts = call_payload_function("interrupt", spec.kind, spec.interrupt, payload)
+        terms = replace(terms, interrupts=bool(interrupts))
     if spec.concurrency is not None:
         terms = replace(terms, group=group_of(spec.kind, spec.concurrency, payload))
     return terms
