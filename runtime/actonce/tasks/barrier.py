@@ -1,10 +1,17 @@
 """Holds a run back until its entries are replicated, or until the gate is open for it.
 
-The executor waits here before it starts a run that others must know of, steps before they count as finished, and the
-outbox before an effect leaves. A revoked run is always released, so callers check `run.revoked` afterwards.
+If a replica sent an effect and died before any peer had read the record of it, its successor would not know of the
+effect. So the outbox waits here before an effect leaves. Likewise a step waits before it counts as finished, and the
+executor before it starts a run that others must know of.
 
-Where `Quorums` apply, a step or an outcome waits only for a majority. Any other entry also waits for the members that
-may not lag: `runtime/docs/internals/guards.md` says why.
+A *clock* is a position in one replica's log, and a *client id* names that log. The members *in play* are all that could
+own a task (`core/ownership.py`). A run is *revoked* when it may no longer act, as after a failover or a cancellation.
+
+The usual wait ends when our entries are on our disk, and every member in play has read them. Where `Quorums` apply, a
+step or an outcome waits only for the disks of a majority. Any other entry also waits for the members that may not lag:
+`runtime/docs/internals/guards.md` says why.
+
+A revoked run is always released, so callers must check `run.revoked` afterwards.
 """
 
 from __future__ import annotations
@@ -37,7 +44,10 @@ class Barrier(Protocol):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Pending:
+    """One wait of a run for replication."""
+
     clock: int
+    """Our entries below this clock must be replicated."""
     run: Run
     reply: Callable[[], None]
     also: Mapping[int, int] = field(default_factory=dict)
@@ -45,8 +55,11 @@ class _Pending:
     heard_after: float = -math.inf
     """We must have read all that every member in play had read at this time, on our clock."""
     skips_distant: bool = False
+    """Only the members of `Membership.others_nearby` must have read the entries."""
     needs_lease: bool = False
+    """The claim's lease must still hold once the entries are replicated."""
     needs_only_quorum: bool = False
+    """Where `Quorums` apply, the disks of a majority are enough."""
 
 
 class ReplicationBarrier:
@@ -59,9 +72,9 @@ class ReplicationBarrier:
         self._guards = guards
         self._quorums = quorums
         self.released: Event[[int]] = Event()
-        """This many runs have just had their reply, after a wait for replication."""
+        """Emitted with the number of waits for replication that have just ended."""
         self.needs_majority: Event[[int]] = Event()
-        """A run begins to wait until a majority of the voters has our entries below this clock on disk."""
+        """Emitted with a clock when a run begins to wait until a majority has our entries below it on disk."""
         self._pending: list[_Pending] = []
         self._at_gate: list[tuple[Run, Callable[[], None]]] = []
 
@@ -76,22 +89,26 @@ class ReplicationBarrier:
     def when_safe(self, run: Run, reply: Callable[[], None]) -> None:
         """Reply once all that we wrote is on disk and read by every member in play, or the run is revoked.
 
-        Where the kind has a guard: and once whoever may be given the task next will find it.
+        If the kind has a guard, the reply also waits until any replica that could get the task next would find it all.
         """
         self.when_replicated(self._ledger.next_clock, run, reply)
 
     def when_safe_nearby(self, run: Run, reply: Callable[[], None]) -> None:
         """Like `when_safe`, without waiting for a distant member. Enough for a step, and never for an effect.
 
-        That member does not go on without one of those who have read it: see `may_have_acted_alone`.
+        The distant member does not go on without a member that has read the entries: see `may_have_acted_alone` in
+        `mesh/catch_up.py`.
         """
         clock = self._ledger.next_clock
         self._wait(_Pending(clock=clock, run=run, reply=reply, skips_distant=True, needs_only_quorum=True))
 
     def when_committed(self, run: Run, reply: Callable[[], None], *, is_outcome: bool = False) -> None:
-        """Like `when_safe_nearby`, and the claim's lease holds after that. Every successor then inherits the entries.
+        """Like `when_safe_nearby`, but the claim's lease must still hold then. Every successor inherits such entries.
 
-        Confirmations alone do not show that: voters also store what a superseded run has written.
+        The voters' confirmations alone do not show that, since voters also store what a superseded run has written.
+
+        Args:
+            is_outcome: the entries are the task's outcome. Only then is a majority enough where `Quorums` apply.
         """
         self._wait(
             _Pending(
@@ -109,7 +126,11 @@ class ReplicationBarrier:
         self._wait(_Pending(clock=clock, run=run, reply=reply))
 
     def when_all_read(self, run: Run, reply: Callable[[], None], *, heard_after: float = -math.inf) -> None:
-        """The same for all that we know, whoever wrote it. With `heard_after`, the exchange goes both ways."""
+        """Like `when_safe`, for all entries that we know, whoever wrote them.
+
+        Args:
+            heard_after: also wait until we have read all that the other members had read at this time.
+        """
         known = dict(self._ledger.state_vector())
         known.pop(self._ledger.client_id, None)
         self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, also=known, heard_after=heard_after))
@@ -118,43 +139,45 @@ class ReplicationBarrier:
         self._pending.append(pending)
         if pending.run.spec.guard == "majority":
             self.needs_majority.emit(pending.clock)
-        if pending.clock <= self._ledger.durable_clock or pending.run.revoked:  # else the disk causes a pump
+        # If the entries are not on disk yet, the engine pumps when they get there.
+        if pending.clock <= self._ledger.durable_clock or pending.run.revoked:
             self._pump_few()
 
     def _pump_few(self) -> None:
+        """Pump at once, unless so many wait that the scan is better left to the engine's next pump."""
         if len(self._pending) + len(self._at_gate) <= CROWD:
             self.pump()
 
     @property
     def waits(self) -> bool:
-        """Something waits for others to read, or to answer."""
+        """Whether any run waits here."""
         return bool(self._pending or self._at_gate)
 
     def awaits_flushed_entries(self) -> bool:
-        """As `InFlight.awaits_flushed_entries`."""
+        """Whether a run waits for entries that have already become an update. `storage/batching.py` asks that."""
         flushed = self._ledger.document.next_clock
         return any(pending.clock <= flushed for pending in self._pending)
 
     def pump(self) -> None:
-        """Contact, acknowledgement or disk made progress: release what waited for it."""
+        """Release the runs whose wait is over. The engine calls this when the disk or a peer has made progress."""
         if self._pending:
             # Lingering members too: one that comes back within its grace may take over from us at once if we die.
             members = self._membership.others_in_play()
             safe = self._safe_clock(members)
             nearby = self._membership.others_nearby()
             safe_nearby = safe if nearby is members else self._safe_clock(nearby)
-            is_a_voter_ahead = max(map(attrgetter("kept"), self._membership.peers.values()), default=0) > safe
-            kept = self._quorums.kept_clock() if is_a_voter_ahead else 0
-            ready = [
-                pending
-                for pending in self._pending
-                if pending.run.revoked
-                or (
-                    pending.clock <= (safe_nearby if pending.skips_distant else safe)
-                    and self._is_safe(pending, members)
-                )
-                or (pending.clock <= kept and self._is_safe_on_quorum(pending))
-            ]
+            # A majority can end a wait sooner only if some voter has more on disk than all members have read.
+            highest_on_a_voter = max(map(attrgetter("kept"), self._membership.peers.values()), default=0)
+            on_majority = self._quorums.kept_clock() if highest_on_a_voter > safe else 0
+            ready = []
+            for pending in self._pending:
+                read = safe_nearby if pending.skips_distant else safe
+                if (
+                    pending.run.revoked
+                    or (pending.clock <= read and self._is_safe(pending, members))
+                    or (pending.clock <= on_majority and self._is_safe_on_quorum(pending))
+                ):
+                    ready.append(pending)
             if ready:
                 gone = set(ready)
                 self._pending = [pending for pending in self._pending if pending not in gone]
@@ -170,13 +193,15 @@ class ReplicationBarrier:
                     reply()
 
     def _is_safe_on_quorum(self, pending: _Pending) -> bool:
-        """A majority has the entries on disk. Return whether the other members need not be waited for."""
-        if pending.also or pending.heard_after > -math.inf or not self._quorums.apply_to(pending.run.spec):
+        """Whether a wait may end although some members have not read its entries. A majority has them on disk."""
+        is_full_exchange = pending.also or pending.heard_after > -math.inf  # see `when_all_read`
+        if is_full_exchange or not self._quorums.apply_to(pending.run.spec):
             return False
         members = frozenset() if pending.needs_only_quorum else self._membership.others_awaited()
         return pending.clock <= self._safe_clock(members) and self._is_safe(pending, members)
 
     def _is_safe(self, pending: _Pending, members: frozenset[Member]) -> bool:
+        """Whether the further conditions of a wait hold. The caller has checked that our own entries were read."""
         if not self._have_read(members, pending.also):
             return False
         if pending.heard_after > -math.inf and not self._have_answered(members, pending.heard_after):
@@ -186,7 +211,7 @@ class ReplicationBarrier:
         return self._guards.of(pending.run.spec.kind).kept(pending.run, pending.clock, pending.also)
 
     def _safe_clock(self, members: frozenset[Member]) -> int:
-        """Our entries below this clock are on disk here and read by every member in play."""
+        """Return the clock below which our entries are on disk here, and read by all of these members."""
         safe = self._ledger.durable_clock
         for member in members:
             peer = self._membership.peers.get(member.name)
@@ -196,6 +221,7 @@ class ReplicationBarrier:
         return safe
 
     def _have_answered(self, members: frozenset[Member], since: float) -> bool:
+        """Whether each of these members has answered since this time, and we have read all that it had then."""
         peers = [self._membership.peers.get(member.name) for member in members]
         return all(peer is not None and peer.contact > since for peer in peers)
 

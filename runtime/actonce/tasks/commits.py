@@ -1,8 +1,18 @@
-"""Commits what leaves a run: its outcome with its memory, its children, schedules, cancellations and consumed messages.
+"""Writes the entries by which a run affects anything outside its task, so that a superseded run cannot affect anything.
 
-Under the `majority` guard these entries are first *proposed*. They are *published* once a majority has the proposal on
-disk, and the claim's lease holds after that. Every later holder then inherits the proposal, and publishes the same
-bytes unless it knows that this was done. So a cut-off replica's copy changes nothing when it arrives late.
+Those entries are its outcome with its memory writes, its children, schedules, cancellations and consumed messages.
+Suppose that replica a is cut off and finishes a task, while b takes the task over and finishes it differently. When the
+partition heals, the entries of a still arrive.
+
+So under the `majority` guard, such entries are written in three steps:
+
+1. They are *staged*: `Ledger.stage` collects them instead of writing them.
+2. They are *proposed*: their bytes are written inside `Proposal` entries, where they have no effect.
+3. They are *published*, which means written as ordinary entries. That happens once the proposal is *committed*: a
+   majority has it on disk, and the claim's lease holds after that.
+
+Invariant: every later holder of the task inherits a committed proposal, and publishes the same bytes unless it knows
+that this was done. So a cut-off replica's copy changes nothing when it arrives late.
 
 Any other run writes its entries at once, and so does the only voter of a mesh. See `runtime/docs/internals/history.md`.
 """
@@ -31,11 +41,13 @@ from actonce_crdt.history.proposals import as_published
 log = logging.getLogger("actonce.handlers")
 
 COUNTING_MAX = 16
-"""Outcomes that may be proposed at once with additions to one counter. Each leaves a running total in it for good."""
+"""How many proposed outcomes may add to one counter at a time. Each needs a running total that stays in the counter."""
 EDITING_MAX = 4
-"""Outcomes that may be proposed at once with edits of texts. Each needs a copy of all texts in RAM."""
+"""How many proposed outcomes may edit texts at a time. Each needs a copy of all texts in RAM."""
 TEXT_RETRY_S = 0.1
+"""How often to try again to publish an edit of a text that builds on edits which we lack."""
 TEXT_WARNING_TRIES = 100
+"""After this many tries a warning is logged, and cancelling the task gives the edit up."""
 
 
 class Commits:
@@ -50,16 +62,16 @@ class Commits:
         self._barrier = barrier
         self._electorate = electorate
         self.concluded: Event[[Done, Body]] = Event()
-        """We have published this outcome. What a subscriber writes goes into the same update."""
+        """Emitted with each outcome that we publish. What a subscriber writes goes into the same update."""
         self.stalled: Event[[Run]] = Event()
-        """This run waits for the text edits of other tasks, which may need its worker slot."""
+        """Emitted with a run that waits for the text edits of other tasks. Those may need its worker slot."""
         self._in_use = Counter[str]()
-        """For each name of `_limits`, the number of outcomes that are being committed."""
+        """For each resource that `_limits` names, the number of proposed outcomes that use it."""
         self._queued: list[Callable[[], None]] = []
-        """Outcomes that wait for those to be published."""
+        """For each outcome that waits for such a resource, the function that tries again."""
 
     def proposes(self, spec: TaskSpec) -> bool:
-        """Whether the runs of this kind must propose what leaves them."""
+        """Whether the runs of this kind must propose their entries, instead of writing them at once."""
         if spec.guard != "majority" or self._ledger.mesh_version < HISTORY_VERSION:
             return False
         roster = self._electorate.version
@@ -79,7 +91,13 @@ class Commits:
     def conclude(
         self, run: Run, write: Callable[[], object], writes: Sequence[Write], body: Body, then: Callable[[], None]
     ) -> None:
-        """As `commit`, for an outcome that must be proposed. `write` makes these memory writes, and then its `Done`."""
+        """Like `commit`, for an outcome that must be proposed. It first waits for the resources of `_limits`.
+
+        Args:
+            write: writes the entries of the memory writes, and then the `Done` entry.
+            writes: those memory writes.
+            body: what the proposal carries besides its entries.
+        """
         limits = _limits(writes)
 
         def begin() -> None:
@@ -95,6 +113,7 @@ class Commits:
                 self._publish_when_committed(run, [*earlier, staged], end if limits else then)
 
         def end() -> None:
+            """Free the resources, and let all waiting outcomes try again."""
             self._in_use -= Counter(limits.keys())
             for queued in self._queued:
                 self._world.call_soon(queued)
@@ -117,14 +136,16 @@ class Commits:
             ledger.write(part, reencode(part))
 
     def _publish_when_committed(self, run: Run, due: list[Staged], then: Callable[[], None]) -> None:
-        is_outcome = due[0].outcome is not None  # it comes last, so no child is due with it
+        is_outcome = due[0].outcome is not None  # an outcome comes last, so if it is first, nothing else is due
         self._barrier.when_committed(run, partial(self._publish_all, run, due, then), is_outcome=is_outcome)
 
     def _publish_all(self, run: Run, due: list[Staged], then: Callable[[], None], tries: int = 0) -> None:
+        """Publish these committed proposals in order. If one must wait for the edits of a text, try again later."""
         state = self._ledger.state
         for staged in due:
             part = staged.parts[0]
-            if run.revoked or part.key not in state.unpublished.get(run.task, ()) or not is_open(state, part):
+            is_unpublished = part.key in state.unpublished.get(run.task, ())
+            if run.revoked or not is_unpublished or not is_open(state, part):
                 continue
             if not self._texts.publish(staged) and not self._gives_up_text(run, tries):
                 self._world.call_later(TEXT_RETRY_S, partial(self._publish_all, run, due, then, tries + 1))
@@ -133,7 +154,10 @@ class Commits:
         then()
 
     def _gives_up_text(self, run: Run, tries: int) -> bool:
-        """An inherited edit builds on edits that we lack. Wait for them, unless that is long and a person objects."""
+        """Whether to publish an outcome without its edit of a text, because that builds on edits which we lack.
+
+        That is done only after a long wait and a warning, and only if somebody has cancelled the task.
+        """
         if not tries:
             self.stalled.emit(run)
         elif tries == TEXT_WARNING_TRIES:
@@ -145,10 +169,12 @@ class Commits:
         return tries > TEXT_WARNING_TRIES and self._ledger.task(run.task).cancel is not None
 
     def _publish(self, staged: Staged) -> None:
+        """Write the entries of a proposal, and mark it as published so that no successor repeats that."""
         for record, data in zip(staged.records, staged.body.entries, strict=True):
             self._ledger.write(record, data)
         done = staged.outcome
-        if done is None or not done.ok or done.how:  # a success is final, and so marks all proposals
+        is_success = done is not None and done.ok and not done.how
+        if not is_success:  # a success is final, and so by itself marks all proposals of the task as published
             for mark in map(as_published, staged.parts):
                 self._ledger.write(mark, reencode(mark))
         if done is not None:
@@ -156,7 +182,7 @@ class Commits:
 
 
 def _limits(writes: Sequence[Write]) -> dict[str, int]:
-    """Name what these writes share with other outcomes, and how many may use each at once. Edits of a text queue."""
+    """Name the resources that these writes use, each with the number of proposed outcomes that may use it at a time."""
     limits = {}
     for write in writes:
         if type(write) is Count:

@@ -1,7 +1,17 @@
-"""Confirmed commands: written only while this replica may act, and acknowledged once all in play have read them.
+"""Puts commands in order across replicas, without a leader.
 
-A replica that was not in play at an acknowledgement may act only after it has read all that the acknowledging replica
-had. So whoever writes a command knows every acknowledged one. That holds for one side of a partition.
+Suppose that a user sends one message to replica a, gets the acknowledgement, and sends the next to b. Then b must know
+the first in order to queue the second behind it. So a turn is a *confirmed command*, as are schedule changes, deletions
+and erasures. Two rules apply to those:
+
+1. A replica writes one only while it *may act*, which needs fresh contact with the members in play. Those are all
+   that could own a task: see `core/ownership.py`.
+2. It acknowledges one only when all members in play have read it.
+
+Invariant: whoever writes a command knows every acknowledged one. A replica that was not in play at an acknowledgement
+may act only after it has read all that the acknowledging replica had. This holds within one side of a partition.
+
+A *client id* names the log of one process, and a *clock* is a position in that log.
 """
 
 from __future__ import annotations
@@ -22,7 +32,11 @@ from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
 
 Command = Iterator[list[Callable[[], None]] | None]
-"""A generator. It yields None to continue in a later pump, or a list of waiters to continue once those are called."""
+"""A generator that does one step of a command each time that it is advanced.
+
+It yields None to continue in a later pump. To wait for something, it yields the list of callbacks that will be called
+when that happens, and its queue adds one that resumes the command.
+"""
 
 
 class Confirmations:
@@ -36,13 +50,15 @@ class Confirmations:
         self._unread: dict[int, list[tuple[int, int, Callable[[], None]]]] = {}
         """Client id -> a heap of (clock that all must have read, number, reply)."""
         self._numbers = count()
+        """Breaks the ties in those heaps, so that replies keep their order and are never compared."""
         self._exchanges: dict[Callable[[], None], tuple[Mapping[int, int], float]] = {}
         """Reply -> the clocks that all must have read, and the time after which all must have answered."""
         self.asking: Event[[str]] = Event()
-        """The named peer must be asked to confirm that our entries are on its disk."""
+        """Emitted with the name of a peer that must be asked to confirm that our entries are on its disk."""
         self._asked_clock = 0
+        """The highest clock for which the peers were asked that."""
         self.command_steps = 0
-        """Grows when a command joins any `CommandQueue`, and with each pump of a queue that is not empty."""
+        """Grows whenever a `CommandQueue` gets a command or pumps one. The engine is not idle while it grows."""
 
     def pending_count(self) -> int:
         """The number of replies that wait."""
@@ -86,6 +102,9 @@ class Confirmations:
     def when_rivals_known(self, reply: Callable[[], None]) -> Callable[[], object]:
         """Reply once all in play have read what is on our disk, and we have read all that they wrote before that.
 
+        We then know every *rival* of our command: an entry, such as a proposed outcome, that a peer wrote before it
+        read the command.
+
         A round trip leaves out what is still on its way to a peer's disk. A journal commits in order, so we also wait
         until our entries are there. Only the peers of a guarded agent confirm that. Returns a function that cancels
         the wait.
@@ -115,31 +134,41 @@ class Confirmations:
         names = []
         for member in sorted(self._membership.others_in_play()):
             peer = self._membership.peers.get(member.name)
-            if peer is not None and peer.metadata is not None and peer.metadata.keeps_on_request and peer.kept < clock:
+            if peer is None or peer.metadata is None:
+                continue
+            if peer.metadata.keeps_on_request and peer.kept < clock:
                 names.append(member.name)
         return names
 
     def _is_known_to_all(self, clocks: Mapping[int, int], since: float) -> bool:
+        """Whether every other member in play has read these clocks, and has answered since this time."""
         for member in self._membership.others_in_play():
             peer = self._membership.peers.get(member.name)
-            if peer is None or peer.member != member or peer.contact <= since or not peer.covers(clocks):
+            if peer is None or peer.member != member:  # we know nothing of this process
+                return False
+            if peer.contact <= since or not peer.covers(clocks):
                 return False
         return True
 
     def pump(self) -> None:
-        """The disk, a peer or the membership made progress."""
+        """Send the replies whose wait is over. The engine calls this when the disk or a peer has made progress."""
         if self._exchanges and self.may_write():
-            for reply in [reply for reply, awaited in self._exchanges.items() if self._is_known_to_all(*awaited)]:
+            ready = [
+                reply for reply, (clocks, since) in self._exchanges.items() if self._is_known_to_all(clocks, since)
+            ]
+            for reply in ready:
                 del self._exchanges[reply]
                 reply()
         for client, waiting in list(self._unread.items()):
             read = self._read_by_all(client)
             while waiting and waiting[0][0] <= read:
-                heapq.heappop(waiting)[2]()
+                _clock, _number, reply = heapq.heappop(waiting)
+                reply()
             if not waiting:
                 del self._unread[client]
 
     def _read_by_all(self, client: int) -> int:
+        """Return the clock below which all in play have read this client's entries. 0 while we are catching up."""
         membership = self._membership
         if membership.settled is None:
             return 0
@@ -154,10 +183,11 @@ class _Queued(NamedTuple):
     command: Command
     fail: Callable[[ActonceError], None]
     until: float
+    """The time at which the command is dropped."""
 
 
 class CommandQueue:
-    """The commands of one feature. Each queue has its own place in `Engine._pump`."""
+    """The commands of one feature that wait until this replica may act. `Engine._pump` pumps each queue."""
 
     def __init__(self, confirmations: Confirmations, *, per_pump: int) -> None:
         self._confirmations = confirmations
@@ -168,9 +198,10 @@ class CommandQueue:
         return len(self._queued)
 
     def add(self, command: Command, fail: Callable[[ActonceError], None], *, limit_s: float = math.inf) -> None:
-        """Queue a command. An `ActonceError` ends it, and goes to `fail`.
+        """Queue a command. If it raises an `ActonceError`, it ends, and `fail` gets the error.
 
-        After `limit_s` it is dropped without a reply, so that it cannot undo what its caller does next.
+        After `limit_s` it is dropped without a reply. Its caller has given up by then, and a late command could undo
+        what that caller does next.
         """
         self._confirmations.command_steps += 1
         self._queued.append(_Queued(command, fail, self._confirmations.now() + limit_s))
