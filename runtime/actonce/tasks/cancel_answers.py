@@ -1,11 +1,15 @@
 """Answers the cancellation of a guarded task with the state in which the task ends.
 
-A cancellation loses to an outcome that its holder has proposed before reading it. So the answer waits for the outcome,
-or until the holder is known to have read the cancellation and proposed nothing. The outcome may then take any time,
-since it needs a replica with the task's code and a free worker slot.
+That state is not always "cancelled". The task's *holder*, the replica that was granted it, may have finished it and
+proposed its outcome (`commits.py`) before it reads the cancellation. That outcome then wins.
 
-An absent holder may return with a proposal that only it has. Until it does, or a successor has written the outcome, the
-ending is unknown, and the answer says so.
+So the answer waits for one of three things:
+
+1. The task has an outcome, and the answer is its state.
+2. The holder has read the cancellation and has proposed no outcome, so the answer is "cancelled". It does not wait for
+   the outcome, which needs a replica with the task's code and a free worker slot, and so may take any time.
+3. The time is up, and the answer is `EndingUnknown`. An absent holder may return with a proposal that only it has. The
+   ending is unknown until it does, or until a successor has written the outcome.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ class EndingUnknown(NotSettled):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CancelAnswers:
-    """Used on the engine."""
+    """Answers the cancellations that were issued at this replica. It runs on the engine thread."""
 
     world: World
     ledger: Ledger
@@ -80,6 +84,7 @@ class CancelAnswers:
         waits.callback(self.inbox.result(task, ended))
 
     def _is_holder_absent(self, task: str) -> bool:
+        """Whether a process that is no longer in play has a grant for the task, and has not given it up."""
         state = self.ledger.task(task)
         grants = (grant for grant in state.grants if grant.epoch > void_epoch(state))
         holders = {holder(grant) for grant in grants if not released(state, holder(grant), grant.epoch)}

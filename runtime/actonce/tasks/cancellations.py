@@ -1,6 +1,10 @@
-"""Cancellations that follow from the state: of an interrupted turn, and of a child that ends with its parent.
+"""Cancels the tasks that must end because of another task. There are two cases:
 
-Every replica derives them, and the task's owner writes them. So none is lost with a replica, or by crossing a claim.
+- A turn is *interrupted* by a later turn of its conversation.
+- A child is *attached* to its parent (`cancel_with_parent`), and the parent was cancelled. The child is an *orphan*.
+
+Every replica derives these cancellations from the state, and the task's owner writes them. So none is lost when a
+replica dies, or when the task is claimed at the same moment.
 """
 
 from __future__ import annotations
@@ -17,15 +21,16 @@ CANCELS_PER_PUMP = 128
 
 
 class Cancellations:
-    """Those that are due on one replica."""
+    """Tracks the cancellations that are due, and writes those of the tasks that this replica owns."""
 
     def __init__(self, *, ledger: Ledger, claims: Claims, turns: TurnQueues) -> None:
         self._ledger = ledger
         self._claims = claims
         self._turns = turns
         self._parents: dict[str, str] = {}
-        """Each open child that ends with its parent -> that parent."""
+        """Each open, attached child -> its parent."""
         self._children: dict[str, dict[str, None]] = {}
+        """Parent -> its open, attached children, as an ordered set."""
         self._orphans: dict[str, None] = {}
         """The children whose parent was cancelled."""
 
@@ -37,13 +42,13 @@ class Cancellations:
             if parent := attached_to(state):
                 self._parents[key] = parent
                 self._children.setdefault(parent, {})[key] = None
-                self._check(parent, [key])
+                self._note_orphans(parent, [key])
             elif key in self._parents:
                 self._detach(key)
             if key in self._children:
-                self._check(key, self._children[key])
+                self._note_orphans(key, self._children[key])
 
-    def _check(self, parent: str, children: Iterable[str]) -> None:
+    def _note_orphans(self, parent: str, children: Iterable[str]) -> None:
         if cancels_children(self._ledger.task(parent)):
             self._orphans.update(dict.fromkeys(children))
 
@@ -55,7 +60,7 @@ class Cancellations:
             del self._children[parent]
 
     def pump(self) -> None:
-        """The caller has checked that we may act."""
+        """Write the cancellations that are due. The caller has checked that this replica may act."""
         due = [*self._turns.interrupted_heads(), *self._orphans]
         if not due:
             return
@@ -64,6 +69,7 @@ class Cancellations:
             self._ledger.write(Cancel(task, self._ledger.stamp(), self._ledger.name, epoch))
 
     def _is_ours(self, task: str) -> bool:
+        """Whether we own this task, and it has neither ended nor been cancelled yet."""
         state = self._ledger.task(task)
         if state.task is None or state.done is not None or state.cancel is not None:
             return False
@@ -77,7 +83,7 @@ def cancels_children(state: TaskState) -> bool:
 
 
 def attached_to(state: TaskState | None) -> str:
-    """The parent with which an open task ends, or "". An operator's retry sets it free."""
+    """Return the parent to which an open task is attached, or "". An operator's retry detaches the task."""
     if state is None or state.policy is None or state.task is None or not state.policy.with_parent:
         return ""
     return "" if state.done or state.cancel or state.reopen else state.task.parent

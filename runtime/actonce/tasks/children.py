@@ -1,8 +1,8 @@
-"""The engine side of fan-out: child tasks, and waiting for their outcomes.
+"""The engine side of fan-out: child tasks, and waiting for their outcomes, which is called a *gather*.
 
-A child's id derives from its parent's, so a rerun of the parent finds the same children, started or done. A waiting
-parent holds no worker slot, so children run even if parents had filled every slot. It resumes when a slot is free,
-ahead of new tasks.
+A child's id derives from its parent's, so a replay of the parent finds the same children, started or done. A waiting
+parent is *parked*: it holds no worker slot, so children run even if parents had filled every slot. It resumes when a
+slot is free, ahead of new tasks.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from actonce_crdt import Done, Task
 
 
 class Exits(Protocol):
-    """What else may end a gather. The handler loop finds that out, and the engine reads it."""
+    """The ways in which a gather can end without its outcomes. The handler loop finds them, and the engine asks."""
 
     def has_limit(self) -> bool:
         """Whether the gather has a timeout, or the handler has put one around it."""
@@ -47,7 +47,7 @@ class Gather:
     """Its tasks without an outcome."""
     exits: Exits
     refuse: Callable[[str], None]
-    """End it for this reason."""
+    """Ends the gather as part of a deadlock. It takes the reason."""
 
 
 class Children:
@@ -59,6 +59,7 @@ class Children:
         self._inbox = inbox
         self._executor = executor
         self.gathers: dict[Run, list[Gather]] = {}
+        """The gathers that each run waits in."""
         self.gather_ended: Event[[Run]] = Event()
 
     def submission(self, task: str) -> Task | None:
@@ -86,22 +87,17 @@ class Children:
 
         If the gather is refused as part of a deadlock, the reply is the reason.
 
-        Returns how to stop waiting: nobody wants the reply, and the handler, if it goes on, takes a slot when it can.
+        Returns a function that cancels the wait. There is then no reply, and the run takes a worker slot when it can.
 
         Raises:
             PayloadInvalid: an unfinished one may need the place that the run holds within its concurrency limit.
         """
         group = run.policy.group if run.policy is not None and run.spec.concurrency is not None else ""
-        for task in tasks if group else ():
-            state = self._ledger.task(task)
-            if state.done is None and group_in(state) == group:
-                raise PayloadInvalid(
-                    f"task {run.task!r} gathers {task!r}, which shares its concurrency limit and so may never start: "
-                    "give the children another kind or key"
-                )
+        if group:
+            self._check_other_group(run, tasks, group)
         run.gathered.update(dict.fromkeys(tasks))
         outcomes: dict[int, Done] = {}
-        stops: list[Callable[[], None]] = []
+        cancel_waits: list[Callable[[], None]] = []
         parked = False
 
         def arrive(index: int, done: Done) -> None:
@@ -121,8 +117,8 @@ class Children:
             self._executor.unpark(run, then)
 
         def stop(then: Callable[[], None] = nothing) -> None:
-            for one in stops:
-                one()
+            for cancel_wait in cancel_waits:
+                cancel_wait()
             if parked:
                 unpark(then)
 
@@ -132,11 +128,13 @@ class Children:
         waiter = Gather({}, exits, refuse=lambda why: stop(partial(reply, why)))
         for index, task in enumerate(tasks):
             known = self._inbox.outcome(task)
-            if known is not None:  # no wait, or a handler that kills its process would seem to progress
+            if known is not None:
+                # Do not wait for the disk here. A wait counts as progress, which would hide a handler that keeps
+                # killing its process.
                 outcomes[index] = known
                 continue
             waiter.pending[task] = None
-            stops.append(self._inbox.result(task, lambda done, index=index: arrive(index, done)))  # type: ignore[misc]
+            cancel_waits.append(self._inbox.result(task, partial(arrive, index)))
         if len(outcomes) == len(tasks):
             answer()
         else:
@@ -146,9 +144,20 @@ class Children:
             self._executor.park(run)
         return stop
 
+    def _check_other_group(self, run: Run, tasks: Sequence[str], group: str) -> None:
+        """Raise `PayloadInvalid` if one of these tasks is unfinished, and in the run's own concurrency group."""
+        for task in tasks:
+            state = self._ledger.task(task)
+            if state.done is None and group_in(state) == group:
+                raise PayloadInvalid(
+                    f"task {run.task!r} gathers {task!r}, which shares its concurrency limit and so may never start: "
+                    "give the children another kind or key"
+                )
+
 
 def check_run(run: Run) -> None:
-    """
+    """Check that a run may still act.
+
     Raises:
         GateClosed: another replica has the task, or it was cancelled.
     """

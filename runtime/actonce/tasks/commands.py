@@ -37,45 +37,59 @@ class TaskCommands:
     """Whether tasks of this kind need grants."""
 
     def cancel(self, task: str, reply: CancelReply) -> None:
-        """No further attempt, no further effect. A task that is over stays as it is.
+        """Cancel a task, so that it makes no further attempt and sends no further effect. A finished one is unchanged.
 
         Raises:
-            NoSuchTask: not known here.
-            WrongState: it polls a source that somebody declares: once over, it would begin anew at once.
+            NoSuchTask: the task is not known here.
+            WrongState: it polls a source that a replica still declares, and so would begin again at once.
         """
         answer = self.write_cancellation(task)
         if reply is not nothing:
             answer(reply)
 
     def write_cancellation(self, task: str) -> Callable[[CancelReply], None]:
-        """Write the entry of `cancel`. Returns a function that awaits the answer, for use once that entry counts."""
+        """Write the entry of `cancel`. Return a function that takes the reply, and waits for the answer.
+
+        The two are separate because a handler's cancellation may first be proposed (`commits.py`). The caller calls
+        the function once the entry has taken effect.
+        """
         state = self._state(task)
         if (done := state.done) is not None:
             return lambda reply: reply(state_after(done))
         assert state.task is not None
         kind = state.task.kind
-        able = any(map(self.membership.able(kind), self.membership.in_play()))
-        if able and kind.startswith(POLLER):
+        has_able_member = any(map(self.membership.able(kind), self.membership.in_play()))
+        if has_able_member and kind.startswith(POLLER):
             raise WrongState(f"a source is never over: hold it by `actonce pause --kind {kind}`")
         is_guarded = bool(state.grants) or self.is_guarded(kind)
-        will_end = able or ((is_guarded or state.claim is not None) and self._is_deployed(kind))
+        may_have_begun = is_guarded or state.claim is not None
+        # A replica with the kind's code answers a `Cancel` by writing the outcome. If there is none, we write it.
+        owner_will_end_it = has_able_member or (may_have_begun and self._is_deployed(kind))
         me = self.membership.me.name
         stamp = self.ledger.stamp()
         epoch = state.epoch + 1
         command: Record = Cancel(task, stamp, me, epoch)
-        if not will_end:  # nobody would write its outcome
-            command = Done(task, stamp, me, epoch, False, pack_value("it was cancelled"), "cancelled")
+        if not owner_will_end_it:
+            command = Done(task, stamp, me, epoch, ok=False, result=pack_value("it was cancelled"), how="cancelled")
         clock = self.ledger.write(command)
-        if will_end and is_guarded:
+        if owner_will_end_it and is_guarded:  # an outcome that the holder has already proposed may still win
             return lambda reply: self.inbox.when_kept(clock, partial(self.answers.answer, task, reply))
         return lambda reply: self.inbox.when_kept(clock, partial(reply, "cancelled"))
 
     def _is_deployed(self, kind: str) -> bool:
-        """Whether a member has this kind, though it may be leaving. Witnesses alone cannot say that it was removed."""
+        """Whether a member in play has this kind, even if that member is leaving. The kind of a poll never counts.
+
+        If no member has any kind, only witnesses are left. They cannot tell that a guarded kind was removed from the
+        agent, so it still counts as deployed.
+        """
         membership = self.membership
-        peers = (peer for peer in membership.peers.values() if peer.member in membership.in_play())
-        kinds = set(membership.kinds).union(*(peer.metadata.kinds for peer in peers if peer.metadata is not None))
-        return not kind.startswith(POLLER) and (kind in kinds or (not kinds and self.is_guarded(kind)))
+        kinds = set(membership.kinds)
+        for peer in membership.peers.values():
+            if peer.member in membership.in_play() and peer.metadata is not None:
+                kinds.update(peer.metadata.kinds)
+        if kind.startswith(POLLER):
+            return False
+        return kind in kinds or (not kinds and self.is_guarded(kind))
 
     def retry(self, task: str, reply: Reply, *, prepare: Callable[[int], None] | None = None) -> None:
         """Give a failed, quarantined, cancelled, dropped or held task a fresh set of attempts.
@@ -94,22 +108,27 @@ class TaskCommands:
         if prepare is not None:
             epoch += 1
             prepare(epoch)
-        attempts = state.attempt + (done is not None and not done.how)  # the last failure is recorded as the outcome
+        # A handler's last failure is recorded as the outcome, so `state.attempt` does not count it.
+        has_handler_failed = done is not None and not done.how
+        attempts = state.attempt + has_handler_failed
         deaths = state.passed.deaths if state.passed else 0
         command = Reopen(task, self.ledger.stamp(), self.membership.me.name, epoch, attempts, deaths)
         self._write(command, "retried", reply)
 
     def retryable(self, task: str) -> TaskState:
-        """
+        """Return the state of a task that may be retried: one that has failed, or is held until other code is deployed.
+
         Raises:
             NoSuchTask: not known here.
             WrongState: it did not fail, and is not held.
         """
         state = self._state(task)
-        return state if is_held(state) else self._failed(task)[0]
+        if not is_held(state):
+            state, _ = self._failed(task)
+        return state
 
     def drop(self, task: str, reply: Reply) -> None:
-        """A task that failed is not listed among the dead any more.
+        """Remove a failed task from the dead-letter list.
 
         Raises:
             NoSuchTask: not known here.
@@ -119,9 +138,10 @@ class TaskCommands:
         me = self.membership.me.name
         stamp = self.ledger.stamp()
         epoch = max(state.epoch, done.epoch) + 1
-        self._write(Done(task, stamp, me, epoch, False, done.result, "dropped"), "dropped", reply)
+        self._write(Done(task, stamp, me, epoch, ok=False, result=done.result, how="dropped"), "dropped", reply)
 
     def _failed(self, task: str) -> tuple[TaskState, Done]:
+        """Return the state and the outcome of a task. Raise `WrongState` unless it has failed."""
         state = self._state(task)
         if is_erased(state):
             raise WrongState(f"task {task!r} was erased with its conversation")

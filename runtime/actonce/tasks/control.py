@@ -1,16 +1,21 @@
-"""The engine side of control commands for the agent, a task kind or a replica: issue, apply and confirm.
+"""Issues, applies and confirms an operator's control commands: drain, pause, stop, halt and resume.
 
-A command is a document entry (see `actonce_crdt.control`). It reaches linked replicas at once and absent ones with
-their first sync, and it is on the disk of every replica that obeys it. A returning replica reads it before acting,
-because it acts only after catching up with everything that an active replica has read.
+`control_state.py` says what each command does. Its *target* is the agent, a task kind or a replica. A command is a
+`Switch` entry with a *mode*, which is "run" for a resume. It is *in force* until a later one replaces it.
 
-*Halt* is the emergency stop. The gate closes in the same turn in which the command is read. A replica *confirms*, with
-an entry of its own, once every effect that had passed its gate has ended or been cancelled. The command is acknowledged
-when every member in play has confirmed. From then until a resume, no effect leaves any of them, nor any replica that
-joins later, since it must first read what the members have read.
+The entry reaches linked replicas at once and absent ones with their first sync, and it is on the disk of every replica
+that obeys it. A returning replica reads it before acting, because it acts only after catching up with everything that
+an active replica has read.
 
-Not promised: anything about a replica across a partition, which keeps acting until it is reached; `beyond` names it. A
-sync function in a worker thread (`CallableSink`) cannot be stopped: once started, it counts as sent.
+*Halt* is the emergency stop. A replica closes its gate as soon as it reads the command. It *confirms* with a `Shut`
+entry once every effect that had passed its gate has ended or been cancelled. The command is acknowledged when every
+member in play has confirmed.
+
+Invariant: from that acknowledgement until a resume, no effect leaves any of those members. Nor does one leave a replica
+that joins later, since it must first read what the members have read.
+
+Not promised: anything about a replica across a partition, which keeps acting until it is reached. `Ordered.beyond`
+names it. A sync function in a worker thread (`CallableSink`) cannot be stopped: once started, it counts as sent.
 """
 
 from __future__ import annotations
@@ -40,11 +45,14 @@ Reply = Callable[[Ordered], None]
 
 @dataclass(slots=True)
 class _Awaited:
+    """A command that was issued here, and whose caller waits for the reply."""
+
     target: Target
     switch: Switch
     clock: int
     reply: Reply
     kept: bool = False
+    """Whether it is on disk here, and read by one live peer if there is any."""
 
 
 class Control:
@@ -75,13 +83,15 @@ class Control:
         self._inbox = inbox
         self._note = note
         self.standing = controls
+        """The commands in force."""
         self._me = membership.me.name
         self._cut_at: dict[Switch, float] = {}
-        """Stops in force -> when what runs is cancelled."""
+        """Each "stop" command in force -> the time at which it cancels the runs that have not ended."""
         self._awaited: list[_Awaited] = []
 
     @property
     def _follows(self) -> bool:
+        """Whether this replica is a follower, which only reads the mesh's entries."""
         return self._ledger.read_only
 
     # Issuing commands
@@ -108,7 +118,7 @@ class Control:
         if self._membership.settled is None and not self._membership.view.members:
             raise NotSettled(f"{self._me} has not read yet what was ordered before: order it elsewhere, or in a moment")
         state = self._ledger.state.controls.get(target.key, ControlState())
-        if mode not in ("run", "halt") and any(one.mode == "halt" for one in state.in_force):
+        if mode not in ("run", "halt") and any(earlier.mode == "halt" for earlier in state.in_force):
             raise WrongState(f"{target} is stopped at once, which only `actonce resume` ends: that comes first")
         stamp = self._ledger.stamp()
         switch = Switch(target.key, stamp, self._me, state.next_number, mode, state.known, reason)
@@ -118,6 +128,7 @@ class Control:
         return switch
 
     def _check(self, target: Target) -> None:
+        """Raise unless the target is known. One that had a command before counts as known, so it can be resumed."""
         if target.kind is not None and target.replica is not None:
             raise PayloadInvalid("an order is for a kind or for a replica, not for both")
         for name in (target.kind, target.replica):
@@ -140,33 +151,35 @@ class Control:
         self._answer()
 
     def _answer(self) -> None:
-        """Reply to those who wait, as far as they need not wait any more."""
-        ready = [one for one in self._awaited if one.kept and not self._is_open(one)]
+        """Reply for each command that is replicated and needs no further confirmation."""
+        ready = [awaited for awaited in self._awaited if awaited.kept and not self._lacks_confirmations(awaited)]
         if ready:
-            self._awaited = [one for one in self._awaited if one not in ready]
-            for one in ready:
-                one.reply(self.progress(one.switch, one.target))
+            self._awaited = [awaited for awaited in self._awaited if awaited not in ready]
+            for awaited in ready:
+                awaited.reply(self.progress(awaited.switch, awaited.target))
 
-    def _is_open(self, one: _Awaited) -> bool:
-        if one.switch.mode != "halt" or self._stands(one.switch) is None:  # somebody has undone it meanwhile
+    def _lacks_confirmations(self, awaited: _Awaited) -> bool:
+        """Whether this is a halt that is still in force, and that some replica may have yet to confirm."""
+        if awaited.switch.mode != "halt" or self._in_force(awaited.switch) is None:
             return False
-        return self._membership.settled is None or bool(self.progress(one.switch, one.target).missing)
+        is_catching_up = self._membership.settled is None
+        return is_catching_up or bool(self.progress(awaited.switch, awaited.target).missing)
 
-    def _stands(self, switch: Switch) -> Switch | None:
-        """This command or a later reissue of it; None if neither is in force."""
-        same = [one for one in self._ledger.state.controls[switch.key].in_force if one.mode == switch.mode]
-        return switch if switch in same else next(iter(same), None)
+    def _in_force(self, switch: Switch) -> Switch | None:
+        """Return this command if it is in force, or else a reissue of it that is. None if somebody has undone it."""
+        same_mode = [other for other in self._ledger.state.controls[switch.key].in_force if other.mode == switch.mode]
+        return switch if switch in same_mode else next(iter(same_mode), None)
 
     def progress(self, switch: Switch, target: Target) -> Ordered:
         """The progress of a command, or of its reissue if there is one: replicas confirm the command in force."""
         state = self._ledger.state.controls[target.key]
-        switch = self._stands(switch) or switch
-        names = sorted({shut.author for shut in state.shuts if state.is_shut(shut.author, switch)})
+        switch = self._in_force(switch) or switch
+        confirmed = sorted({shut.author for shut in state.shuts if state.is_shut(shut.author, switch)})
         missing = tuple(self._missing(switch, target)) if switch.mode == "halt" else ()
-        return Ordered(switch, tuple(names), missing, self._beyond(target))
+        return Ordered(switch, tuple(confirmed), missing, self._beyond(target))
 
     def _concerned(self, target: Target) -> set[str]:
-        """Who has to confirm, as far as we know."""
+        """Name the replicas that must confirm a halt of this target, as far as we know."""
         if self._follows:
             return set()
         if target.replica is None:
@@ -177,11 +190,13 @@ class Control:
         return set() if dead or left else {target.replica}
 
     def _missing(self, switch: Switch, target: Target) -> list[tuple[str, str]]:
+        """List the name of each replica that has yet to confirm a halt, with the reason."""
         state = self._ledger.state.controls[target.key]
         names = (name for name in sorted(self._concerned(target)) if not state.is_shut(name, switch))
         return [(name, self._excuse(name)) for name in names]
 
     def _excuse(self, name: str) -> str:
+        """Tell the operator why this replica has not confirmed yet."""
         if name == self._me:
             tasks = sorted({run.task for run in self._gate.passing()})
             return f"an effect is still under way: {', '.join(tasks)}" if tasks else "is about to confirm"
@@ -194,7 +209,7 @@ class Control:
         return "has read the order; what had left its gate before is still under way"
 
     def _beyond(self, target: Target) -> tuple[str, ...]:
-        """The affected replicas that may or may not still be acting."""
+        """Name the affected replicas that fell silent. They may be dead, or still acting across a partition."""
         membership = self._membership
         inside = {member.name for member in membership.in_play()}
         names = {
@@ -214,7 +229,7 @@ class Control:
             self._gate.halted_kinds = frozenset(kind for kind in self._agent.tasks if kind_target(kind) in halts)
             stops = [switch for switch in self.standing.all if switch.mode == "stop"]
             now = self._world.now()
-            self._cut_at = {one: self._cut_at.get(one, now + self._settings.drain_s) for one in stops}
+            self._cut_at = {stop: self._cut_at.get(stop, now + self._settings.drain_s) for stop in stops}
             for switch in self.standing.all:
                 self._note(describe(switch))
             if not self.standing.all:
@@ -223,7 +238,7 @@ class Control:
         self.pump()
 
     def pause_for_disk(self, reason: str) -> None:
-        """Start no task, for this reason; an empty one ends the pause."""
+        """Keep tasks from starting for lack of disk space. An empty reason lets them start again."""
         self.standing.disk_pause = reason
         self._claims.controls_changed()
 
@@ -233,7 +248,7 @@ class Control:
         return bool(self.standing.all or self._awaited)
 
     def pump(self) -> None:
-        """Time has passed, effects have ended, others have confirmed."""
+        """Cancel the runs that must end, confirm halts, and reply to the callers that need not wait any longer."""
         if self.standing.all:
             self._cut()
             self._confirm()
@@ -241,36 +256,44 @@ class Control:
             self._answer()
 
     def _cut(self) -> None:
-        """Cancel what may not go on."""
+        """Cancel the runs that a command in force does not let go on."""
         now = self._world.now()
-        mine = replica_target(self._me)
+        this_replica = replica_target(self._me)
         for run in list(self._executor.running.values()):
             if run.revoked:
                 continue
-            at_once = run.spec.kind in self.standing.sources and not self.standing.may_start(run.spec.kind)
-            over = [one for one in self.standing.for_kind(run.spec.kind) if at_once or self._is_cut(one, now)]
-            if any(one.key == mine for one in over):
-                self._claims.hand_over(run.task)
-            elif over:
+            kind = run.spec.kind
+            # The task of a source never ends by itself, so any command that holds it back cancels it at once.
+            is_held_source = kind in self.standing.sources and not self.standing.may_start(kind)
+            causes = [switch for switch in self.standing.for_kind(kind) if is_held_source or self._is_cut(switch, now)]
+            if any(switch.key == this_replica for switch in causes):
+                self._claims.hand_over(run.task)  # other replicas may still run it
+            elif causes:
                 self._executor.interrupt(run)
 
     def _is_cut(self, switch: Switch, now: float) -> bool:
+        """Whether this command cancels runs by now: a halt always does, and a "stop" once its time has come."""
         return switch.mode == "halt" or now >= self._cut_at.get(switch, now + 1)
 
     def _confirm(self) -> None:
+        """Confirm each halt that applies to us, once no effect that it covers is under way."""
         if self._follows:
             return  # a follower runs nothing, and nobody awaits its confirmation
-        everything = (AGENT, replica_target(self._me))
-        passing = {kind_target(run.spec.kind) for run in self._gate.passing()}
+        targets_of_all_kinds = (AGENT, replica_target(self._me))
+        sending_kinds = {kind_target(run.spec.kind) for run in self._gate.passing()}
         for switch in self.standing.all:
             state = self._ledger.state.controls[switch.key]
-            concerned = switch.mode == "halt" and (switch.key in everything or switch.key.startswith("kind:"))
-            under_way = passing if switch.key in everything else passing & {switch.key}
-            if concerned and not under_way and not state.is_shut(self._me, switch):
+            covers_all_kinds = switch.key in targets_of_all_kinds
+            halts_us = switch.mode == "halt" and (covers_all_kinds or switch.key.startswith("kind:"))
+            under_way = sending_kinds if covers_all_kinds else sending_kinds & {switch.key}
+            if halts_us and not under_way and not state.is_shut(self._me, switch):
                 self._ledger.write(Shut(switch.key, self._ledger.stamp(), self._me, state.known))
 
     def open_tasks(self, target: Target) -> int:
-        """What a drain still has to do: the target's open tasks, except sleepers. Of a replica: what runs on it."""
+        """Count the tasks that a drain of this target still has to finish.
+
+        Those are its open tasks, except for polls and for tasks that only wait. For a replica, they are those it holds.
+        """
         sleepers = self._claims.sleepers
         if target.replica is not None:
             return sum(self._holds(target.replica, task) for task in sleepers.awake)

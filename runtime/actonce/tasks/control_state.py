@@ -1,6 +1,8 @@
-"""The control state: what a replica may do now, under all commands in force that it has read.
+"""Says what a replica may do now, under the operators' control commands that it has read.
 
-command  pending tasks       running tasks                         new tasks
+A command is a `Switch` entry. Its *target* is the agent, a kind or a replica, and its *mode* is one of these:
+
+    command  pending tasks       running tasks                         new tasks
     drain    run to completion   run to completion                     are refused
     pause    wait                run to completion                     are accepted, and wait
     stop     wait                are cancelled after `drain_s`         are accepted, and wait
@@ -12,7 +14,7 @@ Polled sources and schedules stop under any command that concerns them.
 Commands for the agent, a kind and a replica combine, as do concurrent commands from two sides of a partition: whatever
 any of them forbids is forbidden. Cancelled and waiting tasks are not abandoned and continue once allowed.
 
-A lack of disk space (`admission.py`) acts as a pause of the agent, except that schedules miss no occurrence.
+A lack of disk space (`intake/admission.py`) acts as a pause of the agent, except that schedules miss no occurrence.
 
 Each replica has one instance. `Control` refreshes it and all other parts read it; it has no side effects.
 """
@@ -27,6 +29,7 @@ from actonce.model.errands import ERRAND
 from actonce_crdt import AGENT, ControlState, Switch, kind_target, replica_target, stamp_wall_s
 
 BEGINS_NOT = frozenset({"pause", "stop", "halt"})
+"""The modes under which no task starts."""
 MODE_LABELS = {"drain": "draining", "pause": "paused", "stop": "stopped", "halt": "stopped at once"}
 """Display text of each mode."""
 
@@ -40,7 +43,7 @@ class Target:
 
     @property
     def key(self) -> str:
-        """As the document has it."""
+        """The key of this target's entries in the document."""
         if self.kind is not None:
             return kind_target(self.kind)
         return AGENT if self.replica is None else replica_target(self.replica)
@@ -56,13 +59,16 @@ def target_of(key: str) -> Target:
 
 
 def name_of(key: str) -> str:
-    """A target of the document, for display."""
+    """Turn the key of a target into text for people, such as `kind reply`."""
     sort, colon, name = key.partition(":")
     return f"{sort} {name}" if colon else "the agent"
 
 
 def describe(switch: Switch) -> str:
-    """`kind reply is paused by a since 2026-11-21 12:00:00Z (wrong prompt)`; by whom says at which replica."""
+    """Describe a command for people. The name after "by" is the replica at which it was issued.
+
+    For example: `kind reply is paused by a since 2026-11-21 12:00:00Z (wrong prompt)`.
+    """
     since = datetime.fromtimestamp(stamp_wall_s(switch.stamp), UTC).strftime("%Y-%m-%d %H:%M:%SZ")
     why = f" ({switch.reason})" if switch.reason else ""
     return f"{name_of(switch.key)} is {MODE_LABELS[switch.mode]} by {switch.author} since {since}{why}"
@@ -72,19 +78,23 @@ class ActiveControls:
     """All control commands in force, as read by the replica `me`."""
 
     def __init__(self, me: str, sources: frozenset[str] = frozenset()) -> None:
-        """Args:
-        sources: kinds whose single endless task only submits others. They are held by any command that
-            blocks starts or refuses new tasks.
+        """Begin with no command in force.
+
+        Args:
+            sources: kinds whose single endless task only submits others. They are held by any command that
+                blocks starts or refuses new tasks.
         """
         self._me = me
         self.sources = sources
         self._switches: dict[str, tuple[Switch, ...]] = {}
+        """The key of a target -> its commands in force. A target without any is left out."""
         self.disk_pause = ""
         """Why no task starts for lack of disk space, or empty."""
 
     def refresh(self, controls: Mapping[str, ControlState]) -> bool:
-        """Read them anew. Whether anything changed."""
-        found = {key: controls[key].in_force for key in sorted(controls) if target_of(key).key == key}
+        """Read the commands in force from the state. Return whether they have changed."""
+        valid_keys = [key for key in sorted(controls) if target_of(key).key == key]
+        found = {key: controls[key].in_force for key in valid_keys}
         found = {key: switches for key, switches in found.items() if switches}
         changed = found != self._switches
         self._switches = found
@@ -104,20 +114,21 @@ class ActiveControls:
         return bool(self._switches) and any(switch.mode in modes for switch in self._switches.get(key, ()))
 
     def held(self, kind: str) -> bool:
-        """Nobody may begin a task of this kind."""
+        """Whether no replica may start a task of this kind."""
         return bool(self.disk_pause) or self.held_by_command(kind)
 
     def held_by_command(self, kind: str) -> bool:
-        """A command is why nobody may."""
+        """Whether a command, and not just a lack of disk space, keeps all replicas from starting this kind."""
         if not self._switches:
             return False
         modes = BEGINS_NOT | {"drain"} if kind in self.sources else BEGINS_NOT
-        of_agent = modes - {"pause"} if kind == ERRAND else modes  # it runs no handler, and an erasure waits for it
-        return self._has(AGENT, of_agent) or self._has(kind_target(kind), modes)
+        # A queued call to another cell goes on while the agent is paused: it runs no handler, and erasures wait for it.
+        agent_modes = modes - {"pause"} if kind == ERRAND else modes
+        return self._has(AGENT, agent_modes) or self._has(kind_target(kind), modes)
 
     @property
     def all_held(self) -> bool:
-        """Nobody may begin any task."""
+        """Whether no replica may start any task."""
         return bool(self.disk_pause) or self._has(AGENT, BEGINS_NOT)
 
     def concerns(self, kind: str) -> bool:
@@ -142,10 +153,10 @@ class ActiveControls:
         return not (self._has(AGENT, ("drain",)) or self._has(kind_target(kind), ("drain",)))
 
     def cancelled_by(self, kind: str, wall_s: float, drain_s: float) -> bool:
-        """Whether what ran of this kind, on whichever replica, has been cancelled by this time, unless it cannot be."""
+        """Whether a command has told every replica to cancel its runs of this kind by the unix time `wall_s`."""
         shared = [*self._switches.get(AGENT, ()), *self._switches.get(kind_target(kind), ())]
-        stopped = any(one.mode == "stop" and stamp_wall_s(one.stamp) + drain_s < wall_s for one in shared)
-        return stopped or any(one.mode == "halt" for one in shared)
+        stopped = any(switch.mode == "stop" and stamp_wall_s(switch.stamp) + drain_s < wall_s for switch in shared)
+        return stopped or any(switch.mode == "halt" for switch in shared)
 
     def hold_reason(self, kind: str, replica: str) -> str | None:
         """The commands that keep a task of this kind from starting on that replica, as text; None if there are none."""

@@ -1,7 +1,7 @@
-"""The attempt deadline.
+"""The time limit of one attempt of a handler, which counts only the time in which the handler can work.
 
-It is paused while the handler waits for other tasks, an operator, a quota, a sink's backoff or its gate, or until an
-earlier request can no longer arrive.
+The deadline stands still while the handler waits for other tasks, an operator, a quota, a sink's backoff or its gate,
+or until an earlier request can no longer arrive.
 """
 
 from __future__ import annotations
@@ -27,8 +27,11 @@ class AttemptDeadline:
 
     def __init__(self) -> None:
         self.scope: anyio.CancelScope | None = None
+        """The scope that cancels the handler at the deadline."""
         self._waiting = 0
+        """The number of `waiting` blocks that are open."""
         self._left_s = math.inf
+        """The time that was left when the first of those began."""
 
     def left_s(self) -> float:
         """Return how long the attempt may still work."""

@@ -34,25 +34,29 @@ class Throughput:
         self._unfinished = unfinished
         self._wall = wall
         self._intervals: dict[int, Interval] = {}
+        """The intervals by their number, which is their unix time divided by `INTERVAL_S`."""
         self._newest: dict[str, int] = {}
+        """Author -> the stamp of its latest outcome that we have seen."""
         self._current = self._number(wall())
 
     def changed(self, keys: Iterable[str]) -> None:
         """Count the new outcomes among the keys of one change."""
         tasks = self._ledger.tasks.resident
-        outcomes = [
-            done
-            for key in dict.fromkeys(keys)
-            if (state := tasks.get(key)) is not None
-            and (done := state.done) is not None
-            and done.stamp > self._newest.get(done.author, 0)
-        ]
+        # Collect them before `_newest` is raised, since the keys need not be in the order of their stamps.
+        outcomes = []
+        for key in dict.fromkeys(keys):
+            state = tasks.get(key)
+            done = state.done if state is not None else None
+            if done is not None and done.stamp > self._newest.get(done.author, 0):
+                outcomes.append(done)
         for done in outcomes:
             self._newest[done.author] = max(done.stamp, self._newest.get(done.author, 0))
             number = min(self._number(stamp_wall_s(done.stamp)), self._current + 1)  # its author's clock may be ahead
             if number <= self._current - INTERVALS:
                 continue
-            if done.how in ("", "aside"):  # the others were cancelled, dropped, skipped or late, and did not run
+            # Only tasks that their handler ended, or that were set aside, count. The others did not run to an end:
+            # they were cancelled, dropped, skipped or late.
+            if done.how in ("", "aside"):
                 interval = self._interval(number)
                 interval.succeeded += done.ok
                 interval.failed += not done.ok
@@ -63,11 +67,11 @@ class Throughput:
         if current != self._current:
             self._current = current
             window = range(current - INTERVALS, current + 2)
-            self._intervals = {number: one for number, one in self._intervals.items() if number in window}
+            self._intervals = {number: interval for number, interval in self._intervals.items() if number in window}
         self._interval(current).unfinished = self._unfinished()
 
     def history(self) -> tuple[int, list[Interval]]:
-        """The last `INTERVALS` complete intervals, oldest first, and the unix time at which the last one ended."""
+        """Return the unix time at which the last complete interval ended, and the last `INTERVALS`, oldest first."""
         numbers = range(self._current - INTERVALS, self._current)
         return self._current * INTERVAL_S, [self._intervals.get(number) or Interval() for number in numbers]
 

@@ -1,7 +1,11 @@
-"""Values on the handler's side: turn a packed value into what its entry holds, and back.
+"""Stores and loads the values of a running task, such as its payload and the results of its steps.
 
-A small value passes through unchanged, without a call to the engine. A large one becomes a blob. While a task waits for
-a blob, its attempt deadline stands still.
+A *packed* value is its serialized bytes. The *stored* form is what an entry holds. For a small value the two are the
+same, and no call to the engine is needed. A large value becomes a blob, and its entry holds a reference to that. While
+a task waits for a blob, its attempt deadline stands still.
+
+This module also has the two exceptions that end a handler which cannot go on yet, so that it is replayed later:
+`BlobNotHere` and `GivesWay`.
 """
 
 from __future__ import annotations
@@ -47,11 +51,19 @@ class BlobNotHere(BaseException):
 
 
 class GivesWay(BaseException):
-    """Ends the handler of a reminder until the turns that it has passed have ended. See `BlobNotHere`."""
+    """Ends the handler of a reminder that needs memory which an earlier, unfinished turn has used.
+
+    The reminder is replayed when the turns that it has passed have ended (`turns/passing.py`). This is no `Exception`,
+    for the same reason as `BlobNotHere`.
+    """
 
 
 def reserve(run: Run, parts: Collection[Part]) -> None:
-    """Go on only if no earlier, unfinished turn has used any of these. Raises as `check_reads` does."""
+    """Make a reminder give way if an earlier, unfinished turn has used any of these parts of the conversation's memory.
+
+    Raises:
+        GivesWay: such a turn has used one.
+    """
     if run.reserved and any(overlaps(part, run.reserved) for part in list(parts)):
         run.gives_way = True
         check_reads(run)
@@ -73,8 +85,10 @@ def check_reads(run: Run) -> None:
 class Hold:
     """Keeps stored blobs pinned on all members while a `with` block writes their entries, or finds them written.
 
-    Without one, only a new reference or the end of the run releases a blob, and a repeated value brings no new
-    reference. A block that is cancelled releases nothing, because the engine may still write its entry.
+    A blob is pinned so that it is not deleted before an entry refers to it. Without a hold, only a new reference or the
+    end of the run releases the pin, and a repeated value brings no new reference.
+
+    A block that is cancelled releases nothing, because the engine may still write its entry.
     """
 
     def __init__(self) -> None:
@@ -87,7 +101,7 @@ class Hold:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self.released = error is None or isinstance(error, Exception)
+        self.released = error is None or isinstance(error, Exception)  # a cancellation is no `Exception`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,6 +122,7 @@ class Values(ThreadBridge):
         """Like `pack_payload`, with the limit and in the form of the present mesh version. Any thread."""
         if self.blobs.keeps_notes:
             return pack_payload(what, value, fits=fits, with_notes=with_notes)
+        # This mesh version cannot store the notes of typed values. Pack without them, and check that against `fits`.
         packed = pack_payload(what, Packed(pack_payload(what, value)), fits=fits)
         self.check_size(what, packed)
         return packed if self.blobs.enabled else before_upgrade(what, packed)
@@ -126,11 +141,11 @@ class Values(ThreadBridge):
         hold: Hold | None = None,
         is_step: bool = False,
     ) -> bytes:
-        """The bytes for an entry of this run. For a large value, returns once its blob is replicated.
+        """Return the stored form of a packed value. For a large value, wait until its blob is replicated.
 
         Args:
             hold: may be left out if the entry is written as the run ends.
-            is_step: it is the result of a step, for which a majority can be enough.
+            is_step: the value is the result of a step, for which a majority can be enough.
 
         Raises:
             GateClosed: the run was revoked.
@@ -142,6 +157,7 @@ class Values(ThreadBridge):
         return await self._wait(run, deadline, partial(self._save, packed, run, hold or Hold(), is_step=is_step))
 
     def _save(self, packed: bytes, run: Run, hold: Hold, reply: _Reply, *, is_step: bool) -> Callable[[], None]:
+        """Begin to save a blob, on the engine thread. Return a function that cancels the upload."""
         cancelled = False
 
         def cancel() -> None:
@@ -165,14 +181,14 @@ class Values(ThreadBridge):
         return cancel
 
     async def load(self, stored: bytes, run: Run, deadline: AttemptDeadline | None = None) -> bytes:
-        """The packed value that an entry's bytes stand for. Waits until some replica has it."""
+        """Return the packed value for its stored form. For a blob, wait until some replica has it."""
         ref = parse_ref(stored)
         if ref is None:
             return stored
         return await self._wait(run, deadline, partial(self.blobs.load, ref, task=run.task))
 
     def resolve(self, run: Run, stored: bytes) -> bytes:
-        """As the function `resolve`. Any thread but the engine's."""
+        """Like `load`, but read only the local blob store: see the function `resolve`. Any thread but the engine's."""
         return resolve(self.blobs.local, stored, run)
 
     async def unpack(self, stored: bytes, run: Run, deadline: AttemptDeadline | None = None) -> Any:
@@ -182,6 +198,7 @@ class Values(ThreadBridge):
     async def _wait(
         self, run: Run, deadline: AttemptDeadline | None, start: Callable[[_Reply], Callable[[], None]]
     ) -> bytes:
+        """Run `start` on the engine thread, and wait for its reply while the attempt deadline stands still."""
         with (deadline or AttemptDeadline()).waiting():
             answer: bytes | ActonceError = await self.ask_unless(
                 lambda reply: _Wait(values=self, run=run, reply=reply).begin(start)
@@ -190,7 +207,7 @@ class Values(ThreadBridge):
 
 
 class _Wait:
-    """One wait of a run for a blob, on the engine thread. A long one parks the run."""
+    """One wait of a run for a blob, on the engine thread. A long wait *parks* the run, which frees its worker slot."""
 
     def __init__(self, *, values: Values, run: Run, reply: _Reply) -> None:
         self._executor = values.executor
@@ -210,6 +227,7 @@ class _Wait:
         self._executor.park(self._run)
 
     def _end(self, then: Callable[[], None], *, at_once: bool = False) -> None:
+        """End the wait, and call `then`. A parked run first waits for a worker slot, unless `at_once` is set."""
         if self._over:
             return
         self._over = True
@@ -221,7 +239,7 @@ class _Wait:
 
 
 def resolve(store: BlobStore, stored: bytes, run: Run) -> bytes:
-    """The packed value that an entry's bytes stand for, from the local store. Blocks; any thread but the engine's.
+    """Return the packed value for its stored form, from the local store. It blocks, so the engine must not call it.
 
     Raises:
         BlobNotHere: the blob is missing or damaged. The run is marked to start again.
