@@ -33,6 +33,7 @@ from actonce.core.sink import (
 from actonce_crdt import Json
 
 _alias: ContextVar[tuple[str, str]] = ContextVar("actonce_effect_alias", default=("", ""))
+"""Set by `sent_as`: the key of an effect, and the key that sinks see in its place."""
 
 
 @contextmanager
@@ -46,6 +47,7 @@ def sent_as(effect: str, key: str) -> Iterator[None]:
 
 
 def _sink_key(sink: Sink, key: str) -> str:
+    """Return the idempotency key that this sink gets for an effect."""
     effect, alias = _alias.get()
     key = alias if key == effect else key
     return shorten(key) if getattr(sink, "short_key", False) else key
@@ -65,12 +67,13 @@ class Failover:
             raise ConfigError("Failover() needs at least one sink")
         self.sinks = sinks
         self.one_store = one_store
+        # None leaves the window to the endpoints. Separate stores cannot deduplicate each other's keys.
         self._window_s: float | None = None if one_store or len(sinks) == 1 else 0.0
         self.dedupe_concurrent = all(map(dedupes_concurrent, sinks))
         self.publish_timeout_s = max(sink.publish_timeout_s for sink in sinks)
         self.lookup_lag_s = max(getattr(sink, "lookup_lag_s", 0.0) for sink in sinks)
-        asked = [sink.can_lookup for sink in sinks]
-        self.can_lookup = any(asked) if one_store else all(asked)
+        lookups = [sink.can_lookup for sink in sinks]
+        self.can_lookup = any(lookups) if one_store else all(lookups)
         self._pool = endpoint_pool(self)
 
     @property
@@ -127,25 +130,25 @@ class EndpointPool:
         self._moved = anyio.Event()
 
     async def publish(self, body: Json, key: str, fence: int, gate: Gate) -> Json:
-        """As `Sink.publish`, by the first endpoint that may be tried and does not refuse it for the moment.
+        """As `Sink.publish`. If an endpoint refuses temporarily, the next one that is available is tried at once.
 
         Raises:
-            SinkRefused, SinkUnknown: nothing else, but for what `gate` raises.
+            SinkRefused, SinkUnknown: every error of a sink becomes one of these. What `gate` raises passes through.
         """
-        left = list(self.endpoints)
+        untried = list(self.endpoints)
         while True:
-            endpoint = await self._chosen(left)
-            left.remove(endpoint)
+            endpoint = await self._chosen(untried)
+            untried.remove(endpoint)
             try:
-                with _Told(self, endpoint):
+                with _ReportToBreaker(self, endpoint):
                     receipt: Json = await endpoint.sink.publish(body, _sink_key(endpoint.sink, key), fence, gate)
                     endpoint.rejected.clear()
                     return receipt
             except SinkRefused as refusal:
-                is_of_sink = refusal.permanent and not isinstance(refusal, RecipientRefused)
-                if is_of_sink and len(endpoint.rejected) < FAILURES_MAX:
+                may_hit_every_post = refusal.permanent and not isinstance(refusal, RecipientRefused)
+                if may_hit_every_post and len(endpoint.rejected) < FAILURES_MAX:
                     endpoint.rejected[key] = refusal.reason
-                if refusal.permanent or not any(_wait_s(other) == 0.0 for other in left):
+                if refusal.permanent or not any(_wait_s(other) == 0.0 for other in untried):
                     raise
 
     @property
@@ -154,23 +157,23 @@ class EndpointPool:
         return any(isinstance(endpoint.sink, Locating) for endpoint in self.endpoints)
 
     async def lookup(self, key: str, body: Json = None) -> Json | None:
-        """As `Sink.lookup`: of one store any endpoint will do, of several all must have been asked."""
-        left = [endpoint for endpoint in self.endpoints if endpoint.sink.can_lookup]
+        """As `Sink.lookup`. With one store, any endpoint's answer counts. Otherwise "absent" needs all of them."""
+        untried = [endpoint for endpoint in self.endpoints if endpoint.sink.can_lookup]
         while True:
-            endpoint = await self._chosen(left)
-            left.remove(endpoint)
+            endpoint = await self._chosen(untried)
+            untried.remove(endpoint)
             try:
-                with _Told(self, endpoint):
+                with _ReportToBreaker(self, endpoint):
                     receipt: Json = await look_up(endpoint.sink, _sink_key(endpoint.sink, key), body)
             except (SinkRefused, SinkUnknown):
-                if not self._one_store or not left:
+                if not self._one_store or not untried:
                     raise
                 continue
-            if receipt is not None or self._one_store or not left:
+            if receipt is not None or self._one_store or not untried:
                 return receipt
 
     async def _chosen(self, among: Sequence[Endpoint]) -> Endpoint:
-        """The first that may be tried; one that failed lately only if no other may."""
+        """Pick the first available endpoint, preferring those without a recent failure, and enter its breaker."""
         free = await self._free(among)
         now = anyio.current_time()
         chosen = min(free, key=lambda endpoint: endpoint.breaker.shy_until > now)
@@ -178,7 +181,7 @@ class EndpointPool:
         return chosen
 
     async def _free(self, among: Sequence[Endpoint]) -> list[Endpoint]:
-        """Those that may be tried now. Waits until there is one."""
+        """Return the endpoints that may be tried now. Wait until there is one."""
         while not (free := [endpoint for endpoint in among if _wait_s(endpoint) == 0.0]):
             with anyio.move_on_after(min(map(_wait_s, among), default=math.inf)):
                 await self._moved.wait()
@@ -191,7 +194,7 @@ class EndpointPool:
 
     @property
     def backoff_s(self) -> float:
-        """How long nothing is tried, at least; below 0 where something may be."""
+        """The least time until an endpoint's backoff ends. It is negative if one has ended already."""
         ends = (max(endpoint.breaker.backoff_until, paused_until(endpoint.sink)) for endpoint in self.endpoints)
         return min(ends) - anyio.current_time()
 
@@ -206,7 +209,7 @@ class EndpointPool:
         moved.set()
 
 
-class _Told:
+class _ReportToBreaker:
     """Reports a request's outcome to the endpoint's breaker. Any unexpected error becomes SinkUnknown."""
 
     def __init__(self, pool: EndpointPool, endpoint: Endpoint) -> None:
@@ -239,6 +242,7 @@ class _Told:
 
 
 def _wait_s(endpoint: Endpoint) -> float:
+    """Return how long the endpoint must not be tried, because of its breaker or its sink's rate limit."""
     now = anyio.current_time()
     return max(endpoint.breaker.wait_s(now), paused_until(endpoint.sink) - now)
 
@@ -251,7 +255,7 @@ def endpoint_pool(sink: Sink) -> EndpointPool:
 
 
 class EndpointPools:
-    """One replica's endpoint pools, by sink. They are never shared: see `breaker`."""
+    """One replica's endpoint pools, by sink. Replicas never share them: see `core/breaker.py`."""
 
     def __init__(self) -> None:
         self._pools: dict[str, EndpointPool] = {}
@@ -274,10 +278,13 @@ class EndpointPools:
 
     def rejecting(self) -> list[str]:
         """A health warning for each endpoint that rejects everything, as with a revoked token. Safe on any thread."""
-        return [
-            f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: {reasons[-1]}. "
-            "Tasks that post there fail. Fix the cause, then `actonce dead retry` them."
-            for name, pool in sorted(self._pools.copy().items())
-            for endpoint in pool.endpoints
-            if len(reasons := [*endpoint.rejected.copy().values()]) >= FAILURES_MAX
-        ]
+        warnings: list[str] = []
+        for name, pool in sorted(self._pools.copy().items()):  # copies, since the handler loop may change the dicts
+            for endpoint in pool.endpoints:
+                reasons = [*endpoint.rejected.copy().values()]
+                if len(reasons) >= FAILURES_MAX:
+                    warnings.append(
+                        f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: "
+                        f"{reasons[-1]}. Tasks that post there fail. Fix the cause, then `actonce dead retry` them."
+                    )
+        return warnings

@@ -9,6 +9,21 @@ A guarded effect does not wait for a member that may lag: see `guards/recovery.p
 An effect that may have been sent can be resent after a resolution: an operator's answer, or the sink's refusal. The
 resend is recorded first, like an intent, so that a new owner does not mistake an old resolution for a current one.
 
+Despite its name, a `Doubt` entry holds any state of an effect between intent and receipt. Its field `settled` is called
+the *resolution* here:
+
+    "open"             It may have happened, and nobody knows.
+    "refused"          It has certainly not happened, so it may be sent.
+    "resend"           An operator or a lookup allows one more request.
+    "sending"          That request, or one after a refusal, is about to leave.
+    "skipped"          It is given up, and may be missing. It is also *dismissed*, and needs no attention, if an
+                       operator has given it up or its function's error is recorded.
+    "posted"           An operator says that it has happened.
+    "found", "resent"  A lookup or a resend has brought its receipt.
+
+Of two such entries, the one with the higher *round* counts (`rounds.py`). Within a round, "sending" ranks lowest, then
+"open", "resend", "refused" and the final ones. So it takes a new round to go back to a lower one.
+
 Not promised: exactly-once delivery. No protocol closes the gap between the sink acting and us learning of it.
 `features/effects/api.py` asks the sink or follows the kind's policy, and whatever remains is listed.
 """
@@ -41,13 +56,15 @@ from actonce_crdt import (
     is_dismissed,
     note_fields,
     read_note,
+    stamp_wall_s,
 )
 
 BLOCKED = "-blocked"
 """Ends the key under which a blocked repeat is listed."""
 RECEIPT = "receipt"
+"""The `Settlement.how` of an effect whose run has used a receipt."""
 SWEEP_MIN = 256
-"""Per-effect notes are not swept until there are more than this many."""
+"""The outbox does not sweep its tables in RAM until they have more than this many items."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,10 +73,11 @@ class Replay:
 
     receipt: bytes | None
     body: bytes | None
-    """What was recorded; None where only its receipt has come so far."""
+    """The body in the intent, or None if the intent has not reached this replica yet."""
     is_confirmed: bool = False
     """An operator has said that it happened. `receipt` is then the operator's, if any."""
     is_dismissed: bool = False
+    """It was skipped by an operator, or with its function's error, and not by a policy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +96,7 @@ class Settle:
     body: bytes
     intended_s: float
     quiet_from: float
-    """On our clock: whoever tried before started nothing after this."""
+    """The time on our clock after which no earlier sender has begun a request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +109,7 @@ class Refuse:
 Plan = Replay | Publish | Settle | Refuse
 
 _NO_RESEND: tuple[int, str | None] = (0, None)
+"""The fence and the resolution that stand in for an effect that is not in `Outbox._resends`."""
 
 
 class Settlement(NamedTuple):
@@ -99,10 +118,11 @@ class Settlement(NamedTuple):
     how: str
     """`RECEIPT`, "posted", "skipped" by a policy, or "dismissed"."""
     value: bytes | None
+    """The packed receipt, or the result that an operator has supplied."""
 
     @property
     def resolution(self) -> str:
-        """As `Outbox.resolution`."""
+        """The outcome in the words of `Outbox.resolution`, which is "" for an effect with a receipt."""
         return {RECEIPT: "", "dismissed": "skipped"}.get(self.how, self.how)
 
 
@@ -145,7 +165,7 @@ class EffectLog(Protocol):
 
 
 class Outbox:
-    """Effects under way on this replica."""
+    """Plans the effects of this replica's runs, and records what becomes of them. Used on the engine."""
 
     def __init__(
         self,
@@ -170,70 +190,96 @@ class Outbox:
         self._resends: dict[tuple[str, int], tuple[int, str | None]] = {}
         """(effect, epoch) being resent -> the fence it is sent under, and the resolution to record on success."""
         self._swept = 0
-        """The number of notes left after the last sweep."""
+        """How many items the last sweep has left in those three tables."""
         self._effects_peak = 0
         """The most effects that a tick has seen in the state since then."""
 
     def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
-        """What to do about this effect; `reply` comes when it may be done."""
+        """Decide what the run must do about this effect, and reply with that plan once it may be carried out."""
         effect = self._ledger.tasks.effect(key)
-        resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
-        recorded = effect.intent.body if effect is not None and effect.intent is not None else None
         if run.revoked:
             reply(Refuse(GateClosed(f"task {run.task!r} was taken over, or its handler has ended")))
-        elif effect is not None and effect.intent is not None and effect.intent.task != run.task:
+        elif effect is None:
+            self._intend(run, key, sink, body, reply)
+        elif effect.intent is not None and effect.intent.task != run.task:
             other = effect.intent.task  # key c of task a/b, and key b/c of task a
             reply(Refuse(KeyReused(f"effect {key!r} is one of task {other!r}: leave slashes out of the keys of posts")))
-        elif effect is not None and (used := used_settlement(self._ledger, effect)):
-            reply(Replay(used.value, recorded, is_confirmed=used.how == "posted", is_dismissed=used.how == "dismissed"))
-        elif effect is not None and effect.receipt is not None:
-            reply(Replay(effect.receipt.receipt, recorded))
-        elif effect is not None and resolution == "skipped":
-            reply(Replay(None, recorded, is_dismissed=is_dismissed(effect)))
-        elif effect is not None and resolution == "posted":
-            supplied = note_on(self._ledger, run.task, Note.SUPPLIED, round_of(key, effect))
-            reply(Replay(supplied, recorded, is_confirmed=True))
-        elif effect is None or effect.intent is None:
+        elif (replay := self._replay_of(run, key, effect)) is not None:
+            reply(replay)
+        elif effect.intent is None:
             self._intend(run, key, sink, body, reply)
-        elif effect.intent.sink != sink:  # which cannot say, or refuse, what the other one has done
+        elif effect.intent.sink != sink:  # the new sink can neither look up nor deduplicate what the other one has got
             meant = f"effect {key!r} was meant for sink {effect.intent.sink!r}, which may have it"
             reply(Refuse(KeyReused(f"{meant}: a post to {sink!r} needs another key")))
-        elif resolution == "resend" or (resolution == "refused" and self._is_refusal_final(run, effect)):
-            self._send_again(run, key, effect, "resent" if resolution == "resend" else None, reply)
-        elif resolution == "sending" and self._is_ours(run, effect.doubt) and self._is_unsent(run, key):
-            known = Publish(effect.intent.body, self._resends.get((key, run.epoch), _NO_RESEND)[1])
-            self._release(self._ledger.next_clock, run, known, reply)
-        elif not self._is_ours(run, effect.intent):
-            self._adopt(run, key, effect.intent, reply)
-        elif resolution is None and self._tried[key, run.epoch] <= 0 and self._unknown_since(run) is None:
-            # Surely not published so far: refused by the sink, or by the gate.
-            self._release(self._ledger.next_clock, run, Publish(effect.intent.body), reply)
         else:
-            self._release(self._ledger.next_clock, run, self._settle(run, effect.intent), reply)
+            self._prepare_unfinished(run, key, effect, reply)
+
+    def _replay_of(self, run: Run, key: str, effect: EffectState) -> Replay | None:
+        """Return the plan for an effect that has an outcome, or None if it has none."""
+        body = effect.intent.body if effect.intent is not None else None
+        resolution = effect.doubt.settled if effect.doubt is not None else None
+        if used := used_settlement(self._ledger, effect):  # first, because a late entry must not replace it
+            return Replay(used.value, body, is_confirmed=used.how == "posted", is_dismissed=used.how == "dismissed")
+        if effect.receipt is not None:
+            return Replay(effect.receipt.receipt, body)
+        if resolution == "skipped":
+            return Replay(None, body, is_dismissed=is_dismissed(effect))
+        if resolution == "posted":
+            supplied = note_on(self._ledger, run.task, Note.SUPPLIED, round_of(key, effect))
+            return Replay(supplied, body, is_confirmed=True)
+        return None
+
+    def _prepare_unfinished(self, run: Run, key: str, effect: EffectState, reply: Callable[[Plan], None]) -> None:
+        """Plan an effect that has an intent and no outcome: publish it if that is safe, and otherwise resolve it."""
+        intent = effect.intent
+        assert intent is not None
+        resolution = effect.doubt.settled if effect.doubt is not None else None
+        if resolution == "resend":
+            self._send_again(run, key, effect, "resent", reply)
+        elif resolution == "refused" and self._is_refusal_final(run, effect):
+            self._send_again(run, key, effect, None, reply)
+        elif resolution == "sending" and self._is_ours(run, effect.doubt) and self._is_unsent(run, key):
+            # We have announced a resend, which the gate or the sink has refused. The announcement still holds.
+            _, settled = self._resends.get((key, run.epoch), _NO_RESEND)
+            self._release(self._ledger.next_clock, run, Publish(intent.body, settled), reply)
+        elif not self._is_ours(run, intent):
+            self._adopt(run, key, intent, reply)
+        elif resolution is None and self._tried[key, run.epoch] <= 0 and self._unknown_since(run) is None:
+            # The intent is ours, and the gate or the sink has refused every try so far.
+            self._release(self._ledger.next_clock, run, Publish(intent.body), reply)
+        else:
+            self._release(self._ledger.next_clock, run, self._settle(run, intent), reply)
 
     def _is_ours(self, run: Run, record: Intent | Doubt | Done | None) -> bool:
-        """Whether this run wrote it."""
+        """Whether this replica wrote the record under the run's claim."""
         return record is not None and (record.author, record.epoch) == (self._membership.me.name, run.epoch)
 
     def _is_unsent(self, run: Run, key: str) -> bool:
-        """Whether what is to be sent again surely was not: by this run, or by whoever had its lock since we said so."""
+        """Whether a resend that we have announced has certainly not been performed.
+
+        This run must have no request with an unknown outcome. And if the fence has changed since the announcement,
+        another replica may have held the task's lock in between, so we must know all that it has sent.
+        """
         fence, _ = self._resends.get((key, run.epoch), _NO_RESEND)
         return self._tried[key, run.epoch] <= 0 and (fence == run.fence or self._unknown_since(run) is None)
 
     def _is_refusal_final(self, run: Run, effect: EffectState) -> bool:
-        """Whether the effect is certainly unsent: this run has not sent it since, and no other claim may have.
+        """Whether a refused effect is certainly unsent: this run has not sent it since, and no other claim may have.
 
-        A refusal speaks for its own claim. An earlier claim may be from another side of a partition, unknown to it.
+        A refusal only covers the requests of the claim that wrote it. Another claim, on the other side of a partition,
+        may have sent the effect unnoticed. So every other claim with an intent must have recorded a refusal too.
         """
-        assert effect.doubt is not None
-        if self._tried[effect.doubt.key, run.epoch] > 0 or self._unknown_since(run) is not None:
+        refusal = effect.doubt
+        assert refusal is not None
+        if self._tried[refusal.key, run.epoch] > 0 or self._unknown_since(run) is not None:
             return False
-        since = effect.doubt.epoch
-        mine = (self._membership.me.name, run.epoch)
-        history = self._ledger.state.history_of_effect(effect.doubt.key)
-        others = {(one.author, one.epoch) for one in history if isinstance(one, Intent)} - {mine}
-        resolutions = {(one.author, one.epoch): one.settled for one in history if isinstance(one, Doubt)}
-        return all(epoch <= since and resolutions.get((author, epoch)) == "refused" for author, epoch in others)
+        our_claim = (self._membership.me.name, run.epoch)
+        history = self._ledger.state.history_of_effect(refusal.key)
+        other_claims = {(entry.author, entry.epoch) for entry in history if isinstance(entry, Intent)} - {our_claim}
+        resolutions = {(entry.author, entry.epoch): entry.settled for entry in history if isinstance(entry, Doubt)}
+        return all(
+            epoch <= refusal.epoch and resolutions.get((author, epoch)) == "refused" for author, epoch in other_claims
+        )
 
     def _intend(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
         """Write the intent, but only with fresh contact: a stale replica's intent would put the new owner in doubt."""
@@ -241,13 +287,14 @@ class Outbox:
             reply(Refuse(GateClosed("contact with the other replicas is stale")))
             return
         intent = Intent(key, self._ledger.stamp(), self._membership.me.name, run.task, run.epoch, sink, body)
-        known = self._unknown_since(run) is None
-        plan = Publish(body) if known else self._settle(run, intent)
+        knows_all_intents = self._unknown_since(run) is None
+        plan = Publish(body) if knows_all_intents else self._settle(run, intent)
         self._release(self._ledger.write(intent), run, plan, reply)
 
     def _adopt(self, run: Run, key: str, intent: Intent, reply: Callable[[Plan], None]) -> None:
-        """Replicate a copy of another claim's intent before we may send it. Its author may have died before all read
-        it.
+        """Take over the intent of another claim, and plan to resolve the in-doubt effect.
+
+        Its author may have died before all had read the intent. So we replicate a copy before we may send the effect.
         """
         if not self._gate.is_open(run):
             reply(Refuse(GateClosed("contact with the other replicas is stale")))
@@ -255,6 +302,7 @@ class Outbox:
         self._release(self._copy(run, key, intent), run, self._settle(run, intent), reply)
 
     def _copy(self, run: Run, key: str, intent: Intent) -> int:
+        """Write the intent again under the run's claim, unless that was done before. Return the clock to wait for."""
         clock = self._adopted.get((key, run.epoch))
         if clock is None:
             copy = replace(intent, stamp=self._ledger.stamp(), author=self._membership.me.name, epoch=run.epoch)
@@ -277,26 +325,38 @@ class Outbox:
         self._release(clock, run, Publish(effect.intent.body, settled), reply)
 
     def _settle(self, run: Run, intent: Intent) -> Settle:
-        """The one thing that is certain: nobody else acts on the task since we claimed it.
+        """Return the plan for an in-doubt effect, which says when its requests may have left.
 
-        So what we have not sent, but an earlier holder of its lock may have, left before that.
+        Nobody else has acted on the task since we claimed it, so the request of another replica left before that. A
+        request of our own may have left just now.
         """
-        since_s = self._unknown_since(run)
-        sent = self._tried[intent.key, run.epoch] > 0 or (since_s is None and self._is_ours(run, intent))
-        quiet_from = self._now() if sent else run.claimed_at
-        intended_s = (intent.stamp >> 16) / 1000
-        return Settle(intent.body, intended_s if since_s is None else min(intended_s, since_s), quiet_from)
+        unknown_since_s = self._unknown_since(run)
+        has_tried = self._tried[intent.key, run.epoch] > 0
+        is_our_request = has_tried or (unknown_since_s is None and self._is_ours(run, intent))
+        quiet_from = self._now() if is_our_request else run.claimed_at
+        intended_s = stamp_wall_s(intent.stamp)
+        if unknown_since_s is not None:
+            intended_s = min(intended_s, unknown_since_s)
+        return Settle(intent.body, intended_s, quiet_from)
 
     def _unknown_since(self, run: Run) -> float | None:
+        """Return None if we know every intent of the task's earlier owners.
+
+        With a lock service, we may not. The result is then the unix time since which they may have sent anything.
+        """
         return self._guards.of(run.spec.kind).unknown_since(run)
 
     def fence(self, run: Run, key: str, reply: Callable[[], None]) -> None:
-        """Before a resend in doubt: reply once no late refusal of an earlier claim's request can close that doubt."""
+        """Prepare the resend of an in-doubt effect, by moving its doubt into the rounds of this claim.
+
+        Reply once that is replicated. A late refusal of an earlier claim's request then cannot close the doubt.
+        """
         effect = self._ledger.state.effects.get(key)
         if effect is None or run.revoked or self.is_answered(key):
             return reply()
-        if (count := fenced_round(effect, self._ledger.task(run.task), run.epoch)) > current_round(effect):
-            self._ledger.write(Doubt(key, self._ledger.stamp(), self._ledger.name, run.epoch, "open", count))
+        our_round = fenced_round(effect, self._ledger.task(run.task), run.epoch)
+        if our_round > current_round(effect):
+            self._ledger.write(Doubt(key, self._ledger.stamp(), self._ledger.name, run.epoch, "open", our_round))
         self._barrier.when_safe(run, reply)
 
     def leaving(self, run: Run, key: str) -> None:
@@ -314,18 +374,20 @@ class Outbox:
             self._sweep()
 
     def _sweep(self) -> None:
-        """Drop the notes of forgotten effects, which abandoned or taken-over effects leave behind.
+        """Drop the items of effects that have left the state. Abandoned and failed-over effects leave those behind.
 
-        The sweep runs when their number has doubled or that of the effects has halved, so its amortised cost is small.
+        The sweep runs when the items have doubled or the effects have halved, so its amortised cost is small.
         """
         effects = self._ledger.state.effects
-        for kept in (self._tried, self._adopted, self._resends):
-            for name in [name for name in kept if name[0] not in effects]:
-                kept.pop(name)
+        for table in (self._tried, self._adopted, self._resends):
+            forgotten = [(key, epoch) for key, epoch in table if key not in effects]
+            for item in forgotten:
+                table.pop(item)
         self._swept = self._notes()
         self._effects_peak = len(effects)
 
     def _notes(self) -> int:
+        """Count the items in the tables that `_sweep` cleans."""
         return len(self._tried) + len(self._adopted) + len(self._resends)
 
     def refused(self, run: Run, key: str) -> None:
@@ -353,13 +415,14 @@ class Outbox:
             self._doubt(run, key, "refused")
 
     def given_up(self, run: Run, key: str, *, in_doubt: bool, reply: Callable[[], None]) -> None:
-        """No further try in this attempt of the handler. If nothing of it is in doubt, it was surely not done."""
+        """Record that this attempt stops trying the effect, and whether it may have happened. Reply once on disk."""
         if self._is_latest(run):
-            self._doubt(run, key, "open" if in_doubt or self._tried[key, run.epoch] > 0 else "refused")
+            may_have_happened = in_doubt or self._tried[key, run.epoch] > 0
+            self._doubt(run, key, "open" if may_have_happened else "refused")
         self._ledger.when_durable(reply)
 
     def _is_latest(self, run: Run) -> bool:
-        """Whether its attempt goes on, or was the last one. Else the next one may be sending its effects by now."""
+        """Whether the run is still going, or was the task's last. Otherwise a later run may be sending its effects."""
         return not run.revoked or run.is_last or self._is_ours(run, self._ledger.task(run.task).done)
 
     def may_have_left(self, run: Run, key: str) -> bool:
@@ -372,12 +435,19 @@ class Outbox:
             return not is_untried or self._unknown_since(run) is not None
         if effect.doubt.settled == "refused":
             return not self._is_refusal_final(run, effect)
-        return is_open(effect) or not (self._is_ours(run, effect.doubt) and self._is_unsent(run, key))
+        if is_open(effect):
+            return True
+        is_our_unsent_resend = self._is_ours(run, effect.doubt) and self._is_unsent(run, key)
+        return not is_our_unsent_resend
 
     def suspect(self, run: Run, key: str, sink: str, body: bytes, *, before: int) -> bool:
-        """Put an effect in doubt if it is new, or was last known to be unsent before this stamp. True if that was so.
+        """Put an effect in doubt because it may have been sent in the history that a restore has lost.
 
-        The doubt opens a new round, in which no sender can vouch that the effect never left.
+        That applies to an effect without entries, and to one that was last known to be unsent before the stamp
+        `before`. The doubt opens a new round, in which no sender can vouch that the effect never left.
+
+        Returns:
+            Whether the effect was put in doubt.
         """
         effect = self._ledger.tasks.effect(key)
         if not self._gate.is_open(run):
@@ -391,15 +461,14 @@ class Outbox:
 
     def allow_resend(self, run: Run, key: str) -> None:
         """Resolve a doubt as an operator's "resend" does."""
-        self._doubt(run, key, "resend", again=self.resolution(key) == "refused")
+        needs_new_round = self.resolution(key) == "refused"  # which outranks "resend" within a round
+        self._doubt(run, key, "resend", again=needs_new_round)
 
     def is_sending(self, run: Run) -> bool:
         """Whether stopping the run now could leave an effect in doubt."""
         state = self._ledger.state
         effects = (state.effects[key] for key in state.effects_of(run.task))
-        return run in self._gate.passing() or any(
-            one.receipt is None and (one.doubt is None or one.doubt.settled == "sending") for one in effects
-        )
+        return run in self._gate.passing() or any(map(_is_under_way, effects))
 
     def has_receipt(self, key: str) -> bool:
         """Whether any sender has recorded that the effect happened."""
@@ -424,33 +493,41 @@ class Outbox:
         """
         self._forget(run, key)
         effect = self._ledger.state.effects.get(key)
-        count = effect.doubt.round if effect is not None and effect.doubt is not None else 0
+        doubt_round = current_round(effect) if effect is not None else 0
         me = self._membership.me.name
         stamp = self._ledger.stamp() if error is None else error.stamp
-        self._ledger.write(Doubt(key, stamp, me, OPERATOR_EPOCH, "skipped", count))
+        self._ledger.write(Doubt(key, stamp, me, OPERATOR_EPOCH, "skipped", doubt_round))
 
     def reopen(self, run: Run, key: str, resolution: str) -> None:
-        """Take back the resolution of an effect, which is then in doubt again or has this one."""
+        """Replace the resolution of an effect by opening the next round. With "open", it is in doubt again."""
         self._doubt(run, key, resolution, again=1)
 
     def resolution(self, key: str) -> str:
-        """How an effect without a receipt was resolved so far, or ""."""
+        """Return the effect's resolution so far. It is "" if the effect has a receipt, or was never in doubt."""
         effect = self._ledger.tasks.effect(key)
-        if effect is not None and (used := used_settlement(self._ledger, effect)):
+        if effect is None:
+            return ""
+        if used := used_settlement(self._ledger, effect):
             return used.resolution
-        return effect.doubt.settled if effect is not None and effect.receipt is None and effect.doubt else ""
+        return effect.doubt.settled if effect.receipt is None and effect.doubt else ""
 
     def may_repeat(self, run: Run, earlier: str, key: str, sink: str, body: bytes) -> bool:
-        """Whether the effect `key` is new, and has the sink and the body of an earlier one that may have happened.
+        """Whether the effect `key` is new, and looks like a repeat of the effect `earlier`, which may have happened.
 
-        In an exact agent, either is enough.
+        A repeat has the same sink and the same body. In an exact agent, either is enough. This is the guess
+        `other_effect_is_no_repeat`: an effect with another name and other arguments is taken to do something else.
         """
         effect = self._ledger.tasks.effect(earlier)
         if effect is None or effect.intent is None or self._ledger.tasks.effect(key) is not None:
             return False
         is_undone = self.resolution(earlier) in ("refused", "skipped", "resend")
-        alike = (effect.intent.sink == sink, effect.intent.body == body)
-        return not is_undone and (any(alike) if run.spec.is_exact else all(alike))
+        if is_undone:
+            return False
+        has_same_sink = effect.intent.sink == sink
+        has_same_body = effect.intent.body == body
+        if run.spec.is_exact:
+            return has_same_sink or has_same_body
+        return has_same_sink and has_same_body
 
     def blocked(self, run: Run, key: str, sink: str, body: bytes) -> None:
         """List a blocked repeat as skipped. Its own key stays unused, since a later attempt may be allowed to act."""
@@ -460,23 +537,28 @@ class Outbox:
             self._doubt(run, key, "skipped")
 
     def _forget(self, run: Run, key: str) -> None:
-        for kept in (self._tried, self._adopted, self._resends):
-            kept.pop((key, run.epoch), None)
+        for table in (self._tried, self._adopted, self._resends):
+            table.pop((key, run.epoch), None)
 
     def _doubt(self, run: Run, key: str, settled: str, again: int = 0) -> int:
-        """Write a `Doubt` in the current round, or open the next round. Forgotten effects are skipped."""
+        """Give the effect the resolution `settled`, and return the clock to wait for. A forgotten effect gets none.
+
+        Args:
+            again: 1 to open the next round, so that the entry outranks all those of the current one.
+        """
         effect = self._ledger.state.effects.get(key)
         if effect is None:
             return self._ledger.next_clock
         known = effect.doubt
         if settled == "open" and known is not None and known.settled == "refused":
             again = 1  # the refusal covered only one side of a partition
-        count = current_round(effect)
+        doubt_round = current_round(effect)
+        # A request and a final answer move the doubt into the rounds of this claim: see `rounds.py`.
         if settled in ("sending", "skipped") or self._tried[key, run.epoch] > 0:
-            count = fenced_round(effect, self._ledger.task(run.task), run.epoch)
+            doubt_round = fenced_round(effect, self._ledger.task(run.task), run.epoch)
         me = self._membership.me.name
         stamp = self._ledger.stamp()
-        return self._ledger.write(Doubt(key, stamp, me, run.epoch, settled, count + again))
+        return self._ledger.write(Doubt(key, stamp, me, run.epoch, settled, doubt_round + again))
 
     def _release(self, clock: int, run: Run, plan: Publish | Settle, reply: Callable[[Plan], None]) -> None:
         """Reply with `plan` once our entries below `clock` are replicated."""
@@ -498,12 +580,16 @@ def used_settlement(ledger: Ledger, effect: EffectState) -> Settlement | None:
     if intent is None or intent.key not in ledger.state.disputes.disputed:
         return None
     reopen = ledger.task(intent.task).reopen
-    ending = note_fields(Note.SETTLED, f" {intent.key}", "")[0]
-    notes = [step for step in ledger.state.steps_of(intent.task) if step.name.endswith(ending)]
-    for note in sorted(notes, key=lambda step: (step.base_epoch, step.stamp, step.author), reverse=True):
-        how, when, key = read_note(note)[1].split(" ", 2)
-        is_retried = not note.result and reopen is not None and note.base_epoch <= reopen.epoch
-        if key == intent.key and (how == RECEIPT or (int(when) == current_round(effect) and not is_retried)):
+    name_suffix, _ = note_fields(Note.SETTLED, f" {intent.key}", "")
+    notes = [step for step in ledger.state.steps_of(intent.task) if step.name.endswith(name_suffix)]
+    newest_first = sorted(notes, key=lambda step: (step.base_epoch, step.stamp, step.author), reverse=True)
+    for note in newest_first:
+        _, subject, _ = read_note(note)
+        how, when, key = subject.split(" ", 2)  # as `Settlements._write` has joined them
+        if key != intent.key:
+            continue
+        is_ended_by_retry = not note.result and reopen is not None and note.base_epoch <= reopen.epoch
+        if how == RECEIPT or (int(when) == current_round(effect) and not is_ended_by_retry):
             return Settlement(how, note.result or None)
     return None
 
@@ -512,6 +598,11 @@ def note_on(ledger: Ledger, task: str, note: Note, subject: str) -> bytes | None
     """The value of the task's latest note of this kind and subject."""
     found = [step for step in ledger.view_of(task).steps_of(task) if read_note(step)[:2] == (note, subject)]
     return max(found, key=lambda step: (step.stamp, step.author)).result if found else None
+
+
+def _is_under_way(effect: EffectState) -> bool:
+    """Whether a first request or a resend has been announced, and nothing is recorded about its outcome."""
+    return effect.receipt is None and (effect.doubt is None or effect.doubt.settled == "sending")
 
 
 def is_open(effect: EffectState | None) -> bool:

@@ -1,8 +1,12 @@
 """Tells which tasks may have acted without a record, because the mesh was restored from a backup.
 
-The replica that founds a mesh on an imported journal writes a mark into memory, so that all replicas have it. It covers
-the tasks from before it, and their children, whose keys are the same as in the history that was lost. So does a
-replica that recovers the roster, since the lost voters may have gone on without the survivors.
+A task that was open at the time of the backup may have sent an effect afterwards. The restored mesh lacks that intent,
+and would send the effect again. So the effects of such a task are looked up, or put in doubt, before they are sent.
+
+The replica that bootstraps a mesh from an imported journal writes a *mark* into the agent's memory, so that all
+replicas have it. The mark covers the tasks that were submitted before it. It also covers their children, whose keys are
+the same as in the history that was lost. A replica that recovers the roster writes a mark too, since the lost voters
+may have gone on without the survivors.
 """
 
 from __future__ import annotations
@@ -15,6 +19,7 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import pack_value, place, stamp_wall_s, unpack_value
 
 RESTORES = "\x02restores"
+"""The name of the map in memory whose member "all" holds the list of marks."""
 _KEY = place("m", RESTORES, "all")
 
 
@@ -22,7 +27,7 @@ class Restore(NamedTuple):
     """The span of time whose records are lost."""
 
     stamp: int
-    """Of the mark."""
+    """The stamp of the mark, which ends the span."""
     backup_s: float
     """The unix time of the backup, or 0 after a recovery of the roster."""
 
@@ -37,9 +42,10 @@ class Restores:
         self._backup_s = backup_s
         self._known: list[Restore] = []
         self._read_at = -1
+        """The number of the archive's head when the marks in `_known` were read."""
 
     def found(self, *, has_open_tasks: bool) -> None:
-        """Write the mark, if this replica has founded its mesh on a backup with open tasks."""
+        """Write the mark if this replica has just bootstrapped ("founded") its mesh from a backup with open tasks."""
         backup_s = self._backup_s
         self._backup_s = None
         if backup_s is not None and (has_open_tasks or any(self._ledger.dormant.entries())):
@@ -47,20 +53,25 @@ class Restores:
 
     def mark(self, backup_s: float) -> None:
         """Record that the known tasks may have acted since this unix time. A failed one may have been retried."""
-        value = pack_value([*map(list, self._read()), [self._ledger.stamp(), backup_s]])
+        marks = [list(restore) for restore in self._read()]
+        marks.append([self._ledger.stamp(), backup_s])
+        value = pack_value(marks)
         seen = self._memory.store.cell(_KEY, partial=True).context()
         self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")
 
     def of(self, task: str) -> Restore | None:
         """Return the span in which this task may have acted unrecorded, if there is one."""
         ledger = self._ledger
+        # Every effect asks this. The marks can only have changed if the archive has, or if the document holds one.
         if self._read_at != ledger.archive.head.number or _KEY in ledger.state.cells:
             self._read_at = ledger.archive.head.number
             self._known = self._read()
         if not self._known:
             return None
-        found = [one for one in self._known if self._was_open(task, one)]
-        return Restore(max(found).stamp, min(one.backup_s for one in found)) if found else None
+        covering = [restore for restore in self._known if self._was_open(task, restore)]
+        if not covering:
+            return None
+        return Restore(stamp=max(covering).stamp, backup_s=min(restore.backup_s for restore in covering))
 
     def _was_open(self, task: str, restore: Restore) -> bool:
         """Whether the task, or one that it descends from, was in the backup and due before the restore."""
@@ -72,4 +83,4 @@ class Restores:
 
     def _read(self) -> list[Restore]:
         cells = self._memory.store.cell(_KEY, partial=True).live
-        return [Restore(*one) for cell in cells for one in unpack_value(cell.value)]
+        return [Restore(*mark) for cell in cells for mark in unpack_value(cell.value)]

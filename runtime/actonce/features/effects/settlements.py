@@ -1,8 +1,11 @@
-"""Records which outcome of an effect a run has used, where a late entry could bring another.
+"""Records which outcome of an effect a run has used, so that a late entry cannot give a replay another.
 
-A lookup, a resend, an operator and the first request may each give another answer. The join keeps the oldest receipt,
-which may arrive last. So the run writes a note before it goes on, and `Outbox` gives every replay the outcome in that
-note. An effect that one claim has sent without any doubt needs none.
+Suppose that a replica is cut off during a charge, and gets the receipt "processing". Its successor's lookup finds
+"succeeded", and the handler mails that. After the partition the effect has two receipts, and the join keeps the older
+one. A resend and an operator can bring further outcomes in the same way.
+
+So a run writes a note with its outcome, the *settlement*, before it goes on. `Outbox` gives every replay the outcome in
+that note. An effect that one claim has sent without any doubt needs none.
 """
 
 from __future__ import annotations
@@ -17,12 +20,12 @@ from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Executor
-from actonce_crdt import HISTORY_VERSION, Note, is_dismissed
+from actonce_crdt import HISTORY_VERSION, EffectState, Note, is_dismissed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settlements:
-    """Writes those notes on one replica."""
+    """Writes the settlements of one replica's runs. Used on the engine."""
 
     ledger: Ledger
     executor: Executor
@@ -34,23 +37,33 @@ class Settlements:
         if key not in ledger.state.disputes.disputed or not self._may_write(run):
             return
         effect = ledger.state.effects.get(key)
-        if effect is None or effect.intent is None or effect.intent.task != run.task or used_settlement(ledger, effect):
+        if effect is None or effect.intent is None or effect.intent.task != run.task:
+            return
+        if used_settlement(ledger, effect):  # an earlier note still holds
             return
         if effect.receipt is not None:
             moment = f"{effect.receipt.epoch}.{effect.receipt.stamp}"
             self._write(run, key, moment, Settlement(RECEIPT, receipt or effect.receipt.receipt))
         elif effect.doubt is not None and effect.doubt.settled in ("posted", "skipped"):
-            supplied = note_on(ledger, run.task, Note.SUPPLIED, round_of(key, effect))
-            count = fenced_round(effect, ledger.task(run.task), run.epoch)
-            if count > current_round(effect):  # it was answered before the takeover
-                ledger.write(replace(effect.doubt, stamp=ledger.stamp(), author=ledger.name, round=count))
-                if supplied is not None:
-                    self.steps.write_note(run, Note.SUPPLIED, f"{count} {key}", supplied)
-            how = "dismissed" if is_dismissed(effect) else effect.doubt.settled
-            self._write(run, key, str(count), Settlement(how, supplied if how == "posted" else None))
+            self._record_answer(run, key, effect)
+
+    def _record_answer(self, run: Run, key: str, effect: EffectState) -> None:
+        """Note that the run uses the answer of an operator or a policy, since the effect has no receipt."""
+        assert effect.doubt is not None
+        ledger = self.ledger
+        supplied = note_on(ledger, run.task, Note.SUPPLIED, round_of(key, effect))
+        our_round = fenced_round(effect, ledger.task(run.task), run.epoch)
+        if our_round > current_round(effect):
+            # The answer was given before the failover. Copy it into the rounds of this claim, where no late entry of
+            # the earlier claim can outrank it.
+            ledger.write(replace(effect.doubt, stamp=ledger.stamp(), author=ledger.name, round=our_round))
+            if supplied is not None:
+                self.steps.write_note(run, Note.SUPPLIED, f"{our_round} {key}", supplied)
+        how = "dismissed" if is_dismissed(effect) else effect.doubt.settled
+        self._write(run, key, str(our_round), Settlement(how, supplied if how == "posted" else None))
 
     def _may_write(self, run: Run) -> bool:
-        """False for a dry run too."""
+        """Whether this run writes settlements: it pauses or has the `majority` guard, is current, and is no dry run."""
         is_wanted = (run.spec.pauses or run.spec.guard == "majority") and self.ledger.mesh_version >= HISTORY_VERSION
         return is_wanted and not run.revoked and self.executor.running.get(run.task) is run
 

@@ -4,8 +4,8 @@ Its successor finds an intent without a receipt, and only the stalled replica kn
 records a refusal under its own claim. The successor waits `silent_sender_wait_s` for that before it skips the effect.
 
 The refusal is certain: a revoked run cannot pass the gate any more, and a sink marks the run before the gate is
-checked. It speaks for one claim only, and `Outbox` sends on its strength only if no other claim may have sent. It does
-not outrank a skip, because the handler has gone on by then; `explain` and `report` show both.
+checked. The refusal covers one claim only, so `Outbox` sends the effect after it only if no other claim may have sent.
+It does not outrank a skip, because the handler has gone on by then; `explain` and `report` show both.
 
 Not promised: anything for fenced kinds, whose earlier holders may be unknown.
 """
@@ -57,6 +57,7 @@ class Stalls:
             if run not in self._unsent[key]:
                 self._unsent[key].append(run)
         elif intent.stamp > self._intended_until and run.spec.guard != "fenced":
+            # Only a new intent is tracked. An older one that is not in `_unsent` may have passed the gate.
             self._intended_until = intent.stamp
             self._unsent[key] = [run]
 
@@ -74,22 +75,30 @@ class Stalls:
     def report(self, key: str) -> None:
         """Record that this effect never left, if it is unsent and our claim on its task is over."""
         runs = self._unsent.get(key)
-        if runs is None or not all(run.revoked and key not in run.at_gate.copy().values() for run in runs):
+        if runs is None:
             return
-        epoch = runs[0].epoch
-        task = self._ledger.task(runs[0].task)
-        superseded = task.standing is not None and task.standing.epoch > epoch
-        if not superseded and task.done is None and task.task is not None:
+        all_stopped_before_gate = all(run.revoked and key not in run.at_gate.copy().values() for run in runs)
+        if not all_stopped_before_gate:
+            return
+        first_run = runs[0]
+        task = self._ledger.task(first_run.task)
+        is_superseded = task.standing is not None and task.standing.epoch > first_run.epoch
+        is_task_open = task.task is not None and task.done is None
+        if is_task_open and not is_superseded:
             return  # another attempt under the same claim may send it
         del self._unsent[key]
-        effect = self._ledger.view_of(runs[0].task).effects.get(key)
-        if not (superseded or runs[0].spec.pauses) or effect is None or effect.receipt is not None:
+        effect = self._ledger.view_of(first_run.task).effects.get(key)
+        if effect is None or effect.receipt is not None:
             return
-        known = effect.doubt
-        waits_for_operator = known is not None and (known.settled, known.round) == ("open", 0) and task.done is None
-        skipped = known is not None and known.settled == "skipped"
-        if known is None or waits_for_operator or skipped:
-            self._ledger.write(Doubt(key, self._ledger.stamp(), self._membership.me.name, epoch, "refused"))
+        if not is_superseded and not first_run.spec.pauses:
+            return
+        doubt = effect.doubt
+        # In a later round, the doubt is about another request than ours.
+        is_first_doubt = doubt is not None and doubt.settled == "open" and doubt.round == 0
+        waits_for_operator = is_first_doubt and task.done is None
+        skipped = doubt is not None and doubt.settled == "skipped"
+        if doubt is None or waits_for_operator or skipped:
+            self._ledger.write(Doubt(key, self._ledger.stamp(), self._membership.me.name, first_run.epoch, "refused"))
             self._note(f"effect {key} never left this replica" + (", and its successor skipped it" if skipped else ""))
 
     # The replica that took over
@@ -103,12 +112,18 @@ class Stalls:
         if run.spec.guard == "fenced" or self._now() >= run.claimed_at + self._settings.silent_sender_wait_s:
             return False
         intent = effect.intent
-        claims = (one for one in state.history(run.task) if isinstance(one, Claim) and one.epoch == intent.epoch)
+        claims = (
+            entry for entry in state.history(run.task) if isinstance(entry, Claim) and entry.epoch == intent.epoch
+        )
         senders = (Member(*claim.claimant) for claim in claims if claim.claimant[0] == intent.author)
         return any(map(self._may_report, senders))
 
     def _may_report(self, sender: Member) -> bool:
-        """One whose disk hangs was running until it was excluded, so it has sent the effect and cannot say so."""
+        """Whether the sender has only fallen silent, so that it may wake up and report that it sent nothing.
+
+        A sender whose disk hangs does not count. It was running until it was excluded, so it has sent the effect and
+        cannot say so.
+        """
         peer = self._membership.peers.get(sender.name)
         is_mute = peer is not None and Condition.DISK_STALLED in peer.condition
         return self._membership.only_silent(sender) and not is_mute
