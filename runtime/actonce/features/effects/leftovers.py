@@ -1,7 +1,11 @@
-"""Looks up the doubts that ended tasks have left, as after Stop, so that no operator has to. Nothing is sent.
+"""Looks up the in-doubt effects of tasks that have ended, so that no operator has to. Nothing is sent.
 
-The replica that has ended the task asks a declared sink, and any replica does once that one is gone. A function's
-lookup exists only in the process that has called it.
+Suppose that a user presses Stop in a chat while a charge is under way. The task is cancelled, and no handler will come
+to the charge again. This module asks the service about such a *leftover*, at growing intervals. It records a receipt if
+the effect is found, and a refusal if it is still absent when no request can arrive any more.
+
+For a sink that the agent declares, the replica that has ended the task does the lookups, and any replica does once that
+one is gone. The lookup of a `ctx.effect` exists only in the process that has called its function.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ from functools import partial
 from actonce.core.errors import ActonceError
 from actonce.core.sending import is_cautious
 from actonce.features.effects.api import EffectServices, Post
+from actonce.features.effects.doubts import Open
 from actonce.features.effects.pauses import POLL_S_MIN, backoff_s
 from actonce.features.effects.resends import is_resend
 from actonce.mesh.membership import Membership
@@ -23,16 +28,19 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import Done, EffectState, Intent
 
 LOOKUPS_MAX = 16
-"""How many run at once."""
+"""How many lookups run at once."""
 
 
 @dataclass(slots=True)
 class _Leftover:
-    """Times are on our clock."""
+    """The schedule of one effect's lookups. Times are on our clock."""
 
     since: float
+    """When this replica first saw it as a leftover."""
     quiet_from: float
+    """No request for it was running after this."""
     due: float = 0.0
+    """When to look it up next. It is infinite during a lookup."""
 
 
 class Leftovers:
@@ -44,7 +52,9 @@ class Leftovers:
         self._membership = membership
         self._services = services
         self._known: dict[tuple[str, Done], _Leftover] = {}
+        """By the effect's key and its task's outcome, so that a task that is retried and ends again starts afresh."""
         self.running = 0
+        """How many lookups are in progress."""
         self._scan_at = 0.0
 
     def tick(self, now: float) -> None:
@@ -55,40 +65,60 @@ class Leftovers:
         self._scan_at = now + POLL_S_MIN
         earlier = self._known
         self._known = {}
-        for one in list(services.doubts.open()):
-            intent = one.effect.intent
-            if intent is None or one.waits != "person" or (done := self._ledger.task(intent.task).done) is None:
+        for doubt in list(services.doubts.open()):
+            intent = doubt.effect.intent
+            if intent is None or doubt.waits != "person":
                 continue
-            leftover = self._known[one.key, done] = earlier.get((one.key, done)) or _Leftover(now, now)
-            if (progress := services.progress.get(one.key)) is not None and progress.running:
-                leftover.quiet_from = now + POLL_S_MIN
-            if progress is not None and progress.is_absent and progress.claim[0] == done.epoch:
-                services.doubts.absent(one.key, one.effect, done.epoch)  # it was refused after the task had ended
-            elif leftover.due <= now and self.running < LOOKUPS_MAX and (effect := self._effect(intent, done)):
-                leftover.due = math.inf
-                self.running += 1
-                services.world.runner.start(partial(self._look_up, effect, one.effect, done, leftover))
+            done = self._ledger.task(intent.task).done
+            if done is not None:
+                leftover = earlier.get((doubt.key, done)) or _Leftover(since=now, quiet_from=now)
+                self._known[doubt.key, done] = leftover
+                self._advance(doubt, done, leftover, now)
         for key, progress in services.progress.copy().items():
             is_needed = progress.running or (key, self._ledger.task(progress.task).done) in self._known
             if not is_needed and not services.executor.has(progress.task):
                 services.progress.pop(key, None)
 
+    def _advance(self, doubt: Open, done: Done, leftover: _Leftover, now: float) -> None:
+        """Record the effect's refusal if this process knows of one, or else start its lookup if that is due."""
+        assert doubt.effect.intent is not None
+        services = self._services
+        progress = services.progress.get(doubt.key)
+        if progress is not None:
+            if progress.running:
+                leftover.quiet_from = now + POLL_S_MIN  # the request may run until the next scan
+            if progress.is_absent and progress.claim[0] == done.epoch:  # it was refused after the task had ended
+                services.doubts.absent(doubt.key, doubt.effect, done.epoch)
+                return
+        if leftover.due > now or self.running >= LOOKUPS_MAX:
+            return
+        post = self._effect(doubt.effect.intent, done)
+        if post is not None:
+            leftover.due = math.inf
+            self.running += 1
+            services.world.runner.start(partial(self._look_up, post, doubt.effect, done, leftover))
+
     def _effect(self, intent: Intent, done: Done) -> Post | None:
-        """Return what can look the effect up, if this replica is to do so."""
+        """Return a post that can look the effect up, or None if this replica is not to do so."""
         progress = self._services.progress.get(intent.key)
         if progress is not None and isinstance(progress.effect, Post):
-            return progress.effect
+            return progress.effect  # that of a function which this process has called
         task = self._ledger.task(intent.task).task
         spec = self._agent.tasks.get(task.kind) if task is not None and not is_resend(task.key) else None
         sink = self._agent.sinks.get(intent.sink)
-        if spec is None or sink is None or not sink.can_lookup or not (spec.pauses or done.how == "cancelled"):
+        if spec is None or sink is None or not sink.can_lookup:
             return None
-        if done.author != self._ledger.name and any(one.name == done.author for one in self._membership.view.members):
+        if not spec.pauses and done.how != "cancelled":
             return None
-        run = Run(intent.task, spec, b"", done.epoch, 0, 0.0)
+        is_ended_by_peer = done.author != self._ledger.name
+        if is_ended_by_peer and any(member.name == done.author for member in self._membership.view.members):
+            return None  # that peer is live, and does the lookups
+        # A post needs a run. This one is never started, and gives the receipt the epoch of the task's last claim.
+        run = Run(task=intent.task, spec=spec, payload=b"", epoch=done.epoch, attempt=0, claimed_at=0.0)
         return Post(self._services, run, intent.key, intent.sink, sink, intent.body)
 
     async def _look_up(self, effect: Post, state: EffectState, done: Done, leftover: _Leftover) -> None:
+        """On the handler loop: look the effect up once. `Post.find` records the receipt if there is one."""
         assert state.intent is not None
         world = self._services.world
         is_quiet = world.now() >= leftover.quiet_from + effect.quiet_s
@@ -96,6 +126,7 @@ class Leftovers:
         is_cautious.set(True)
 
         def ended() -> None:
+            """On the engine: schedule the next lookup, and record a refusal if "absent" can be trusted."""
             self.running -= 1
             leftover.due = world.now() + backoff_s(world.now() - leftover.since)
             is_unchanged = self._ledger.tasks.effect(effect.key) == state and self._ledger.task(done.key).done == done

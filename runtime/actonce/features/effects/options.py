@@ -1,4 +1,4 @@
-"""The options of `ctx.effect`, which ride on its name as those of a step do."""
+"""The options of `ctx.effect`. They are passed with its name, so that all other arguments go to the function."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from actonce.sinks.sink import check_call
 EffectOnDoubt = Literal["raise", "ask", "resend", "skip"]
 
 RESEND_TIMEOUT_S = 60.0
+"""The default `timeout` of an effect whose function may be called again."""
 
 
 class Effect:
@@ -93,7 +94,8 @@ class Effect:
                 f"effect {name!r}: a lookup cannot settle a call that got halfway, so atomic=False allows none: "
                 "give each write its own effect and lookup"
             )
-        if timeout is None and (lookup is not None or dedupe_window is not None or on_doubt == "resend"):
+        may_be_repeated = lookup is not None or dedupe_window is not None or on_doubt == "resend"
+        if timeout is None and may_be_repeated:
             timeout = RESEND_TIMEOUT_S
         self.name = name
         self.key = None if key is None else key_text(key)
@@ -102,10 +104,10 @@ class Effect:
         self.timeout_s = None if timeout is None else parse_duration_s(timeout)
         self.returns = returns
         self.refusals: tuple[Any, ...] = (refusals,) if not isinstance(refusals, Iterable) else tuple(refusals)
-        if not all(isinstance(one, type) and issubclass(one, Exception) for one in self.refusals):
+        if not all(isinstance(refusal, type) and issubclass(refusal, Exception) for refusal in self.refusals):
             raise ConfigError(f"effect {name!r}: refusals must be classes of exceptions, not {refusals!r}")
         self.dedupe_window_s = None if dedupe_window is None else as_seconds(dedupe_window, name="dedupe_window")
-        if self.dedupe_window_s is not None and not self.dedupe_window_s >= 0:
+        if self.dedupe_window_s is not None and not self.dedupe_window_s >= 0:  # also true for NaN
             raise ConfigError(f"effect {name!r}: dedupe_window must be a duration, not {dedupe_window!r}")
         self.dedupe_concurrent = checked_dedupe_concurrent(
             dedupe_concurrent, self.dedupe_window_s, window_option="dedupe_window"

@@ -1,7 +1,13 @@
-"""The engine side of `on_doubt="pause"`: unloads a handler whose action is in doubt, and replays it later.
+"""The engine's side of `on_doubt="pause"`: suspends a handler whose effect is in doubt, and replays it later.
+
+Suppose that a charge times out. The handler must not be told that it failed, since the card may have been charged. So
+`pausing.py` asks this module to *pause* the task: its effect is listed as in doubt, and its handler is suspended (the
+code says "unloaded"). The handler is replayed when the effect is resolved, or when the next lookup or resend is due.
+
+The same happens if the program itself cancels an effect that may have been sent, as with `asyncio.wait_for`.
 
 A paused task keeps its claim, as between two attempts, and holds no worker slot and no thread. Only its open doubt is
-replicated. After a takeover the new owner replays the handler, comes to that doubt, and pauses in turn.
+replicated. After a failover the new owner replays the handler, comes to that doubt, and pauses in turn.
 """
 
 from __future__ import annotations
@@ -22,15 +28,17 @@ from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.claiming.alarms import Alarms
 from actonce.tasks.executor import ERROR_CHARS_MAX, Executor
-from actonce_crdt import HISTORY_VERSION, Note, pack_value, read_note, stamp_wall_s, unpack_value
+from actonce_crdt import HISTORY_VERSION, EffectState, Note, pack_value, read_note, stamp_wall_s, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
 FAILED_CALLS_MAX = 10
+"""How many errors of one effect's calls are kept for `explain`."""
 POLL_S_MIN = 1.0
 POLL_S_MAX = 300.0
+"""With `POLL_S_MIN`: the limits of the wait between two lookups or resends."""
 REPLAYS_MAX = 3
-"""A handler that cancels a finished action in so many replays does not want its result, as after losing a race."""
+"""A handler that cancels a finished effect in so many replays does not want its result, as after losing a race."""
 
 
 def backoff_s(age_s: float) -> float:
@@ -39,15 +47,17 @@ def backoff_s(age_s: float) -> float:
 
 
 def _next_failure(run: Run, key: str) -> str:
+    """Return the subject of the note for the effect's next failure. Each failure of an attempt has its own note."""
     return f"{run.attempt} {run.failed_actions.get(key, 0)} {key}"
 
 
 class Ending(NamedTuple):
-    """How the call of an action that has not happened has ended."""
+    """How the call of an effect ended without the effect having happened. A replay ends it in the same way."""
 
     error: str
     """Empty if it was cancelled."""
     outage_wait_s: float | None
+    """The least wait before a retry if the error was an outage, and otherwise None."""
     run_s: float
     """How long its run had lasted."""
 
@@ -58,8 +68,11 @@ class _Paused:
 
     run: Run
     due: float = math.inf
+    """The time on our clock at which the handler is replayed, even if nothing is resolved by then."""
     keys: set[str] = field(default_factory=set)
+    """The in-doubt effects that it waits for. It is replayed as soon as one of them is resolved."""
     cancellations: Counter[str] = field(default_factory=Counter)
+    """By effect key: how often the handler was replayed because it had cancelled that effect."""
 
 
 class Pauses:
@@ -80,7 +93,7 @@ class Pauses:
     def pause(
         self, run: Run, key: str, wait_s: float, *, error: str = "", backs_off: bool = False, polls: bool = False
     ) -> None:
-        """List a doubt, and unload its handler until the doubt is resolved or `wait_s` has passed.
+        """List an effect as in doubt, and suspend its handler until it is resolved or `wait_s` has passed.
 
         Args:
             error: what has just failed. It implies `backs_off`.
@@ -92,17 +105,22 @@ class Pauses:
             return self.unload(run, 0.0)
         if run.revoked and not self._executor.is_paused(run):
             return self.resume(run.task)  # a later run may be waiting for this call to end
-        if error and not (is_open(effect) and error_of(self._ledger, key)):
+        if error and not self._has_cause(key, effect):
             self.note_error(run, key, error)
         if not self._outbox.is_answered(key):
             self._outbox.opened(run, key)
         age_s = self._world.wall() - stamp_wall_s(effect.intent.stamp)
-        if polls:
+        if polls:  # a wait as long as the effect's age doubles that age
             wait_s = min(wait_s, max(age_s, POLL_S_MIN))
         if error or backs_off:
             wait_s = max(wait_s, backoff_s(age_s))
-        self.unload(run, wait_s if is_open(self._ledger.state.effects[key]) else 0.0)
+        is_unresolved = is_open(self._ledger.state.effects[key])
+        self.unload(run, wait_s if is_unresolved else 0.0)
         self.tasks[run.task].keys.add(key)
+
+    def _has_cause(self, key: str, effect: EffectState) -> bool:
+        """Whether the effect is in doubt and the reason is noted. Later errors do not replace that reason."""
+        return is_open(effect) and bool(error_of(self._ledger, key))
 
     def note_error(self, run: Run, key: str, error: str) -> None:
         """Tell the operator why an effect is in doubt."""
@@ -110,7 +128,7 @@ class Pauses:
             self._steps.write_outside_note(run.task, Note.DOUBTED, key, pack_value(error[:ERROR_CHARS_MAX]))
 
     def note_failed_call(self, run: Run, key: str, error: str) -> None:
-        """Keep the error of one call of a function for `explain`, in any mode."""
+        """Keep the error of one call of a function for `explain`, whether or not the agent pauses."""
         if not run.revoked:
             subject = FAILED_CALL + key
             count = sum(read_note(step)[1] == subject for step in self._ledger.state.steps_of(run.task))
@@ -129,13 +147,13 @@ class Pauses:
         state = self._ledger.state
         why = f"its task timed out after {run.spec.timeout_s:g} s: if the call needs longer, raise the task's timeout="
         for key in state.effects_of(run.task):
-            has_cause = is_open(state.effects[key]) and error_of(self._ledger, key)
+            has_cause = self._has_cause(key, state.effects[key])
             if self._outbox.may_have_left(run, key) and not has_cause:
                 self.note_error(run, key, why)
                 self.note_error(run, FAILED_CALL + key, why)
 
     def unload(self, run: Run, wait_s: float) -> None:
-        """Stop a handler, and replay it after `wait_s`, or sooner if another of its actions asks for that."""
+        """Suspend a handler, and replay it after `wait_s`, or sooner if another of its effects asks for that."""
         if not run.revoked:
             earlier = self.tasks.get(run.task) or _Paused(run)
             self.tasks[run.task] = _Paused(run, cancellations=earlier.cancellations)
@@ -154,26 +172,34 @@ class Pauses:
             self.unload(self.tasks[task].run, 0.0)
 
     def cancelled(self, run: Run, key: str) -> None:
-        """Unload the handler if the action that was cancelled may have happened. "" is an action without a key yet."""
+        """Handle the cancellation of an effect: replay the handler if the effect may have happened.
+
+        `key` is "" if the call was cancelled before it got its key.
+        """
         outbox = self._outbox
         if not self._is_running(run) or self.recorded_failure(run, key) is not None:
             return
-        if self._has_happened(key) or outbox.may_have_left(run, key) or (not key and run.effects):
+        may_be_an_earlier_effect = not key and bool(run.effects)  # without a key, it may be any of an earlier run
+        if self._has_happened(key) or outbox.may_have_left(run, key) or may_be_an_earlier_effect:
             self.abandoned(run, key)
         elif outbox.resolution(key) not in ("skipped", "refused"):
             outbox.deferred(run, key)
 
     def abandoned(self, run: Run, key: str) -> None:
-        """Replay a handler that has stopped waiting for an action, so that it gets the outcome after all."""
+        """Replay a handler that has stopped waiting for an effect, so that it gets the outcome after all.
+
+        If the effect is not in doubt and the handler has cancelled it in `REPLAYS_MAX` replays, the cancellation
+        stands. A replay does not count towards that limit if the gate was closed.
+        """
         if not self._is_running(run):
             return
-        count = self.tasks[run.task].cancellations[key] if run.task in self.tasks else 0
+        replays = self.tasks[run.task].cancellations[key] if run.task in self.tasks else 0
         is_cut_off = not self._gate.is_open(run)
         if self._outbox.may_have_left(run, key):
             self.pause(run, key, 0.0, backs_off=True)
-        elif count < REPLAYS_MAX or is_cut_off:
-            self.unload(run, count**2 * POLL_S_MIN)
-            self.tasks[run.task].cancellations[key] += not is_cut_off
+        elif replays < REPLAYS_MAX or is_cut_off:
+            self.unload(run, replays**2 * POLL_S_MIN)
+            self.tasks[run.task].cancellations[key] += 0 if is_cut_off else 1
         elif self._has_happened(key):
             text = f"it has gone on after cancelling {key}, which has happened all the same"
             if note_on(self._ledger, run.task, Note.DIFFERENCE, text) is None:
@@ -181,18 +207,18 @@ class Pauses:
                 self._steps.report(run, text)
 
     def _is_running(self, run: Run) -> bool:
-        """False for a dry run too."""
+        """Whether the executor runs this very run. That is not so for a dry run, which must write nothing."""
         return not run.revoked and self._executor.running.get(run.task) is run
 
     def failed(self, run: Run, key: str, ending: Ending) -> None:
-        """Record that a step goes on without an action. A replay must not make it beside what the step did instead."""
+        """Record that a step goes on without an effect. A replay must not send it on top of the step's fallback."""
         subject = _next_failure(run, key)
         run.failed_actions[key] = run.failed_actions.get(key, 0) + 1
         if self._is_running(run) and note_on(self._ledger, run.task, Note.FAILED, subject) is None:
             self._steps.write_note(run, Note.FAILED, subject, pack_value(list(ending)))
 
     def recorded_failure(self, run: Run, key: str) -> Ending | None:
-        """Return how this call of an action has ended in an earlier run, if the action was not sent since."""
+        """Return how this call of an effect has ended in an earlier run, if the effect was not sent since."""
         if self._has_happened(key) or self._outbox.resolution(key) in ("open", "sending"):
             return None
         packed = note_on(self._ledger, run.task, Note.FAILED, _next_failure(run, key))
@@ -219,11 +245,12 @@ class Pauses:
         effects = self._ledger.state.effects
         for key in keys:
             intent = effects[key].intent if key in effects else None
-            task = key if intent is None else intent.task
+            task = key if intent is None else intent.task  # a key is that of an effect, or the id of a task
             if task not in self.tasks:
                 continue
-            if self._executor.is_paused(self.tasks[task].run):
-                if not all(is_open(effects.get(one)) for one in self.tasks[task].keys):
+            paused = self.tasks[task]
+            if self._executor.is_paused(paused.run):
+                if not all(is_open(effects.get(awaited)) for awaited in paused.keys):
                     self.resume(task)
             elif not self._executor.has(task) or self._ledger.task(task).done is not None:
                 del self.tasks[task]

@@ -1,11 +1,16 @@
-"""The handler side of `on_doubt="pause"`.
+"""The handler's side of `on_doubt="pause"`.
 
-**Invariant: no handler is told that an action failed while it may have happened.** An unknown outcome unloads the
-handler, which is replayed when the service or an operator may know more (`pauses.py`). So does the program's own
-cancellation of such an action, as by `asyncio.wait_for`, since the program would take that for a failure.
+**Invariant: no handler is told that an effect failed while it may have happened.** Otherwise a handler whose charge
+has timed out could go on to charge another card. So an unknown outcome suspends the handler, which is replayed when the
+service or an operator may know more (`pauses.py`). So does the program's own cancellation of such an effect, as by
+`asyncio.wait_for`, since the program would take that for a failure.
 
 A call that has left is not cancelled with its handler. It runs in an asyncio task of its own, and its caller waits for
 it, so the handler's clients stay open and the outcome is recorded.
+
+Each replay makes a new `PausingEffect`. What one of them finds out, such as a late refusal or an empty lookup, reaches
+the next through the effect's `Progress` (`core/sending.py`). `api.py` defines *plan*, *quiet* and *overlap*. In names,
+an *action* is a post or a `ctx.effect`.
 """
 
 from __future__ import annotations
@@ -53,21 +58,23 @@ async def guard_action(
 ) -> _Result:
     """Perform a whole call of `ctx.post` or `ctx.effect`, and keep its cancellation from passing for a failure.
 
-    A replayed cancellation stands. If the action has left since, a later call has sent it, and must settle it.
+    A cancellation that only repeats that of an earlier run stands. If the effect has left since, a later call with the
+    same key has sent it, and the replay must reach that call to resolve it.
 
     Args:
-        key: returns the action's key, or "" while it has none.
+        key: returns the effect's key, or "" while it has none.
     """
 
     def abandon() -> None:
         services.tell(partial(services.pauses.abandoned, run, key()))
 
-    run.open_actions[abandon] = inside.get()
+    run.open_actions[abandon] = inside.get()  # `abandon` is called if the enclosing step ends without this effect
     try:
         return await perform()
     except (Exception, asyncio.CancelledError) as error:
         if isinstance(error, asyncio.CancelledError) and not operation.is_cancelled_again:
             await _on_engine(services, partial(services.pauses.cancelled, run, key()))
+        # A step may go on to a fallback. Note how the call has ended, so that a replay of the step does the same.
         if inside.get() and key() and isinstance(error, EffectFailed | asyncio.CancelledError):
             text = storable(str(error))[:ERROR_CHARS_MAX] if isinstance(error, EffectFailed) else ""
             ending = Ending(text, vars(error).get(VERDICT), services.world.now() - run.claimed_at)
@@ -78,25 +85,29 @@ async def guard_action(
         del run.open_actions[abandon]
         if run.sent_actions:
             run.sent_actions.discard(key())
-    await _stop()
+    await _stop()  # the run is revoked, so no `except` clause of the program may act on the error
 
 
 class PausingEffect(Post):
-    """A post of such an agent. `functions.py` makes the same of a function."""
+    """A post of an agent with `on_doubt="pause"`. `functions.py` derives the same for `ctx.effect` from it."""
 
     _is_calling = False
     """A request has left, or a lookup has begun, and its outcome is not recorded yet."""
     _is_cancelled = False
+    """The caller was cancelled. A call that has begun may finish, and no new request may leave."""
     _holds_replay = False
     """The handler was cancelled during a call, and is replayed when that ends."""
     _has_paused = False
+    """`_wait` has told the engine when to replay the handler."""
     _restore: Restore | None = None
+    """Set if the task may have acted in a history that was lost."""
     _failure = ""
     """Why the latest request or lookup of this run has left the outcome unknown."""
 
     async def _perform(self) -> Json:
+        """Perform the post in an asyncio task of its own, so that a cancellation does not cut off its request."""
         services = self.services
-        if inside.get() and self.run.steps:
+        if inside.get() and self.run.steps:  # in a step, and an earlier run may have noted a failure
             await self._fail_as_before()
         variables = copy_context()
         variables.run(is_cautious.set, True)
@@ -109,6 +120,7 @@ class PausingEffect(Post):
             self._is_cancelled = True
             limit_s = 0.0
             if self._is_calling and not task.done():
+                # Suspend the handler, and let the call finish. `_ended` then has the handler replayed.
                 services.tell(partial(services.pauses.unload, self.run, math.inf))
                 self._holds_replay = True
                 limit_s = self.sink.publish_timeout_s + OUTLASTS_S
@@ -134,9 +146,11 @@ class PausingEffect(Post):
         raise failed
 
     def _ended(self, task: asyncio.Task[Json]) -> None:
+        """The post's own asyncio task has ended. Have the handler replayed if it was waiting for that."""
         if not task.cancelled():
-            task.exception()  # a cancelled caller does not ask for it
-        if not self._has_paused and (self._holds_replay or (self._is_calling and self.run.revoked)):
+            task.exception()  # a cancelled caller does not retrieve it, which asyncio would log
+        has_outlived_run = self._is_calling and self.run.revoked
+        if not self._has_paused and (self._holds_replay or has_outlived_run):
             self.services.tell(partial(self.services.pauses.resume, self.run.task))
 
     def _planned(self) -> None:
@@ -151,15 +165,22 @@ class PausingEffect(Post):
         return False  # a lookup or an operator has said that the earlier requests did nothing
 
     def _restored(self, restore: Restore) -> None:
+        """On the engine: put the effect in doubt if the lost history may hold a request for it."""
         self._restore = restore
         if self.services.outbox.suspect(self.run, self.key, self.sink_name, self._stored, before=restore.stamp):
             world = self.services.world
+            # No request of the lost history has left after the restore. Convert that time to our clock.
             self._progress.quiet_from = world.now() - max(0.0, world.wall() - stamp_wall_s(restore.stamp))
             self.services.pauses.note_error(self.run, self.key, RESTORED if restore.backup_s else RECOVERED)
 
     def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:
+        """After a restore, the window of deduplication counts from the backup: the key may be in use since then."""
         first_s = doubt.intended_s if self._restore is None else min(doubt.intended_s, self._restore.backup_s)
         return super()._is_refused_again(replace(doubt, intended_s=first_s), in_s)
+
+    def _is_caller_gone(self) -> bool:
+        """Whether the handler no longer waits for this post, so that only a replay can use what it finds out."""
+        return self.run.revoked or self._is_cancelled
 
     # Sending
 
@@ -179,7 +200,8 @@ class PausingEffect(Post):
         if outcome is None:
             with progress.calling():
                 outcome = await self._request(body, gate)
-        if isinstance(outcome, SinkRefused | Failure) and (self.run.revoked or self._is_cancelled):
+        if isinstance(outcome, SinkRefused | Failure) and self._is_caller_gone():
+            # Nobody takes the refusal now. Keep it for the replay, unless another request may have left meanwhile.
             if progress.generation == generation:
                 progress.refusal = outcome
                 progress.is_absent = True
@@ -189,7 +211,11 @@ class PausingEffect(Post):
         return outcome
 
     async def _request(self, body: Json, gate: Callable[[], None]) -> object:
-        """Return a receipt, or a refusal that holds for the whole action."""
+        """Make a request, and return its receipt, or a `SinkRefused` or `Failure` that holds for the whole effect.
+
+        Raises:
+            SinkUnknown: the effect may have happened, through this request or an earlier one.
+        """
         try:
             outcome = await super()._send(body, gate)
         except SinkRefused as refusal:
@@ -199,11 +225,12 @@ class PausingEffect(Post):
             raise
         error = outcome.error if isinstance(outcome, Failure) else outcome
         if not isinstance(outcome, Failure | SinkRefused) or not isinstance(error, Exception):
-            return outcome
+            return outcome  # a receipt
         if self.in_doubt:
             raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told(error)}")
         if self.sink.can_lookup and isinstance(outcome, Failure | _JudgedRefusal):
-            try:  # the function may have made another request before
+            # The function may have made two requests, of which only the second was refused. So ask the service.
+            try:
                 found = await self._pool.lookup(self.key, body)
             except SinkError as unknown:
                 if isinstance(outcome, SinkRefused) and not outcome.permanent:
@@ -213,7 +240,7 @@ class PausingEffect(Post):
         return outcome
 
     def _judge(self, error: Exception) -> SinkError:
-        """Tell what the error of a sink's or an effect's function says of its action."""
+        """Translate an error of the user's function into a refusal or an unknown outcome."""
         verdict = call_verdict(error)
         if verdict is Verdict.UNKNOWN:
             return SinkUnknown(told(error))
@@ -235,43 +262,57 @@ class PausingEffect(Post):
         services.tell(start)
 
     async def _pause(self, error: SinkRefused | SinkUnknown, attempt: int) -> None:
+        """Handle a failed try. A refusal backs off as usual, and an unknown outcome is left to the next plan."""
         if isinstance(error, SinkRefused):
             self._is_calling = False
             return await super()._pause(error, attempt)
         self._failure = storable(error.reason)
         log.warning("effect %s is in doubt: %s", self.key, self._failure, exc_info=error.__cause__)
         self._observed.count_error()
-        if self.run.revoked or self._is_cancelled:
+        if self._is_caller_gone():
             await self._wait(0.0)
         self._is_calling = False
 
-    # Settling
+    # Resolving an in-doubt effect
 
     async def _is_settled(self, doubt: Settle) -> bool:
+        """Try to resolve an in-doubt effect. Return False if it must be resent now, and True to ask for a new plan.
+
+        Wherever it would have to wait, it suspends the handler: no call of `_wait` returns.
+        """
         progress = self._progress
         if progress.quiet_from is None:
             progress.quiet_from = doubt.quiet_from
+        # These are read before the lookup, since "absent" only counts if no request could act when the lookup began.
         quiet_at = progress.quiet_from + self.quiet_s
         left_s = quiet_at - self.services.world.now()
         is_running = bool(progress.running)
         generation = progress.generation
+
         if not progress.is_absent and self._pool.is_backing_off:
             await self._wait(self._pool.backoff_s, backs_off=True)
+
         if not progress.is_absent and self.sink.can_lookup:
             if await self._is_found(doubt):
                 return True
             self._overlaps = self._may_overlap(doubt, quiet_at)
-            left_s = 0.0 if is_running or self._overlaps else left_s
-            if is_running or left_s > 0 or self._failure or progress.generation != generation:
+            if is_running or self._overlaps:
+                left_s = 0.0
+            may_still_arrive = is_running or left_s > 0
+            may_be_sent_since = progress.generation != generation
+            if may_still_arrive or may_be_sent_since or self._failure:
                 await self._wait(left_s, backs_off=is_running, polls=True)
-            progress.is_absent = not self._overlaps
-            if self.run.revoked or self._is_cancelled:
+            progress.is_absent = not self._overlaps  # an overlapping resend relies on deduplication, not on the lookup
+            if self._is_caller_gone():
                 await self._wait(0.0)
             self._is_calling = False
-        if progress.is_absent:
+
+        if progress.is_absent:  # as this run has just found, or an earlier one
             progress.is_absent = False
             self.services.tell(partial(self.services.pauses.absent, self.run, self.key))
             return True
+
+        # What is left is a resend that the service will deduplicate.
         if not self._overlaps:
             await self._wait_to_resend(doubt, left_s, is_running=is_running)
         with self.deadline.for_others(self.services.gate, self.run):
@@ -279,15 +320,16 @@ class PausingEffect(Post):
         return False
 
     async def _wait_to_resend(self, doubt: Settle, left_s: float, *, is_running: bool) -> None:
-        """Unload the handler, unless the service would recognize a resend now."""
+        """Suspend the handler, unless the service would recognize a resend now."""
         if dedupes_concurrent(self.sink):  # no refusal of a resend is trusted here, so a wait would gain nothing
             left_s = 0.0
         if is_running or not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
-            await self._wait(math.inf)
+            await self._wait(math.inf)  # until the earlier call ends, or an operator answers
         if left_s > 0 or self._failure:
             await self._wait(left_s)
 
     async def _is_found(self, doubt: Settle) -> bool:
+        """Look the effect up, and record its receipt if it is there. If the lookup fails, suspend the handler."""
         self._is_calling = True
         try:
             return await self.find(doubt.body)
@@ -298,7 +340,11 @@ class PausingEffect(Post):
     async def _wait(
         self, wait_s: float, *, lists: bool = True, backs_off: bool = False, polls: bool = False
     ) -> NoReturn:
-        """Unload the handler. See `Pauses.pause`."""
+        """Suspend the handler, and end this post. The arguments are those of `Pauses.pause`.
+
+        Args:
+            lists: False if the effect is not in doubt. The suspended handler is then only replayed.
+        """
         pauses = self.services.pauses
         self._has_paused = True
         pause = partial(pauses.pause, self.run, self.key, wait_s, error=self._failure, backs_off=backs_off, polls=polls)
@@ -313,7 +359,8 @@ class _JudgedRefusal(SinkRefused):
 async def _on_engine(services: EffectServices, call: Callable[[], None]) -> None:
     """Wait until the engine has made a call, which may cancel this handler."""
     services.tell(call)
-    with suppress(asyncio.CancelledError), anyio.move_on_after(OUTLASTS_S, shield=True):  # it may have stopped
+    # The engine works in order, so it replies after that call. The time limit is for an engine that has stopped.
+    with suppress(asyncio.CancelledError), anyio.move_on_after(OUTLASTS_S, shield=True):
         await services.wait(lambda reply: reply())
 
 

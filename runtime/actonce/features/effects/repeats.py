@@ -1,11 +1,14 @@
-"""Keeps an agent framework, or its model, from making an effect in doubt again under a new key.
+"""Keeps an agent framework, or its model, from repeating an in-doubt effect under a new key.
 
-An effect that a tool has left in doubt is *barred*: its task begins no effect with the same name and arguments. In an
-exact agent, either is enough. An agent that pauses needs no bars, and only reports abandoned calls here.
+Suppose that a tool charges a card, and gets `EffectInDoubt`. A framework catches every error of a tool and shows it to
+the model, which calls the tool again. That call is a new effect with a new key, so the card could be charged twice.
 
-The bar is a note, so it outlasts the attempt. It is lifted if the code that stops the error names `EffectInDoubt`.
-That code is found in the error's traceback, whose first frame is the last that the error has reached. Where no name is
-found, the bar stays.
+So an effect that a tool has left in doubt is *barred*: its task begins no effect with the same name and arguments. In
+an exact agent, either is enough. An agent that pauses needs no bars, and only reports abandoned calls here.
+
+The bar is stored as a note, so it outlasts the attempt. It is lifted if the code that stops the error names
+`EffectInDoubt`, in an `except` clause or with `isinstance`. That code is found in the error's traceback, whose first
+frame is the last that the error has reached. Where no name is found, the bar stays.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from actonce.features.effects.options import Effect
 from actonce.features.steps.options import Step, keyed_name
 
 _IS_REFUSAL = "is_refusal"
+"""The attribute that marks the error of a refused repeat, as opposed to that of the in-doubt effect itself."""
 
 _unfinished: ContextVar[list[str] | None] = ContextVar("actonce_unfinished_effects", default=None)
 """The labels of the effects that the tool which runs here is waiting for."""
@@ -32,7 +36,11 @@ _tested_at: WeakKeyDictionary[errors.EffectInDoubt, int] = WeakKeyDictionary()
 
 
 class EffectInDoubt(errors.EffectInDoubt):
-    """The class of a watched error. For an instance of the very class, `isinstance` would not call the metaclass."""
+    """The class that a watched error is given, so that it learns when `isinstance` tests it for its public class.
+
+    The metaclass of `errors.EffectInDoubt` calls `_on_isinstance`. It takes a subclass for that, because `isinstance`
+    skips the metaclass for an instance of the very class that it is asked about.
+    """
 
     def _on_isinstance(self) -> None:
         _tested_at[self] = _frames_passed(self)
@@ -61,11 +69,12 @@ class RepeatGuard:
 
     @contextmanager
     def effect(self, options: Effect) -> Iterator[None]:
-        """The block around one call of `ctx.effect`."""
+        """The block around one call of `ctx.effect`. It bars the effect if the call ends with an unknown outcome."""
         self.update_bars()
         label = "" if options.key is None else keyed_name(Step(options.name, key=options.key))
         unfinished = _unfinished.get()
-        unfinished = [] if unfinished is None else unfinished
+        if unfinished is None:  # outside a tool, where nobody reads the list
+            unfinished = []
         unfinished.append(label)
         try:
             yield
@@ -102,7 +111,7 @@ class RepeatGuard:
         self.check()
 
     def check(self) -> None:
-        """Raise the error of a refused repeat that a catch-all has taken, so that its model stops trying."""
+        """If a catch-all has swallowed the error of a refused repeat, raise it again so that the model gives up."""
         for error in list(self._errors.values()):
             if hasattr(error, _IS_REFUSAL) and not is_caught_by_name(error):
                 fresh = copy.copy(error)  # LangGraph ignores an error object that it has given to a handler once
@@ -110,11 +119,12 @@ class RepeatGuard:
                 raise fresh from error
 
     def update_bars(self) -> None:
-        """Lift or renew each bar, by where its error is now. Call this before anything is recorded."""
+        """Lift each bar whose error was caught by name, and renew the others. Call this before anything is recorded."""
         for key, error in list(self._errors.items()):
             self._bar_key(key, not is_caught_by_name(error))
 
     def _watch(self, error: errors.EffectInDoubt) -> None:
+        """Bar the error's effect, and keep the error to see later who has caught it."""
         if type(error) is errors.EffectInDoubt:
             error.__class__ = EffectInDoubt
         self._errors[error.key] = error
@@ -122,11 +132,16 @@ class RepeatGuard:
 
 
 def is_caught_by_name(error: errors.EffectInDoubt) -> bool:
-    """Whether the last function that the error has reached catches it by its class, or had `isinstance` test that."""
+    """Whether the last function that the error has reached catches it by its class, or had `isinstance` test that.
+
+    This is the guess `naming_the_doubt_is_a_decision`: code that names `EffectInDoubt` is taken to have decided that
+    the effect may be repeated. It is wrong for a retry loop that tests for the class only to log it.
+    """
     trace = error.__traceback__
     if trace is None:
         return False
-    return _tested_at.get(error) == _frames_passed(error) or is_caught_as(trace, errors.EffectInDoubt)
+    is_tested_in_last_frame = _tested_at.get(error) == _frames_passed(error)
+    return is_tested_in_last_frame or is_caught_as(trace, errors.EffectInDoubt)
 
 
 def _frames_passed(error: BaseException) -> int:

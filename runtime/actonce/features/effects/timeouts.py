@@ -1,4 +1,9 @@
-"""Lets every replica know for how long a request may act. Only the caller of a function knows its options."""
+"""Lets every replica know for how long the request of an in-doubt effect may still act.
+
+A failure hook or a later turn waits while an effect of a failed task may still happen
+(`features/endings/in_flight.py`), and it may run on another replica. Every replica knows the timeout of a sink that the
+agent declares. But only the caller of `ctx.effect` knows the options of its function, so it writes them into a note.
+"""
 
 from __future__ import annotations
 
@@ -27,10 +32,11 @@ class Timeout(NamedTuple):
 
 
 NOT_AWAITED = Timeout(0.0)
+"""The timeout of an effect that nobody waits for."""
 
 
 def timeout_of(sink: Sink, *, pauses: bool) -> Timeout:
-    """Return the timeout of a sink's requests. Nobody waits for an action that does not pause."""
+    """Return the timeout of a sink's requests. Nobody waits for an effect that never pauses its task."""
     if not pauses or getattr(sink, "never_pauses", False):
         return NOT_AWAITED
     quiet_s = (sink.publish_timeout_s or OUTLASTS_S) + getattr(sink, "lookup_lag_s", 0.0)
@@ -38,7 +44,7 @@ def timeout_of(sink: Sink, *, pauses: bool) -> Timeout:
 
 
 class Timeouts:
-    """Used on the engine."""
+    """Writes and reads the notes of timeouts. Used on the engine."""
 
     def __init__(self, *, agent: Agent, ledger: Ledger) -> None:
         self._agent = agent
@@ -47,7 +53,8 @@ class Timeouts:
 
     def record(self, steps: Steps, run: Run, key: str, timeout: Timeout) -> None:
         """Note the timeout of a function before its intent, if a hook or a later turn may wait for it."""
-        is_needed = timeout != Timeout() and (self._has_hooks or run.conversation)
+        may_be_awaited = self._has_hooks or run.conversation
+        is_needed = timeout != Timeout() and may_be_awaited
         if is_needed and key not in self._ledger.state.effects and self._ledger.mesh_version >= HISTORY_VERSION:
             steps.write_note(run, Note.TIMEOUT, key, pack_value(list(timeout)))
 
