@@ -16,13 +16,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 
 from actonce.core.errors import NoSuchTask, PayloadTooLarge, WrongState
 from actonce.core.world import nothing
 from actonce.features.effects.contrary_answers import ContraryAnswers, Reply
 from actonce.features.effects.outbox import BLOCKED, Outbox, is_open, note_on, round_of
 from actonce.features.effects.resends import Resends
-from actonce.features.effects.rounds import fenced_round
+from actonce.features.effects.rounds import current_round, fenced_round
 from actonce.features.effects.supplied import is_confirmed, takes_late_result
 from actonce.features.replay.recorded import summary
 from actonce.features.steps.service import Steps
@@ -45,6 +46,7 @@ ANSWERS = {"posted": "posted", "resend": "resend", "skip": "skipped"}
 """Operator answer -> stored resolution."""
 RESULT_BYTES_MAX = 16_384
 SENT = ("sending", None)
+"""The resolutions of an effect whose request may be under way. None stands for an effect without a `Doubt`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,14 @@ class Open:
     effect: EffectState
     waits: str
     """What it waits for: "person", "retry" (its task has ended) or "sending" (an operator requested a resend)."""
+
+
+class _Waiter(NamedTuple):
+    """A handler that waits for the resolution of an effect."""
+
+    run: Run
+    key: str
+    reply: Callable[[], None]
 
 
 class Doubts:
@@ -80,7 +90,7 @@ class Doubts:
         self._inbox = inbox
         self._outbox = outbox
         self._executor = executor
-        self._waiters: list[tuple[Run, str, Callable[[], None]]] = []
+        self._waiters: list[_Waiter] = []
 
     def ask(self, run: Run, key: str, reply: Callable[[None], None]) -> Callable[[], None]:
         """Reply once the effect is resolved and a worker slot is free, or the task was taken over.
@@ -89,7 +99,7 @@ class Doubts:
         """
         self._outbox.opened(run, key)
         self._executor.park(run)
-        waiter = (run, key, lambda: reply(None))
+        waiter = _Waiter(run, key, lambda: reply(None))
         self._waiters.append(waiter)
         self.changed()
 
@@ -101,14 +111,14 @@ class Doubts:
         return stop
 
     def changed(self) -> None:
-        """Entries came, or a task was taken over."""
+        """Wake the handlers whose effects are resolved, or whose runs are revoked. Call it when either may be so."""
         if not self._waiters:
             return
         effects = self._ledger.state.effects
-        over = [one for one in self._waiters if one[0].revoked or not is_open(effects.get(one[1]))]
-        if over:
-            self._waiters = [one for one in self._waiters if one not in over]
-            for run, _, reply in over:
+        woken = [waiter for waiter in self._waiters if waiter.run.revoked or not is_open(effects.get(waiter.key))]
+        if woken:
+            self._waiters = [waiter for waiter in self._waiters if waiter not in woken]
+            for run, _, reply in woken:
                 if run.revoked:
                     reply()
                 else:
@@ -138,16 +148,18 @@ class Doubts:
     def of(self, task: str) -> list[str]:
         """The effects for which this task awaits an operator: from its local run, or else from the entries."""
         run = self._executor.running.get(task) or self._executor.active_run(task)
-        if self._executor.has(task) and not (run is not None and run.spec.pauses):
-            return sorted(key for run, key, _ in self._waiters if run.task == task)
+        pauses = run is not None and run.spec.pauses  # such a handler is suspended, and so is never a waiter
+        if self._executor.has(task) and not pauses:
+            return sorted(waiter.key for waiter in self._waiters if waiter.run.task == task)
         state = self._ledger.state
         if not state.effects_of(task) or self._ledger.task(task).done is not None:
             return []
         return sorted(key for key in state.effects_of(task) if self._waits(state.effects[key]) == "person")
 
     def open(self) -> Iterator[Open]:
-        """All unresolved effects, by key. Every status request calls this, so effects with a receipt must cost
-        nothing.
+        """Yield all unresolved effects, sorted by key.
+
+        Every status request calls this, so effects with a receipt must cost nothing.
         """
         for key in self._ledger.state.disputes.unanswered:
             effect = self._ledger.state.effects[key]
@@ -156,15 +168,16 @@ class Doubts:
                 yield Open(key, effect, waits)
 
     def _waits(self, effect: EffectState) -> str:
+        """Return what the effect waits for, as in `Open.waits`, or "" if it needs no resolution."""
         if effect.receipt is not None or effect.intent is None:
             return ""
         resolution = effect.doubt.settled if effect.doubt is not None else None
-        over = self._ledger.task(effect.intent.task).done is not None
+        has_task_ended = self._ledger.task(effect.intent.task).done is not None
         if resolution == "resend":
-            return "retry" if over else "sending"
+            return "retry" if has_task_ended else "sending"
         if resolution == "open":
             return "person"
-        return "person" if over and resolution in SENT else ""
+        return "person" if has_task_ended and resolution in SENT else ""
 
     def resolve(self, key: str, answer: str, reply: Reply, result: bytes | None = None) -> None:
         """Record an operator's answer: posted, resend once, or skip.
@@ -196,28 +209,38 @@ class Doubts:
             self.resends.check(key, effect.intent)
             self.resends.request(key, confirm)
             return
-        if is_skipped(effect) and not (answer == "skip" and is_dismissed(effect)):
+        is_dismissed_again = answer == "skip" and is_dismissed(effect)
+        if is_skipped(effect) and not is_dismissed_again:
             self.resends.close(key, resolution, confirm)
             return
         waits = self._waits(effect)
-        if waits != "person" and not (waits and answer != "resend"):
+        overrules_resend = waits in ("retry", "sending") and answer != "resend"
+        if waits != "person" and not overrules_resend:
             raise WrongState(f"effect {key!r} is not in doubt: {described(effect)}")
-        known = effect.doubt
-        epoch, count = (known.epoch, known.round) if known is not None else (effect.intent.epoch, 0)
-        done = self._ledger.task(effect.intent.task).done
-        if answer == "resend" and done is not None and done.ok:
+        self._record_answer(key, effect, answer, result, confirm)
+
+    def _record_answer(
+        self, key: str, effect: EffectState, answer: str, result: bytes | None, confirm: Callable[[], None]
+    ) -> None:
+        """Write the answer about an effect that is in doubt, and call `confirm` once it is stored."""
+        assert effect.intent is not None
+        epoch = effect.doubt.epoch if effect.doubt is not None else effect.intent.epoch
+        doubt_round = current_round(effect)
+        task = self._ledger.task(effect.intent.task)
+        has_succeeded = task.done is not None and task.done.ok
+        if answer == "resend" and has_succeeded:
+            # No handler will come to the effect again. So it is skipped, and resent as any skipped effect is.
             self.resends.check(key, effect.intent)
-            self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, "skipped", count))
+            self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, "skipped", doubt_round))
             self.resends.request(key, confirm)
             return
         if answer == "skip":
-            epoch = OPERATOR_EPOCH
-        if answer != "resend":
-            task = self._ledger.task(effect.intent.task)
-            count = fenced_round(effect, task, task.epoch)
+            epoch = OPERATOR_EPOCH  # tells an operator's skip from that of a policy
+        if answer != "resend":  # a final answer must outrank the late entries of earlier claims
+            doubt_round = fenced_round(effect, task, task.epoch)
         if result is not None:
-            self._steps.write_outside_note(effect.intent.task, Note.SUPPLIED, f"{count} {key}", result)
-        clock = self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, resolution, count))
+            self._steps.write_outside_note(effect.intent.task, Note.SUPPLIED, f"{doubt_round} {key}", result)
+        clock = self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, ANSWERS[answer], doubt_round))
         self._inbox.when_kept(clock, confirm)
 
     def _add_result(self, effect: EffectState, result: bytes, confirm: Callable[[], None]) -> None:
@@ -231,9 +254,10 @@ class Doubts:
                 f"effect {key!r} is not in doubt: posted. It takes a result only after its task has failed or was "
                 "cancelled, and not in place of one with which the handler has gone on"
             )
-        count = effect.doubt.round + (note_on(ledger, task, Note.SUPPLIED, round_of(key, effect)) is not None)
-        self._steps.write_outside_note(task, Note.SUPPLIED, f"{count} {key}", result)
-        clock = ledger.write(Doubt(key, ledger.stamp(), self._name, effect.doubt.epoch, "posted", count))
+        has_earlier_result = note_on(ledger, task, Note.SUPPLIED, round_of(key, effect)) is not None
+        doubt_round = effect.doubt.round + 1 if has_earlier_result else effect.doubt.round
+        self._steps.write_outside_note(task, Note.SUPPLIED, f"{doubt_round} {key}", result)
+        clock = ledger.write(Doubt(key, ledger.stamp(), self._name, effect.doubt.epoch, "posted", doubt_round))
         self._inbox.when_kept(clock, confirm)
 
     def _check_result(self, key: str, effect: EffectState, answer: str, result: bytes) -> None:
@@ -245,8 +269,7 @@ class Doubts:
 
     def absent(self, key: str, effect: EffectState, epoch: int) -> None:
         """Record that the service has not performed an effect whose task has ended under this claim."""
-        count = effect.doubt.round if effect.doubt is not None else 0
-        self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, "refused", count))
+        self._ledger.write(Doubt(key, self._ledger.stamp(), self._name, epoch, "refused", current_round(effect)))
 
 
 def error_of(ledger: Ledger, key: str) -> str | None:

@@ -57,7 +57,8 @@ class Resends:
     commands: TaskCommands
 
     def check(self, key: str, intent: Intent) -> None:
-        """
+        """Check that the effect can be resent without its handler.
+
         Raises:
             NeedsUpgrade, WrongState: this effect cannot be resent.
         """
@@ -115,12 +116,14 @@ class Resends:
         return effect.intent if is_skipped(effect) and resend_task(key, effect) == task else None
 
     def finish(self, task: str, key: str) -> None:
-        """Give the original the fate of the resend's post: it happened, or an operator gave it up."""
+        """Resolve the original as the resend's post has ended: it was posted, or an operator gave it up."""
         effect = self._effect(key)
         if is_skipped(effect):
-            self._record(key, effect, "skipped" if is_skipped(self._effect(f"{task}/{POST_KEY}")) else "posted")
+            post = self._effect(f"{task}/{POST_KEY}")
+            self._record(key, effect, "skipped" if is_skipped(post) else "posted")
 
     def _record(self, key: str, effect: EffectState, resolution: str) -> int:
+        """Write the resolution in the next round, so that it outranks the skip. Return the clock to wait for."""
         assert effect.doubt is not None
         return self.ledger.write(
             Doubt(

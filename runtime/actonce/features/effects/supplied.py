@@ -1,7 +1,9 @@
-"""What has become of the results that operators give for effects in doubt. Read-only.
+"""Tells what has become of a result that an operator has supplied for an in-doubt effect. It writes nothing.
 
-Only the handler knows the type of a result, and whether it needs one. So it notes whether it has taken a result, and a
-task that has failed without a fitting one can get it for its retry.
+An operator who answers `--posted` *confirms* the effect, and may add `--result JSON` for the handler. Only the handler
+knows the type of that result, and whether it needs one. So it notes whether it has taken the result or rejected it.
+
+If the task then fails for want of a fitting result, the operator may supply a *late result* for its retry.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import NO_BASE, EffectState, Note, lineage, unpack_value
 
 NOT_TAKEN = "the supplied result was not taken"
+"""Begins the reason that a handler notes when it rejects a result."""
 RESULT_HINT = "If the handler uses what the call returns, give --posted with --result JSON."
 
 
@@ -23,19 +26,27 @@ def is_confirmed(effect: EffectState) -> bool:
 
 
 def takes_late_result(ledger: Ledger, task: str, key: str) -> bool:
-    """Whether a confirmed effect of a failed or cancelled task has no result, or one that nothing has come of."""
+    """Whether an operator may still supply a result for a confirmed effect of a failed or cancelled task.
+
+    That is so if the effect has no result, or if the handler has not gone on with the one that it has.
+    """
     view = ledger.view_of(task)
     effect = view.effects[key]
     done = ledger.task(task).done
-    if done is None or done.ok or not is_confirmed(effect) or note_on(ledger, task, Note.SKIPPED, key) is not None:
+    if done is None or done.ok or not is_confirmed(effect):
         return False
+    if note_on(ledger, task, Note.SKIPPED, key) is not None:
+        return False  # the post has returned without a receipt, and does so in every replay
     if note_on(ledger, task, Note.SUPPLIED, round_of(key, effect)) is None:
         return True
     assert effect.doubt is not None
     steps = view.steps_of(task)
-    effects = [view.effects[one] for one in view.effects_of(task)]
+    effects = [view.effects[effect_key] for effect_key in view.effects_of(task)]
     history = History(task=task, steps=steps, lineage=lineage(steps, NO_BASE), effects=effects, reopened=done.epoch)
-    return not any(one.is_binding and one.began[1] > effect.doubt.stamp for one in history.records.values())
+    answered_stamp = effect.doubt.stamp
+    # `began` is an epoch and a stamp.
+    has_gone_on = any(record.is_binding and record.began[1] > answered_stamp for record in history.records.values())
+    return not has_gone_on
 
 
 def late_results(ledger: Ledger, task: str) -> list[str]:
@@ -67,5 +78,6 @@ def is_unchecked(ledger: Ledger, key: str) -> bool:
     task = effect.intent.task
     if rejection := rejection_of(ledger, key, effect):
         raise PayloadInvalid(f"effect {key!r} is still in doubt, since {rejection}")
+    # `Pauses.note_result_taken` writes this note.
     is_taken = note_on(ledger, task, Note.DOUBTED, round_of(key, effect)) is not None
     return is_confirmed(effect) and not is_taken and ledger.task(task).done is None
