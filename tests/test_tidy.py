@@ -15,13 +15,15 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from tests.dependencies.private_uses import INVENTORY, read_inventory, uses_in
+from tests.dependencies.private_uses import INVENTORY, defined_in, read_inventory, uses_in
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE_ROOTS = ("crdt", "transports", "runtime")
 SKIPPED_FOLDERS = {"__pycache__", "build", "dist"}
 TEMPLATES = "runtime/actonce/cli/starter/"  # a project of its own, which nothing imports
 ARCHITECTURE = "runtime/docs/internals/architecture.md"
+CONTEXT = "runtime/actonce/engine/context.py"
+ADAPTER_API = "actonce.engine.handler.adapter_api"
 HIDDEN_SOURCE = {".ci", ".github"}
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".txt", ".cfg", ".ini", ".json", ".yml", ".yaml", ".sh", ""}
 
@@ -72,7 +74,10 @@ RUNTIME_ORDER = (
     "__main__",
 )
 
-# Likewise for the packages in features/.
+# The one import against that order, as (package, module). A channel is handed a context, and may ask about it.
+UPWARD_IMPORT = ("channels", ADAPTER_API)
+
+# As RUNTIME_ORDER, for the packages in features/.
 FEATURE_ORDER = (
     "replay",
     "telemetry",
@@ -250,7 +255,7 @@ def runtime_order(root: Path) -> Iterator[str]:
             yield f"{module} is not in RUNTIME_ORDER (tests/test_tidy.py): say where it stands"
             continue
         for target, line in targets.items():
-            if row(target) > row(module):
+            if row(target) > row(module) and (RUNTIME_ORDER[row(module)], target) != UPWARD_IMPORT:
                 yield f"{module}:{line}: imports {target}, which stands after it"
 
 
@@ -321,6 +326,40 @@ def reaching_through_engine(root: Path) -> Iterator[str]:
                 continue
             if ast.unparse(node.value).rpartition(".")[2] in ("engine", "_engine"):
                 yield f"{name}:{node.lineno}: reaches for {ast.unparse(node)}; add it to Queries or Commands"
+
+
+def private_members_of_contexts(root: Path) -> set[str]:
+    """The private methods, class attributes and instance attributes that `Context` or `SyncContext` defines."""
+    names = set[str]()
+    for cls in ast.parse(text_of(root / CONTEXT)).body:
+        if isinstance(cls, ast.ClassDef) and cls.name in ("Context", "SyncContext"):
+            names.update(name for _, name in defined_in(cls))
+            assignments = [node for node in cls.body if isinstance(node, ast.Assign)]
+            names.update(ast.unparse(target) for node in assignments for target in node.targets)
+    return {name for name in names if name.startswith("_") and not name.endswith("__")}
+
+
+def member_of_another_object(node: ast.AST) -> str | None:
+    """The name in `owner.name` or `getattr(owner, "name")`, unless the owner is `self`."""
+    match node:
+        case ast.Attribute(value=owner, attr=name):
+            pass
+        case ast.Call(func=ast.Name("getattr" | "hasattr" | "setattr"), args=[owner, ast.Constant(str(name)), *_]):
+            pass
+        case _:
+            return None
+    return None if ast.unparse(owner) == "self" else name
+
+
+def reaching_into_context(root: Path) -> Iterator[str]:
+    """Adapters, the agent loop and channels use `adapter_api`. Any variable may hold a context, so only names count."""
+    private = private_members_of_contexts(root)
+    users = ("runtime/actonce/integrations", "runtime/actonce/loop", "runtime/actonce/channels")
+    for name, source in modules(root, users):
+        for node in ast.walk(ast.parse(source, filename=name)):
+            member = member_of_another_object(node)
+            if member in private:
+                yield f"{name}:{node.lineno}: uses {member}, a private member of a context; add it to {ADAPTER_API}"
 
 
 def resident_tasks(root: Path) -> Iterator[str]:
@@ -462,6 +501,7 @@ RULES: tuple[Rule, ...] = (
     runtime_cycles,
     banned_imports,
     reaching_through_engine,
+    reaching_into_context,
     resident_tasks,
     undeclared,
     private_uses,
@@ -483,6 +523,7 @@ def test_this_repository_is_read() -> None:
     """An empty list of violations would also come from a tree in which nothing was found."""
     assert "actonce.core.errors" in runtime_graph(ROOT)
     assert ROOT / ".ci" / "run" in set(files(ROOT))
+    assert {"_async", "_backend", "_block", "_numbering"} <= private_members_of_contexts(ROOT)
 
 
 TO_DO = "TO" + "DO"
@@ -493,6 +534,7 @@ LISTED = {
 }
 TWO_PACKAGES = {"runtime/actonce/core/__init__.py": "", "runtime/actonce/cli/__init__.py": ""}
 SUBCLASS = "from nats import Client\nclass A(Client):\n    "
+CONTEXTS = {CONTEXT: "class Context:\n    def _block(self): self._run = 1\nclass SyncContext:\n    _ask = print"}
 PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (layers, {"crdt/actonce_crdt/a.py": "from actonce_transports import x"}, "may not import actonce_transports"),
     (layers, {"transports/actonce_transports/a.py": "def f():\n    import actonce.b"}, "a.py:2: "),
@@ -501,6 +543,15 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
         runtime_order,
         {"runtime/actonce/core.py": "from .server import engine_thread", "runtime/actonce/server/engine_thread.py": ""},
         "actonce.core:1: imports actonce.server.engine_thread",
+    ),
+    (
+        runtime_order,
+        {
+            "runtime/actonce/channels/a.py": f"import {ADAPTER_API}\nimport actonce.engine.context",
+            "runtime/actonce/engine/handler/adapter_api.py": "",
+            CONTEXT: "",
+        },
+        "actonce.channels.a:2: imports actonce.engine.context",
     ),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `cli/` |\n| `core/` |"}, "lists ['cli', 'core']"),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `core/` |"}, "lists ['core']"),
@@ -524,6 +575,9 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (banned_imports, {"crdt/actonce_crdt/a.py": "import asyncio.events as e"}, "imports asyncio.events;"),
     (reaching_through_engine, {"runtime/actonce/cli/a.py": "engine.stop()\nengine.ledger.state"}, "a.py:2: reaches"),
     (reaching_through_engine, {"runtime/actonce/server/http/a.py": "self._engine.follow"}, "self._engine.follow;"),
+    (reaching_into_context, CONTEXTS | {"runtime/actonce/loop/a.py": "ctx._own\nctx._block()"}, "a.py:2: uses _block"),
+    (reaching_into_context, CONTEXTS | {"runtime/actonce/integrations/a.py": "self._run.owner._run"}, "uses _run"),
+    (reaching_into_context, CONTEXTS | {"runtime/actonce/channels/a.py": "getattr(given, '_ask')"}, "uses _ask"),
     (resident_tasks, {"runtime/actonce/features/a.py": "self._ledger.tasks.resident"}, "tasks.resident lacks"),
     (resident_tasks, {"runtime/actonce/tasks/a.py": "ledger.tasks.resident\nledger.state.tasks"}, "a.py:2: "),
     (resident_tasks, {"runtime/actonce/engine/a.py": "state = engine.ledger.state\nstate.tasks"}, "a.py:2: "),

@@ -23,9 +23,11 @@ from actonce.integrations.metering import Meter
 INTEGRATIONS = Path(actonce.__file__).parent / "integrations"
 PRIVATE_ATTRIBUTES = {"_services", "_run", "_steps", "_context", "_sync", "_effects", "_waits", "_transaction", "_pool"}
 
+ADAPTER_API = "actonce.engine.handler.adapter_api"
+
 
 def private_uses(source):
-    """Imports of Actonce beyond its exports, and reads of the private attributes of a context or its parts."""
+    """Imports of Actonce beyond its exports and `adapter_api`, and reads of the private attributes of a context."""
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):
             names = [alias.name for alias in node.names]
@@ -36,14 +38,14 @@ def private_uses(source):
         else:
             names = []
         for name in names:
-            is_public = name == "actonce" or name.removeprefix("actonce.") in actonce.__all__
+            is_public = name in ("actonce", ADAPTER_API) or name.removeprefix("actonce.") in actonce.__all__
             if name.startswith(("actonce", ".")) and not is_public and not name.startswith("actonce.integrations."):
                 yield name
         if isinstance(node, ast.Attribute) and node.attr in PRIVATE_ATTRIBUTES and ast.unparse(node.value) != "self":
             yield ast.unparse(node)
 
 
-def test_integrations_use_only_the_public_api():
+def test_integrations_use_only_the_public_api_and_the_adapter_api():
     found = {path.name: list(private_uses(path.read_text())) for path in INTEGRATIONS.rglob("*.py")}
     assert "effects.py" in found
     assert {name: uses for name, uses in found.items() if uses} == {}

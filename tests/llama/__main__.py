@@ -72,6 +72,6 @@ if __name__ == "__main__":
     with (
         serving(*sys.argv[1:]) as url,
         tempfile.TemporaryDirectory() as folder,
-        patch.object(Context, "_due_at", lambda _: SENT),
+        patch("actonce.engine.handler.adapter_api.due_at", lambda _: SENT),
     ):
         asyncio.run(asyncio.wait_for(check(url, folder), 600))

@@ -11,7 +11,8 @@ import pytest
 from tests.agents import new_agent
 
 import actonce.errors
-from actonce import CallableSink
+from actonce import CallableSink, Context, Step
+from actonce.engine.handler import adapter_api
 from actonce.server.process.backend import _Declared
 from actonce.testing import Harness
 
@@ -89,6 +90,28 @@ def test_the_calls_of_a_context_return_the_coroutines_that_digests_name():
     with Harness(agent) as harness:
         harness.submit("order", None).result()
     assert found == STORED_COROUTINES
+
+
+def test_a_block_is_recorded_by_the_function_that_digests_name(monkeypatch):
+    agent = new_agent("shop")
+    found = []
+    step = Context.step
+
+    def noting_step(ctx, name, fn):
+        found.append((fn.__module__, fn.__qualname__, fn.__code__.co_freevars))
+        return step(ctx, name, fn)
+
+    async def tool():
+        return "done"
+
+    @agent.task("order")
+    async def order(ctx, payload):
+        await adapter_api.run_block(ctx, Step("tool", key="1"), tool)
+
+    monkeypatch.setattr(Context, "step", noting_step)
+    with Harness(agent) as harness:
+        harness.submit("order", None).result()
+    assert found == [("actonce.engine.context", "Context._block.<locals>.finish", ("result", "trace"))]
 
 
 def test_the_calls_in_a_worker_process_return_the_coroutine_that_digests_name():

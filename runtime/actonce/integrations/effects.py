@@ -16,6 +16,7 @@ import anyio.from_thread
 import anyio.lowlevel
 
 from actonce import ConfigError, Context, Duration, Effect, Step, SyncContext, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.lost_answers import doubting, framework_refusals, is_pausing
 from actonce.integrations.past_calls import note_effect
@@ -67,7 +68,7 @@ def tool_call(key: str, debt: Any = None) -> Iterator[None]:
         debt: the mark of its agent run.
     """
     context = current_context()
-    token = _tool_call.set(_ToolCall(key, context and context._numbering.begin(runs_here=True), debt))
+    token = _tool_call.set(_ToolCall(key, context and adapter_api.numbering(context).begin(runs_here=True), debt))
     try:
         with guarding_tool():
             yield
@@ -82,7 +83,7 @@ def guarding_tool() -> AbstractContextManager[None]:
         EffectInDoubt: a repeat of an effect in doubt was refused, and a catch-all has taken that error.
     """
     context = current_context()
-    return nullcontext() if context is None else context._repeat_guard.tool()
+    return nullcontext() if context is None else adapter_api.repeat_guard(context).tool()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +132,8 @@ def _claim_in_tool(context: Context | SyncContext, effect: EffectCall) -> Any:
     name = effect.options.name
 
     def is_unnumbered(number: int) -> bool:
-        return context._label_of(Step(name, key=call.key_of(number))) in context._numbering.past.unnumbered
+        label = adapter_api.label_of(Step(name, key=call.key_of(number)))
+        return label in adapter_api.numbering(context).past.unnumbered
 
     return effect.claim(f"{name}:{call.key}", within=call.its_try, is_unnumbered=is_unnumbered)
 
@@ -163,8 +165,9 @@ def make_effect(
 ) -> Any:
     """Call `context.effect`.
 
-    An input that holds a framework's run context may differ, as its ids do in each run. So may one in which the call's
-    `claim` has found no other change than the current time.
+    An input that holds a framework's run context may differ, as its ids do in each run. This is the guess
+    `only_run_context_differs`: if a replay gives such a call other input, the run context is taken to be all that has
+    changed. An input may also differ if the call's `claim` has found no other change than the current time.
     """
     has_run_context = any(map(_is_run_context, (*args, *kwargs.values())))
     has_later_time = claim is not None and claim.has_later_time()
@@ -290,7 +293,7 @@ class _Marked:
         if (claim := _claim_in_tool(context, described)) and not claim.decide():
             run_blocking(lambda _: claim.wait())
         options = _options_of_claim(self.options, claim, returns)
-        with context._repeat_guard.effect(options):
+        with adapter_api.repeat_guard(context).effect(options):
             if isinstance(context, SyncContext):
                 return _result(options, make_effect(context, options, function, args, kwargs, claim))
             return _result(options, run_blocking(lambda ctx: make_effect(ctx, options, function, args, kwargs, claim)))
@@ -308,7 +311,7 @@ class _Marked:
         if (claim := _claim_in_tool(context, described)) and not claim.decide():
             await run_async(lambda _: claim.wait())
         options = _options_of_claim(self.options, claim, returns)
-        with context._repeat_guard.effect(options):
+        with adapter_api.repeat_guard(context).effect(options):
             receipt = await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs, claim))
             return _result(options, receipt)
 
@@ -327,7 +330,7 @@ class _Marked:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
     ) -> EffectCall:
-        numbering = context._numbering
+        numbering = adapter_api.numbering(context)
         claim = None
         if numbering.is_active:
             given = {name: one for name, one in (*enumerate(args), *kwargs.items()) if not _is_run_context(one)}

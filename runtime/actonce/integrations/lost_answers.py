@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from actonce import Context, Effect, SinkUnknown, SyncContext
+from actonce.engine.handler import adapter_api
 
 _REFUSALS = {
     "langchain_core.tools.base": ("ToolException",),
@@ -31,7 +32,7 @@ def framework_refusals(*, atomic: bool = True) -> tuple[type[Exception], ...]:
 
 def is_pausing(context: Context | SyncContext, options: Effect) -> bool:
     """Whether a doubt about this effect pauses its task."""
-    return context._pauses and options.on_doubt != "skip"
+    return adapter_api.pauses(context) and options.on_doubt != "skip"
 
 
 def doubting(
@@ -42,8 +43,8 @@ def doubting(
     Args:
         for_none: what to return in place of None.
     """
-    if not context._pauses and not context._is_exact:  # released lenient programs retry after a timeout
-        return function
+    if not adapter_api.pauses(context) and not adapter_api.is_exact(context):
+        return function  # released lenient programs retry after a timeout
     pauses = is_pausing(context, options)
 
     @functools.wraps(function)
@@ -66,9 +67,9 @@ def _as_unknown(pauses: bool) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if not pauses and Context._is_answer_lost(error):
+        if not pauses and adapter_api.is_answer_lost(error):
             raise SinkUnknown(f"its answer was lost ({type(error).__name__})") from error
         # The frameworks' MCP clients report a timeout with the same class as a refusal.
-        if pauses and isinstance(error, framework_refusals()) and Context._may_have_acted(error):
+        if pauses and isinstance(error, framework_refusals()) and adapter_api.may_have_acted(error):
             raise SinkUnknown(f"{type(error).__name__}: {error}") from error
         raise

@@ -19,6 +19,7 @@ from types import ModuleType, TracebackType
 from typing import Any, Self
 
 from actonce import Context, Spend, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.cut_streams import check_end
 from actonce.integrations.handler_loop import run_async, run_blocking
 
@@ -152,7 +153,7 @@ class Meter:
     async def _failed(self, error: Exception, context: Context) -> None:
         if self._spend is None:
             return
-        if context._is_unsent(error):
+        if adapter_api.is_unsent(error):
             self._spend.unsent()
         await self._release(error)
 

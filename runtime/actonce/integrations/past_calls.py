@@ -16,6 +16,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from actonce import Context, Effect, Step, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.handler_loop import run_async
 from actonce.integrations.histories import bundled, unbundled
 
@@ -70,7 +71,8 @@ class CallLog:
 
     def __init__(self, history: str = "", request: object = "", *, is_sequential: bool = False) -> None:
         context = current_context()
-        self._context = context if context is not None and context._is_turn(of_chat=not is_sequential) else None
+        is_in_turn = context is not None and adapter_api.is_turn(context, of_chat=not is_sequential)
+        self._context = context if is_in_turn else None
         self._history = history
         self._is_sequential = is_sequential
         self.retried: list[str] = []
@@ -132,7 +134,7 @@ class CallLog:
 
     def _note(self, key: str, **fields: object) -> None:
         if self._context is not None:
-            self._context._note_call(key, fields)
+            adapter_api.note_call(self._context, key, fields)
 
     # Earlier turns
 
@@ -151,7 +153,7 @@ class CallLog:
         marker = f"copied turns {_digest(self._history)}"
         known = context.conversation.get(marker, [])
         name = f"past calls {_digest(f'{self._history} {known}')}"
-        found, retried = await context._past_calls(self._history, known, name)
+        found, retried = await adapter_api.past_calls(context, self._history, known, name)
 
         async def read() -> Any:
             return found
@@ -189,7 +191,8 @@ def note_effect(options: Effect, *, acts: bool = True) -> None:
     """Tie an effect to the calls that run here. Without `acts`, its function has only asked a question."""
     if (context := current_context()) is not None and options.key is not None:
         for key in _enclosing.get():
-            context._note_call(key, {"effects": {context._label_of(Step(options.name, key=options.key)): acts}})
+            label = adapter_api.label_of(Step(options.name, key=options.key))
+            adapter_api.note_call(context, key, {"effects": {label: acts}})
 
 
 def text_of(content: object) -> str:

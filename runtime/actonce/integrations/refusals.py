@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from actonce import Context, current_context
+from actonce import current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.metering import WholeStreams
 
 
@@ -12,11 +13,11 @@ class ProviderCall(WholeStreams):
     def __exit__(self, *raised: object) -> None:
         super().__exit__(*raised)
         _, error, _ = raised
-        if isinstance(error, Exception) and Context._is_content_refused(error):
+        if isinstance(error, Exception) and adapter_api.is_content_refused(error):
             note_refusal()
 
 
 def note_refusal() -> None:
     """Mark the chat's turn that runs here as refused."""
-    if (context := current_context()) is not None and context._is_turn(of_chat=True):
-        context._note_call("refused", {})  # `features/chats/recall.py` reads this key
+    if (context := current_context()) is not None and adapter_api.is_turn(context, of_chat=True):
+        adapter_api.note_call(context, "refused", {})  # `features/chats/recall.py` reads this key

@@ -5,6 +5,7 @@ from typing import Any, Literal
 
 from actonce import ConfigError, Context, NonRetryable, StepsChanged, WaitTimeout
 from actonce.core.json_text import digest
+from actonce.engine.handler import adapter_api
 from actonce.features.chats.operator_approvals import OPERATOR_APPROVAL
 from actonce.features.steps.options import ValueStep, keyed_name
 from actonce.features.waits.questions import DEFAULT_QUESTION
@@ -62,7 +63,7 @@ async def _ask_user(ctx: Context, question: str, *, limit: Timeout) -> bool:
         ctx.emit({"type": "approval", "name": running_tool.get(), "question": question})
         return await ctx.wait_for("approval", timeout=limit) is True
 
-    if (ask := await ctx._channel_approver()) is not None and ctx.patched(BUTTONS):
+    if (ask := await adapter_api.channel_approver(ctx)) is not None and ctx.patched(BUTTONS):
         return await ask(question, limit=limit, signalled=signalled)
     return await signalled()
 
@@ -72,7 +73,7 @@ async def _ask_operator(ctx: Context, question: str, *, limit: Timeout) -> bool:
     check_deadline(limit)
     call_id = (await ctx.uuid()).hex
     ctx.emit({"type": "message", "text": STAFF_ASKED})
-    await ctx._tell_sender(STAFF_ASKED, key=f"staff asked {call_id}")
+    await adapter_api.tell_sender(ctx, STAFF_ASKED, key=f"staff asked {call_id}")
     for number in range(ASKS_MAX):
         key = f"{call_id} {number}"
         # A replay waits for the question that the operator sees, even if this run would word it differently.

@@ -27,6 +27,7 @@ from actonce import (
     needs_extra,
 )
 from actonce.core.outage_errors import outage_wait_s
+from actonce.engine.handler import adapter_api
 from actonce.integrations.effects import CONFIRMED
 from actonce.loop import notices
 from actonce.loop.approvals import approve
@@ -136,7 +137,7 @@ async def mcp_tools(
         try:
             tools = await _list_tools(connection, declared, is_optional=optional)
         except Exception:  # `run_turn` has not begun, so a messenger's user would hear nothing of the failure
-            ctx._set_notice(f"I could not finish my answer. {notices.PARTLY_DONE}")
+            adapter_api.set_notice(ctx, f"I could not finish my answer. {notices.PARTLY_DONE}")
             raise
         yield tools
 
@@ -252,7 +253,7 @@ async def _read(ctx: Context, server: _Server, declared: _Declared, arguments: d
 
 async def _read_in_time(ctx: Context, connection: "Connection", name: str, arguments: dict[str, Any]) -> Any:
     """Wait for a slow tool while its server answers, but not until the attempt's timeout would fail the turn."""
-    left_s = await ctx._time_left_s()
+    left_s = await adapter_api.time_left_s(ctx)
     with anyio.fail_after(max(left_s - RESERVE_S, left_s / 2)):
         return await connection.read(name, arguments, PATIENCE_S)
 
@@ -264,9 +265,9 @@ async def _act(ctx: Context, server: _Server, declared: _Declared, effect: Effec
     options = copy.copy(effect)
     options.name = declared.full_name
     # An agent that does not pause would take a resend that is unsent for proof that the first call has not run either.
-    may_be_resend = not ctx._pauses and (effect.on_doubt == "resend" or bool(effect.dedupe_window_s))
+    may_be_resend = not adapter_api.pauses(ctx) and (effect.on_doubt == "resend" or bool(effect.dedupe_window_s))
     if may_be_resend and server.outage is not None:  # a placeholder never sends, so only an earlier run can have
-        may_be_resend = ctx.in_step or ctx._is_behind()
+        may_be_resend = ctx.in_step or adapter_api.is_behind(ctx)
     if declared.is_optional and not may_be_resend:
         options.refusals = (*effect.refusals, Unsent)
 

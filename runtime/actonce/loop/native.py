@@ -15,6 +15,7 @@ from pydantic_ai.direct import model_request_stream
 from pydantic_ai.models import Model, ModelRequestParameters
 
 from actonce import Context
+from actonce.engine.handler import adapter_api
 from actonce.features.steps.token_counts import TokenCounts, as_count
 from actonce.integrations.metering import Meter, WholeStreams
 from actonce.integrations.past_calls import NO_TEXT
@@ -44,7 +45,7 @@ async def send(
 ) -> Message:
     """Return the model's next message, as `Send` says. One with tool calls has the whole response under `NATIVE`."""
     current[-1] = with_text(current[-1], request.remark)
-    cache_points = _cache_points(model) if ctx._is_turn(of_chat=False) else []
+    cache_points = _cache_points(model) if adapter_api.is_turn(ctx, of_chat=False) else []
     new = ai.ModelRequest([ai.UserPromptPart([*_as_content(current[0]), *cache_points, time_of(ctx, request.zone)])])
     messages = [*_as_native(portable(earlier, "earlier")), new, *_as_native(current[1:])]
     chars = len(request.prompt) + size(earlier + current) if request.quota else 0

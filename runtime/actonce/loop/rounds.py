@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 from actonce import Context, NonRetryable, QuotaSpent
+from actonce.engine.handler import adapter_api
 from actonce.loop import answers, notices
 from actonce.loop.answers import AnswerType, InvalidAnswer
 from actonce.loop.endings import Incomplete
@@ -240,7 +241,7 @@ class Rounds:
         if not raises:
             return {"role": "assistant", "content": shown}
         self._emit({"type": "message", "text": shown})
-        self._ctx._set_notice(notices.for_messenger(notice, has_called_tools=has_called_tools))
+        adapter_api.set_notice(self._ctx, notices.for_messenger(notice, has_called_tools=has_called_tools))
         if isinstance(error, NonRetryable):
             raise error
         cure = ""

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from actonce import ConfigError, Context, Step
+from actonce.engine.handler import adapter_api
 from actonce.features.replay.exact import OWED_PLACE
 from actonce.features.replay.records import MAIN, Debt, Slot
 from actonce.loop.history import EarlierCalls, FailedCall
@@ -107,12 +108,12 @@ class Series:
         if not (is_aside or self._has_first):
             self._has_first = True
             self._tools_of_first = purpose.tools
-            by_text = ctx._numbering.ordered(FIRST, ("run_turn", text))
-            if ctx._numbering.past.slots:
+            by_text = adapter_api.numbering(ctx).ordered(FIRST, ("run_turn", text))
+            if adapter_api.numbering(ctx).past.slots:
                 await self._check_first(ctx, digest)
             return Names("", Debt(slots=(*by_text.slots, _slot(FIRST_PLACE, digest))))
         if not is_aside:
-            ctx._numbering.ordered(LATER, ("run_turn", text))
+            adapter_api.numbering(ctx).ordered(LATER, ("run_turn", text))
         self._check_later(ctx, digest, purpose.tools)
         step = Step("turn")
         step._debt = Debt(slots=(_slot(ASIDE_PLACE if is_aside else OWED_PLACE, digest),))
@@ -127,16 +128,16 @@ class Series:
         if any([await ctx.has_step(step) for step in first_steps]):
             self._replaced = stated[0]
             if digest in _recorded_digests(ctx, OWED_PLACE, ASIDE_PLACE):
-                ctx._numbering.stop(MISTAKEN)
+                adapter_api.numbering(ctx).stop(MISTAKEN)
 
     def _check_later(self, ctx: Context, digest: bytes, tools: list[str]) -> None:
         """Stop if a call without a record is the one whose records the first call has taken."""
         # This sign also holds after a new prompt, and for the records of earlier releases, which have no mark.
         foreign_tools = self.tools_used_by_first.difference(self._tools_of_first)
-        has_foreign_tool = not foreign_tools.isdisjoint(tools) and not ctx._numbering.past.is_cleared
+        has_foreign_tool = not foreign_tools.isdisjoint(tools) and not adapter_api.numbering(ctx).past.is_cleared
         was_first = digest == self._replaced or has_foreign_tool
         if was_first and digest not in _recorded_digests(ctx, OWED_PLACE, ASIDE_PLACE):
-            ctx._numbering.stop(MISTAKEN)
+            adapter_api.numbering(ctx).stop(MISTAKEN)
 
 
 def _slot(place: str, digest: bytes) -> Slot:
@@ -145,7 +146,8 @@ def _slot(place: str, digest: bytes) -> Slot:
 
 def _recorded_digests(ctx: Context, *places: str) -> list[bytes]:
     """Return those of the calls of earlier runs, unless an operator has accepted the differences since."""
-    return [slot.digests[0] for slot, is_binding in ctx._numbering.past.slots if is_binding and slot.place in places]
+    past_slots = adapter_api.numbering(ctx).past.slots
+    return [slot.digests[0] for slot, is_binding in past_slots if is_binding and slot.place in places]
 
 
 async def _draw_prefix(ctx: Context, text: str, purpose: object) -> str:

@@ -19,6 +19,7 @@ from pydantic_ai.models import Model, StreamedResponse
 from pydantic_ai.models.wrapper import WrapperModel
 
 from actonce import Context, is_outage
+from actonce.engine.handler import adapter_api
 from actonce.features.telemetry.meters import SpareReason
 from actonce.loop import notices
 from actonce.loop.members import with_members
@@ -102,7 +103,7 @@ class Spares:
                 if self.asked is None or self.asked in failed_late or not _note_late_failure(self.asked, error):
                     raise
                 failed_late.append(self.asked)
-                ctx._withdraw_events()
+                adapter_api.withdraw_events(ctx)
             else:
                 self._report(ctx)
                 return said
@@ -177,7 +178,7 @@ class Spares:
         """Log and count the answer if it is a spare's."""
         if self.asked is None or self.asked is self._members[0]:
             return
-        ctx._count_spare_answer(self._members[0].reason())
+        adapter_api.count_spare_answer(ctx, self._members[0].reason())
         for member in self._members[: self._members.index(self.asked)]:
             if member.failure is None or member.failure is not member.logged:
                 member.logged = member.failure

@@ -7,6 +7,7 @@ from typing import Any
 from openai import APIError, AsyncStream
 
 from actonce import Context
+from actonce.engine.handler import adapter_api
 from actonce.features.steps.token_counts import TokenCounts, read_counts
 from actonce.integrations.metering import UNKNOWN_MODEL, Meter
 from actonce.loop.endings import Incomplete, check_ending
@@ -77,7 +78,7 @@ def report_usage(ctx: Context, meter: Meter, model: str, counts: TokenCounts) ->
     sent, cached, received = counts
     meter.used(input_tokens=sent, output_tokens=received)
     if sent or received:
-        ctx._count_usage(model or UNKNOWN_MODEL, {"input_tokens": sent, "output_tokens": received}, cached)
+        adapter_api.count_usage(ctx, model or UNKNOWN_MODEL, {"input_tokens": sent, "output_tokens": received}, cached)
 
 
 def _text_of(ctx: Context, content: str | list[dict[str, Any]] | None) -> str:

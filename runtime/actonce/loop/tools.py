@@ -23,6 +23,7 @@ from actonce import (
     WaitTimeout,
     is_outage,
 )
+from actonce.engine.handler import adapter_api
 from actonce.integrations.past_calls import CallLog
 from actonce.loop.names import accepted_names
 from actonce.loop.schemas import inline_references
@@ -88,7 +89,7 @@ class Result(NamedTuple):
 
 def sent_at(ctx: Context) -> datetime:
     """Return when the turn's message was sent, or a delayed task was due, in UTC. Count "in an hour" from this."""
-    return ctx._due_at()
+    return adapter_api.due_at(ctx)
 
 
 def with_schema(
@@ -137,11 +138,11 @@ async def call_tool(
         tool = next((one for one in tools if one.__name__ == name), None) or _renamed_tool(tools, name)
         if tool is None:
             return list(Result(_shortened(f"There is no tool named {name}."), failed=True))
-        with ctx._watching_tool(tool):
+        with adapter_api.watching_tool(tool):
             return list(await _result_of(ctx, tool, arguments, shown_id))
 
     with calls.calling(shown_id, shown_id, name, arguments) as returned:
-        fields, has_written = await ctx._block(Step("tool", key=shown_id), run)
+        fields, has_written = await adapter_api.run_block(ctx, Step("tool", key=shown_id), run)
         result = Result(*fields)
         failed = bool(result.failed)
         returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=failed)

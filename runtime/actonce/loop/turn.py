@@ -9,6 +9,7 @@ from openai import APIError, AsyncOpenAI
 from actonce import ConfigError, Context
 from actonce.core.durations import Duration
 from actonce.core.naming import parse_duration_s
+from actonce.engine.handler import adapter_api
 from actonce.loop import compatible
 from actonce.loop.answers import AnswerType
 from actonce.loop.history import Exchange, History, without_photos
@@ -139,14 +140,14 @@ async def run_turn(
     series = series_of(ctx)
     series.begin(ctx, has_tools=bool(tools), is_aside=aside)
     try:
-        with ctx._answering():
+        with adapter_api.answering(ctx):
             model_name = model if isinstance(model, str) else getattr(model, "model_id", "")
             earlier = None if aside else series.earlier
             history = History(ctx, message, model=model_name, earlier=earlier, failed=series.failed)
             text = without_photos(history.new)["content"]
             purpose = Purpose(prompt, model_name, tool_names, answer_type.schema if answer_type else None)
             names = await series.name(ctx, text, purpose=purpose, is_aside=aside)
-            sender = await ctx._channel_sender()
+            sender = await adapter_api.channel_sender(ctx)
             if sender is not None:
                 history.set_sender(sender.user)
             await history.recall_unfinished()

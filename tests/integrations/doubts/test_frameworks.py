@@ -297,7 +297,7 @@ def test_a_listed_call_that_an_earlier_release_has_recorded_without_arguments_is
 
 
 def test_a_refusal_that_hides_a_5xx_is_caught(bug_patch):
-    bug_patch.setattr(actonce.Context, "_may_have_acted", lambda error: False)
+    bug_patch.setattr("actonce.engine.handler.adapter_api.may_have_acted", lambda error: False)
     with ordering(assistants.pydantic_mcp, "mcp", "5xx") as (shop, _):
         assert len(shop.service.orders()) == 2
 

@@ -7,6 +7,7 @@ from tests.runtime.channels.loop_bot import make_bot
 from tests.runtime.channels.test_agent_loop import say, texts
 
 from actonce import ConfigError
+from actonce.engine.handler import adapter_api
 from actonce.testing import Harness, explore
 
 pytestmark = pytest.mark.slow
@@ -132,7 +133,7 @@ def reviews_in_a_thread(ctx, text):
 @pytest.mark.parametrize("executor", ["inline", "process"])
 def test_the_rule_holds_for_sync_handlers_and_worker_processes(server, tmp_path, caplog, executor):
     async def around(ctx, say, answer):
-        with ctx._answering():
+        with adapter_api.answering(ctx):
             for kind in ("quiet", "loud"):
                 await ctx.schedule(kind, kind, "", at=await ctx.now())
 

@@ -21,6 +21,7 @@ from actonce.channels.messages import Message
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadTooLarge, WaitTimeout
 from actonce.core.naming import parse_duration_s
+from actonce.engine.handler import adapter_api
 from actonce.features.chats.senders import Sender
 from actonce.features.sources.listeners import SourceContext
 from actonce.model.agent import Agent
@@ -92,7 +93,7 @@ class Matrix(Channel):
         raise ConfigError(NO_BUTTONS)
 
     async def _approve(self, ctx: Any, sender: Sender, text: str, **options: Any) -> bool:
-        if not ctx._is_turn(of_chat=False):  # no message could reach it
+        if not adapter_api.is_turn(ctx, of_chat=False):  # no message could reach it
             return bool(await options["signalled"]())
         verdicts = TypedVerdicts(ctx, sender)
         try:

@@ -12,6 +12,7 @@ from langchain_core.outputs import ChatGeneration, LLMResult
 from langchain_core.runnables import RunnableConfig
 from langgraph.types import Command
 
+from actonce.engine.handler import adapter_api
 from actonce.integrations.langgraph.calls import enclosing_work, retry_tool, tasks_in
 from actonce.integrations.langgraph.journal import SEALED
 from actonce.integrations.langgraph.resuming import UNTRACKED
@@ -85,7 +86,7 @@ class TaskWatcher(BaseCallbackHandler):
             graph, task = self._tasks.pop(run_id)
             for label, waiting_task in self._run.awaited_by.copy().items():
                 if waiting_task == task:  # a timeout has abandoned the effect's thread, so the handler is replayed
-                    self._run.context._repeat_guard._bar_label(label)
+                    adapter_api.abandon_effect(self._run.context, label)
             with self._run.session.lock:
                 self._run.mutations.end(task)
                 self._run.running.discard(task)

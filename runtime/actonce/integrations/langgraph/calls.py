@@ -24,6 +24,7 @@ from langgraph.checkpoint.serde.types import RESUME
 from langgraph.types import interrupt
 
 from actonce import EffectFailed, EffectInDoubt, Step
+from actonce.engine.handler import adapter_api
 from actonce.integrations.langgraph.journal import SEALED, left
 from actonce.integrations.langgraph.records import Call, StorePut
 from actonce.integrations.langgraph.run import Run, acted_key, current_run, graphs_in
@@ -348,7 +349,7 @@ async def number_effect(run: Run, config: RunnableConfig, name: str, begin: Call
 
     def is_unnumbered(number: int) -> bool:
         key = _key(place, number)
-        label = run.context._label_of(Step(name, key=f"{key}.0"))
+        label = adapter_api.label_of(Step(name, key=f"{key}.0"))
         return key in run.thread.calls or label in run.numbering.past.unnumbered
 
     claim = begin(run.place(_key(place, 0)), within=try_of(run, config), is_unnumbered=is_unnumbered)

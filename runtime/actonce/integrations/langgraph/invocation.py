@@ -17,6 +17,7 @@ from langgraph.constants import START
 from langgraph.types import Command
 
 from actonce import ConfigError, Context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.effects import performing
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.langgraph import failures
@@ -98,7 +99,7 @@ class Invocation:
         self._outer_config = var_child_runnable_config.get() or {}
         self._event_handler = event_handler(self._config) or event_handler(self._outer_config)
         self._events: EventTap | None = None
-        self._caller = require_context()._numbering.caller()
+        self._caller = adapter_api.numbering(require_context()).caller()
         self._run: Run
 
     def stream(self) -> Generator[Any, None, None]:
@@ -177,8 +178,8 @@ class Invocation:
         session = current_session()
         configurable = self._config["configurable"]
         builder = getattr(graph, "builder", None)
-        if context._numbering.past.slots:
-            await await_thread(context._numbering, session, configurable["thread_id"], self._caller)
+        if adapter_api.numbering(context).past.slots:
+            await await_thread(adapter_api.numbering(context), session, configurable["thread_id"], self._caller)
         run = self._run = Run(
             context=context,
             session=session,
@@ -300,7 +301,7 @@ class Invocation:
     @contextmanager
     def _advancing(self) -> Iterator[None]:
         """The block in which LangGraph runs. It must not span a `yield`, or the reader's code would be inside it."""
-        with self._run.advancing(), performing(perform_effect), self._run.context._naming_work(self._work_here):
+        with self._run.advancing(), performing(perform_effect), adapter_api.naming_work(self._work_here):
             yield
 
     def _work_here(self) -> tuple[str, ...]:

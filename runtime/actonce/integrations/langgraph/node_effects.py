@@ -14,6 +14,7 @@ from typing import Any, get_args, get_origin
 from langgraph.errors import GraphInterrupt
 
 from actonce import ConfigError, Context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.effects import CONFIRMED, EffectCall, make_effect, options_of_call, return_annotation
 from actonce.integrations.langgraph.calls import (
     NodeCall,
@@ -64,7 +65,7 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
     envelope = _Envelope(call, run)
     label = f"{options.name}:{options.key}"
     is_unguarded = is_pausing(context, options) and enclosing_tool() is None
-    with context._repeat_guard.effect(options), call.running(), call.keeping_doubt():
+    with adapter_api.repeat_guard(context).effect(options), call.running(), call.keeping_doubt():
         if is_unguarded:
             run.awaited_by[label] = tasks_in(call.config["configurable"]["checkpoint_ns"])[-1]
         try:
@@ -88,7 +89,7 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
             call.pause()
             raise GraphInterrupt(tuple(value))
         outcome = tuple(value) if outcome.get(_IS_TUPLE) else value
-    elif context._pauses and (outcome is not None or options.on_doubt != "skip"):
+    elif adapter_api.pauses(context) and (outcome is not None or options.on_doubt != "skip"):
         outcome = _as_result_of(effect.function, outcome)
     call.finish(outcome, answers=answers)
     return outcome

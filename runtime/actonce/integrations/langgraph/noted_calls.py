@@ -13,6 +13,7 @@ from langgraph.channels import LastValue
 from langgraph.types import Command
 
 from actonce import Context, EffectFailed, NonRetryable
+from actonce.engine.handler import adapter_api
 from actonce.integrations.effects import CONFIRMED
 from actonce.integrations.langgraph.breakpoints import open_calls
 from actonce.integrations.langgraph.node_effects import result_in
@@ -32,7 +33,7 @@ async def open_log(context: Context, graph: Any, input: Any, history: str) -> tu
         past += convert_to_messages(
             one | {"name": names.get(one.get("tool_call_id", ""))} for one in turn.as_messages()
         )
-    if context.task in log.retried and context._acted_before_retry:
+    if context.task in log.retried and adapter_api.has_acted_before_retry(context):
         raise NonRetryable(
             "this turn has acted, and its chat has gone on since. Its graph would start anew and could act twice, so "
             "drop the turn: the model has read its tool calls"
@@ -121,7 +122,7 @@ class OwnToolNodes(BaseCallbackHandler):
         if self._open.pop(run_id, None):
             self._tool_errors.append(error)
         is_of_other_service = isinstance(error, EffectFailed) or any(error is known for known in self._tool_errors)
-        if not is_of_other_service and Context._is_content_refused(error):
+        if not is_of_other_service and adapter_api.is_content_refused(error):
             note_refusal()
 
     def _begin(self, call: Any) -> Callable[..., None]:

@@ -13,6 +13,7 @@ import anyio.to_thread
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from actonce import ConfigError, Context, GateClosed, Step
+from actonce.engine.handler import adapter_api
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.items import write_item
 from actonce.integrations.langgraph.journal import STEP_NAME, Journal, next_checkpoint
@@ -120,7 +121,7 @@ class Run:
         self.has_unwritten_answer = False
         self.call_counts: dict[tuple[int, int], tuple[object, Counter[str]]] = {}
         """For each execution of a node: an object that keeps its id taken, and the calls that it has made."""
-        self.numbering = context._numbering
+        self.numbering = adapter_api.numbering(context)
         self.debt: Any = None
         """The mark of its effects."""
         self.has_slots = False
@@ -192,7 +193,7 @@ class Run:
             if slots[-1].number > 1:
                 numbering.stop(f"parallel runs take the thread {thread.id!r} in another order: {_THREAD_CURE}")
         self.journal.debt = numbering.debt()._replace(slots=tuple(slots)) if slots else None
-        self.debt = numbering.debt(self.context._label_of(Step(STEP_NAME, key=f"{self.journal.name}.0")), caller)
+        self.debt = numbering.debt(adapter_api.label_of(Step(STEP_NAME, key=f"{self.journal.name}.0")), caller)
         if not numbering.is_active:
             self.debt = self.debt._replace(starter=digest(thread.id.encode(errors="replace"))[:8].hex())
 
@@ -217,7 +218,7 @@ class Run:
     def skip(self, work: Iterable[str]) -> None:
         """Account for the effects inside this finished work."""
         if self.numbering.past.is_rerun:
-            self.context._skip_work(list(work))
+            adapter_api.skip_work(self.context, list(work))
 
     def has_acted(self, work: str) -> bool:
         """Return whether this subgraph or task may have made an effect."""

@@ -14,6 +14,7 @@ from agents import Runner
 from agents.exceptions import ModelRefusalError
 
 from actonce import ConfigError, Context, Effect, Step, SyncContext, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.approvals import Approver
 from actonce.integrations.events import check_tool_details, emit
 from actonce.integrations.handler_loop import run_async, run_blocking
@@ -210,7 +211,7 @@ async def _name_run(context: Context, attempt: _Attempt, request: _Request) -> s
         return numbered(name, attempt.runs)
     traits = traits_of(*surroundings)
     name, debt = name.partition("-")[0], None
-    numbering = context._numbering
+    numbering = adapter_api.numbering(context)
     if numbering.is_active and (outer := current_scope()) is not None:  # the step may be that of another tool call
         names = (slot.digests[0].hex() for slot, _ in numbering.past.slots)
         own = proposed.partition("-")[0] if name in names else name
@@ -226,7 +227,7 @@ async def _digest_of_input(context: Context, request: _Request, surroundings: tu
     of that branch. Then the run must propose the digest that it had before.
     """
     input_digest = digest(request.agent.name, request.input)
-    numbering = context._numbering
+    numbering = adapter_api.numbering(context)
     if not numbering.is_active or context.in_main_flow or current_scope() is not None:
         return input_digest, None
     given = [request.agent.name, request.input, plain_values(*surroundings)]

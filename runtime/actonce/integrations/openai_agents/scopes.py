@@ -14,6 +14,7 @@ from hashlib import blake2b
 from typing import Any
 
 from actonce import Context, Effect, Step
+from actonce.engine.handler import adapter_api
 from actonce.integrations.openai_agents.run_context import ContextChanges
 from actonce.integrations.past_calls import CallLog
 
@@ -136,10 +137,10 @@ class Scope:
 
     def with_debt(self) -> Scope:
         """Return it with the mark of the run that starts here, whose keys come from its input."""
-        numbering = self.context._numbering
+        numbering = adapter_api.numbering(self.context)
         if not numbering.is_active or self.recording_tool is not None:
             return self
-        first_step = self.context._label_of(Step("model", key=f"{self.keys.key}.1"))
+        first_step = adapter_api.label_of(Step("model", key=f"{self.keys.key}.1"))
         return replace(self, debt=numbering.debt(first_step, numbering.caller()))
 
     async def model_step(self, body: Body) -> Any:

@@ -18,6 +18,7 @@ from agents.tool import ToolOriginType, get_function_tool_origin
 from agents.tool import _FunctionToolInvocationResult as Invocation
 
 from actonce import ConfigError, Effect, SinkUnknown, Step
+from actonce.engine.handler import adapter_api
 from actonce.integrations.effects import CONFIRMED, guarding_tool, is_effect, options_of_call, tool_call
 from actonce.integrations.lost_answers import doubting, is_pausing
 from actonce.integrations.openai_agents.run_context import NO_CHANGES, snapshot
@@ -53,7 +54,7 @@ def note_failure() -> None:
 def must_reach_effect(scope: Scope, tool: Any, error: BaseException) -> bool:
     """Whether the effect around a tool in `effects=` must judge this error, before the SDK makes it a message."""
     context = scope.context
-    is_judged = context._pauses or (context._is_exact and context._is_answer_lost(error))
+    is_judged = adapter_api.pauses(context) or (adapter_api.is_exact(context) and adapter_api.is_answer_lost(error))
     return is_judged and tool.name == scope.recording_tool and tool.name in scope.effects
 
 
@@ -95,7 +96,7 @@ def check_effects(scope: Scope, agent: Any, offered: list[Any]) -> None:
     Raises:
         ConfigError: the task pauses on a doubt, but an MCP client would repeat a listed tool inside its effect.
     """
-    for server in agent.mcp_servers if scope.context._pauses else ():
+    for server in agent.mcp_servers if adapter_api.pauses(scope.context) else ():
         repeated = server.cached_tools if getattr(server, "max_retry_attempts", 0) else None
         if listed := [tool.name for tool in repeated or () if tool.name in scope.effects]:
             raise ConfigError(f"the MCP client would repeat {listed} after a lost answer: set max_retry_attempts=0")
@@ -221,7 +222,7 @@ async def _listed_call(scope: Scope, call_tool: Callable[..., Any], tool: Any, t
         output = await _make_effect(scope, options, call_tool, tool, tool_context.tool_arguments)
     except Exception as error:
         describe = agents.tool.maybe_invoke_function_tool_failure_error_function
-        if not scope.context._pauses:
+        if not adapter_api.pauses(scope.context):
             raise
         if (output := await describe(function_tool=tool, context=tool_context, error=error)) is None:
             raise
@@ -243,7 +244,7 @@ async def _make_effect(scope: Scope, options: Effect, call_tool: Callable[..., A
     if not _is_container(tool):  # the SDK raises these for invalid arguments, before it calls the tool
         lacks_some = not tool.strict_json_schema and set(tool.params_json_schema.get("required", ())) - arguments.keys()
         options.refusals += (ModelBehaviorError, UserError) if lacks_some else (ModelBehaviorError,)
-    with context._repeat_guard.effect(options):
+    with adapter_api.repeat_guard(context).effect(options):
         with context.may_differ():  # release 0.6.0 recorded no arguments
             making = context.effect(options, doubting(call_tool, context, options), **arguments)
         return await making
@@ -287,16 +288,17 @@ async def _inner_invocation(
     return _load(json.loads(text), tool, tool_context) if live is None else live
 
 
-def _dump(invocation: Any, tool: Any, tool_context: Any) -> dict[str, Any]:
+def _dump(invocation: Any, tool: Any, sdk_call: Any) -> dict[str, Any]:
+    """`sdk_call` is the SDK's `ToolContext`, which has no public name for the custom data of a call."""
     return {
-        "output": dump_output(invocation.output, tool=tool, call=tool_context.tool_call),
+        "output": dump_output(invocation.output, tool=tool, call=sdk_call.tool_call),
         "is_error": invocation.is_sdk_generated_error,
         "has_failed": _outcome.get().has_failed,
-        "custom_data": tool_context._custom_data,
+        "custom_data": sdk_call._custom_data,
     }
 
 
-def _load(record: dict[str, Any], tool: Any, tool_context: Any) -> Any:
-    tool_context._custom_data = record["custom_data"]
+def _load(record: dict[str, Any], tool: Any, sdk_call: Any) -> Any:
+    sdk_call._custom_data = record["custom_data"]
     _outcome.get().has_failed = record.get("has_failed", record["is_error"])
     return Invocation(load_output(record["output"], tool=tool), is_sdk_generated_error=record["is_error"])

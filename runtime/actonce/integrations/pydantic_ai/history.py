@@ -23,7 +23,8 @@ from pydantic_ai import (
     UserPromptPart,
 )
 
-from actonce import ConfigError, Context
+from actonce import ConfigError
+from actonce.engine.handler import adapter_api
 from actonce.integrations.histories import bundled, import_list, read_list, unbundled
 from actonce.integrations.past_calls import NOT_FINISHED, CallLog, PastTurn
 from actonce.integrations.pydantic_ai.keys import current_attempt, running_context
@@ -107,7 +108,7 @@ def _dropping_refused_results(name: str, ids: set[str]) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if ids and Context._is_content_refused(error):
+        if ids and adapter_api.is_content_refused(error):
             stored = unbundled(running_context().conversation.list(name))
             plainer = deepcopy(stored)
             for part in (part for message in plainer for part in message["parts"]):

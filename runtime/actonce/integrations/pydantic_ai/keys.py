@@ -24,6 +24,7 @@ from pydantic import BaseModel
 from pydantic_ai import RunContext
 
 from actonce import ConfigError, Context, Step, SyncContext, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.past_calls import CallLog
 from actonce.integrations.pydantic_ai.loops import on_handler_loop
 from actonce.integrations.twins import Twins, plain_values, traits_of
@@ -58,7 +59,7 @@ class Attempt:
 
     def begin_run(self, run_id: str, *, is_ordered: bool, is_streamed: bool) -> None:
         """Call it where the run is started."""
-        numbering = running_context()._numbering
+        numbering = adapter_api.numbering(running_context())
         self._debts[run_id] = numbering.debt() if numbering.is_active else None
         if is_ordered:
             self._run_keys[run_id] = str(self.next_number("ordered run"))
@@ -91,7 +92,7 @@ class Attempt:
             self._run_keys[run_id] = await on_handler_loop(lambda ctx: self._find_key(ctx, run))
         elif self._debts.get(run_id) is not None and self._run_keys[run_id].isdigit() and run.prompt is not None:
             given = [getattr(run.agent, "name", None), run.prompt]
-            self._debts[run_id] = running_context()._numbering.ordered(int(self._run_keys[run_id]), given)
+            self._debts[run_id] = adapter_api.numbering(running_context()).ordered(int(self._run_keys[run_id]), given)
 
     async def _find_key(self, context: Context, run: RunContext[Any]) -> str:
         name = _known_by(run)
@@ -107,11 +108,12 @@ class Attempt:
         debt = None
         if caller is not None:
             given = [outer_call(run), getattr(run.agent, "name", None), run.prompt, _contents_of(run), run.deps]
-            name, debt = await context._numbering.name_timed_run(name, [given, plain_values(*surroundings)], caller)
+            numbering = adapter_api.numbering(context)
+            name, debt = await numbering.name_timed_run(name, [given, plain_values(*surroundings)], caller)
         key = await self._twins.name(context, name=name, traits=traits, debt=debt)
         if caller is not None:
-            first_step = context._label_of(Step("parallel run", key=key))
-            self._debts[str(run.run_id)] = context._numbering.debt(first_step, caller)
+            first_step = adapter_api.label_of(Step("parallel run", key=key))
+            self._debts[str(run.run_id)] = adapter_api.numbering(context).debt(first_step, caller)
         return key
 
     def debt_of(self, run: RunContext[Any]) -> Any:

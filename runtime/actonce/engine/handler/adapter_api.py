@@ -1,0 +1,368 @@
+"""What the framework adapters, the agent loop and the channels need of a context beyond its public API.
+
+An *adapter* (`integrations/`) runs a framework such as LangGraph inside a handler, and the *agent loop* (`loop/`) calls
+a model and its tools. Both must know more than a handler does, such as whether an in-doubt effect pauses the task. They
+ask for that here, as in `adapter_api.pauses(ctx)`. None of it is public, so it may change in any release.
+
+Invariant: they use no private member of `Context` or `SyncContext`. Only this module does that for them, and
+`tests/test_tidy.py` checks it.
+
+Each function says where it may be called:
+
+- *Any thread* means the handler loop, or any thread that works for the handler.
+- *Handler loop only* means the handler's event loop. Other threads get there with `integrations/handler_loop.py`.
+
+All functions also work in a worker process, because they reach the replica through the context's `Backend`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager
+from datetime import datetime
+from functools import partial
+from typing import Any, cast
+
+from actonce.core import outage_errors
+from actonce.core.blocks import contextmanager
+from actonce.engine.context import Context, SyncContext
+from actonce.engine.handler.context_calls import Calls
+from actonce.features.chats.senders import Sender
+from actonce.features.detector import tools as detector_tools
+from actonce.features.effects.repeats import RepeatGuard
+from actonce.features.steps import functions as step_functions
+from actonce.features.steps.numbering import Numbering
+from actonce.features.steps.options import Step, keyed_name
+
+AnyContext = Context | SyncContext
+
+
+# The task and its options
+
+
+def is_exact(ctx: AnyContext) -> bool:
+    """Whether the task is replayed exactly, so that a replay never goes on by a guess. Any thread.
+
+    An adapter asks before it applies a strict rule that programs with the default options do not expect.
+    """
+    return ctx._backend.run.spec.is_exact
+
+
+def pauses(ctx: AnyContext) -> bool:
+    """Whether an in-doubt effect pauses the task, as with `Agent(on_doubt="pause")`. Any thread.
+
+    An adapter asks when it decides how a tool's error or unknown result reaches the framework.
+    """
+    return ctx._backend.run.spec.pauses
+
+
+def is_turn(ctx: AnyContext, *, of_chat: bool) -> bool:
+    """Whether the task is a turn of a conversation. With `of_chat`, its kind must also be a web chat's. Any thread.
+
+    An adapter asks before it does what only a later turn could use, such as noting its tool calls.
+    """
+    backend = ctx._backend
+    if backend.run.turn is None:
+        return False
+    return not of_chat or backend.call(Calls.is_chat)
+
+
+def due_at(ctx: AnyContext) -> datetime:
+    """Return when the task was submitted, or else the time for which it was scheduled, in UTC. Any thread.
+
+    The agent loop uses it as the time of the user's message, since it is the same in every replay.
+    """
+    return ctx._backend.call(Calls.due_at)
+
+
+async def time_left_s(ctx: Context) -> float:
+    """Return how long this attempt may still work before its kind's `timeout` ends it. Handler loop only.
+
+    The agent loop asks so that it can give up on a slow tool before the whole turn fails.
+    """
+    return await ctx._backend.ask(Calls.time_left_s)
+
+
+# Failed calls
+
+
+def is_answer_lost(error: BaseException) -> bool:
+    """Whether a timeout, a closed connection or a cut body led to this error. Any thread.
+
+    An adapter then treats the tool's effect as in doubt, and not as failed.
+    """
+    return outage_errors.is_answer_lost(error)
+
+
+def may_have_acted(error: BaseException) -> bool:
+    """Whether a request that may have acted, such as one that got a 5xx, led to this error. Any thread.
+
+    An adapter asks where its framework raises the same class for a tool's refusal and for its timeout.
+    """
+    return outage_errors.may_have_acted(error)
+
+
+def is_unsent(error: BaseException) -> bool:
+    """Whether this very error says that no connection was made. Any thread.
+
+    An adapter then returns the permits of a quota that it had acquired for the request.
+    """
+    return outage_errors.is_unsent(error)
+
+
+def is_content_refused(error: BaseException) -> bool:
+    """Whether a model's provider objects to what a request holds, and not to its key, rate or credit. Any thread.
+
+    An adapter then keeps the next turn from sending the same history.
+    """
+    return outage_errors.is_content_refused(error)
+
+
+# In-doubt effects
+
+
+def repeat_guard(ctx: AnyContext) -> RepeatGuard:
+    """Return the attempt's `RepeatGuard`, which is made at the first call. Any thread.
+
+    An adapter runs each tool and each effect in a block of this guard, so that neither the framework nor its model can
+    repeat an in-doubt effect under a new key. See `features/effects/repeats.py`.
+    """
+    context = ctx._async if isinstance(ctx, SyncContext) else ctx
+    if context._repeat_guard is not None:
+        return context._repeat_guard
+    notify: Callable[..., None] = context._backend.notify
+    made = RepeatGuard(
+        bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label), pauses=pauses(context)
+    )
+    first: RepeatGuard = vars(context).setdefault("_repeat_guard", made)  # several threads may get here at once
+    return first
+
+
+def abandon_effect(ctx: AnyContext, label: str) -> None:
+    """Report that nobody waits any longer for the effect with this label, which may still act. Any thread.
+
+    A task that can pause is then replayed, and any other begins no effect that could repeat this one.
+
+    The blocks of `repeat_guard` do this themselves. An adapter calls it for an effect that was abandoned outside them,
+    as when a timeout ends a node of a graph while the effect's thread runs on.
+    """
+    ctx._backend.notify(Calls.bar_label, label)
+
+
+def has_acted_before_retry(ctx: AnyContext) -> bool:
+    """Whether the task had begun an action before an operator last retried it. Any thread.
+
+    An adapter asks before it starts a retried turn's graph anew, which could act twice. In an agent that is not exact,
+    only those effects of a graph count that no `Debt` protects.
+    """
+    run = ctx._backend.run
+    if not run.spec.is_exact:
+        return ctx._backend.call(Calls.has_unmarked_graph_effect)
+    return any(effect.intent and effect.intent.epoch <= run.reopened_epoch for effect in run.effects)
+
+
+# Finding records in a replay
+
+
+def label_of(step: Step) -> str:
+    """Return the *label* under which a step or an effect with this name and key is recorded. Any thread.
+
+    An adapter needs it to refer to a record, as in a `Debt` or in the note of a tool call.
+    """
+    return keyed_name(step)
+
+
+def numbering(ctx: AnyContext) -> Numbering:
+    """Return the attempt's `Numbering`, which is made at the first call. Any thread.
+
+    An adapter numbers its effects, subgraphs and agent runs with it, so that each finds its own record even if a replay
+    makes them in another order. See `features/steps/numbering.py`.
+    """
+    context = ctx._async if isinstance(ctx, SyncContext) else ctx
+    if context._numbering is not None:
+        return context._numbering
+    backend = context._backend
+    made = Numbering(
+        backend.call(Calls.past),
+        backend.run.spec,
+        is_main_flow=backend.is_main_flow,
+        now=backend.loop_time,
+        pause=lambda pause_s: backend.ask(Calls.await_branches, pause_s),
+        stop=lambda why: backend.call(Calls.diverge, why),
+        started_host_s=context._started_host_s,
+    )
+    first: Numbering = vars(context).setdefault("_numbering", made)  # several threads may get here at once
+    return first
+
+
+def is_behind(ctx: AnyContext) -> bool:
+    """Whether an earlier run has got further than this one. Unlike `ctx.patched`, it records nothing. Any thread.
+
+    The agent loop asks to learn whether an earlier run may already have sent the tool call that it is about to make.
+    """
+    return ctx._backend.call(Calls.is_behind)
+
+
+def legacy_posts(ctx: object, sink: str) -> dict[str, list[bytes]]:
+    """Return the stored bodies of the posts that an earlier release has begun to this sink, by release. Any thread.
+
+    A channel reads them to split a half-sent text as that release did. A test may hand a channel a fake context of its
+    own, which has no such posts.
+    """
+    if not issubclass(type(ctx), AnyContext):  # `isinstance` would also accept a mock that has `spec=Context`
+        return {}
+    return cast(AnyContext, ctx)._backend.call(Calls.legacy_posts, sink)
+
+
+# Work that a replay skips
+
+
+def naming_work(name_work: Callable[[], tuple[str, ...]]) -> AbstractContextManager[None]:
+    """Return a block in which each action is recorded with the names of the work around it. Any thread.
+
+    *Work* is a node, a call or a run of a framework, and `name_work` returns the names of those that enclose its
+    caller. An adapter needs this if its framework resumes behind finished work: see `skip_work`.
+    """
+    return step_functions.naming_work(name_work)
+
+
+def skip_work(ctx: AnyContext, work: list[str]) -> None:
+    """Account for the recorded actions inside this work, whose names come from `naming_work`. Any thread.
+
+    An adapter calls it when it loads a checkpoint. Otherwise the replay would still expect those actions.
+    """
+    ctx._backend.notify(Calls.skip_work, work)
+
+
+async def run_block(ctx: Context, step: Step, fn: Callable[[], Awaitable[Any]]) -> tuple[Any, bool]:
+    """Await `fn()` as a block, unless it has finished in an earlier run. Handler loop only.
+
+    The agent loop runs each tool call so. Unlike a step's function, `fn` may contain steps and waits, and may write to
+    memory. Blocks do not nest. See `features/steps/blocks.py`.
+
+    Args:
+        step: the step that records the result, after `fn` has returned.
+
+    Returns:
+        The result of `fn`, and whether the recorded block has written to memory.
+    """
+    return await ctx._block(step, fn)  # stored digests hold that method's name
+
+
+def watching_tool(tool: Callable[..., Any]) -> AbstractContextManager[None]:
+    """Return a block in which the detector, if it is on, reports each variable that this tool changes. Any thread.
+
+    The agent loop puts it around a tool, because a replay that skips the tool would lose such a change.
+    """
+    return detector_tools.watching_tool(tool)
+
+
+# The tool calls of a turn
+
+
+def note_call(ctx: AnyContext, key: str, fields: dict[str, Any]) -> None:
+    """Store these fields of the tool call with this key, unless an earlier run has. Any thread.
+
+    An adapter notes its calls so that a chat can show them, and so that the next turn learns of them if this one fails.
+    """
+    ctx._backend.notify(Calls.note_call, key, fields)
+
+
+async def past_calls(ctx: Context, history: str, known: list[str], patch: str) -> tuple[list[Any] | None, list[str]]:
+    """Read the noted calls of the conversation's turns that have not succeeded. Handler loop only.
+
+    An adapter adds them to its model's history, so that the model knows what has already been done.
+
+    Args:
+        history: the name of that history.
+        known: the turns that it already holds.
+        patch: the name for `ctx.patched` under which the caller records what it reads.
+
+    Returns:
+        A row for each turn that the history lacks, or None if neither this run nor an earlier one has any to record.
+        Then the turns among `known` that have since been retried with success.
+    """
+    return await ctx._backend.ask(Calls.past_calls, history, known, patch)
+
+
+# A model's answer
+
+
+def count_usage(ctx: AnyContext, model: str, usage: dict[str, int], cached_tokens: int) -> None:
+    """Count a model's tokens for the enclosing step. Any thread.
+
+    The agent loop uses it in place of `ctx.observe`, which would list a call of its own beside that step.
+    """
+    ctx._backend.notify(Calls.count_usage, model, usage, cached_tokens)
+
+
+def withdraw_events(ctx: AnyContext) -> None:
+    """Take back what the enclosing step has emitted, as a retry of that step would. Any thread.
+
+    The agent loop calls it when a model has failed midway, and a spare model may answer within the same step.
+    """
+    ctx._backend.notify(Calls.withdraw_events)
+
+
+def count_spare_answer(ctx: AnyContext, reason: str) -> None:
+    """Count in the metrics that a spare model has answered the agent loop, and why the first did not. Any thread."""
+    ctx._backend.notify(Calls.count_spare_answer, reason)
+
+
+# The user of a messenger
+
+
+@contextmanager
+def answering(ctx: AnyContext) -> Iterator[None]:
+    """Mark the block in which the agent loop runs. Any thread.
+
+    A messenger's user gets the reminders that are scheduled in this block. Once it has begun, the user is also told if
+    the task fails. See `messengers.py`.
+    """
+    ctx._backend.notify(Calls.set_answering, True)
+    try:
+        yield
+    finally:
+        ctx._backend.notify(Calls.set_answering, False)
+
+
+def set_notice(ctx: AnyContext, text: str) -> None:
+    """Choose what a messenger's user reads if this attempt fails the task. Any thread.
+
+    The agent loop calls it when it knows more than the general text of `answering` says.
+    """
+    ctx._backend.notify(Calls.set_notice, text)
+
+
+async def channel_sender(ctx: Context) -> Sender | None:
+    """Return who has sent this task's message, or None if it did not come through a channel. Handler loop only.
+
+    The agent loop stores the sender with the message in its history.
+    """
+    if ctx._backend.run.spec.channel is None:
+        return None
+    origin = await ctx._backend.ask(Calls.origin)
+    return origin if isinstance(origin, Sender) else None
+
+
+async def channel_approver(ctx: Context) -> Callable[..., Awaitable[bool]] | None:
+    """Return `Channel._approve`, bound to this task and the sender of its message. Handler loop only.
+
+    The agent loop asks a messenger's user for an approval with it. It is None if no such user has sent the message.
+    """
+    channel = ctx._backend.run.spec.channel
+    sender = await channel_sender(ctx)
+    if sender is None or not sender.user:
+        return None
+    return partial(channel._approve, ctx, sender)
+
+
+async def tell_sender(ctx: Context, text: str, *, key: str) -> None:
+    """Reply to this task's message with a text, if the message came through a channel. Handler loop only.
+
+    The agent loop uses it for what a web chat's user reads in an event. `key` is as in `ctx.post`.
+    """
+    channel = ctx._backend.run.spec.channel
+    sender = await channel_sender(ctx)
+    if sender is not None:
+        await channel.send(ctx, sender.chat, text, thread=sender.thread, reply_to=sender.message, key=key)
