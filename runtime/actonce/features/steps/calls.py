@@ -1,4 +1,9 @@
-"""The calls of steps that one attempt has under way."""
+"""Describes one call of `ctx.step` (`Call`), and keeps track of those that an attempt has under way (`OpenCalls`).
+
+A replay tells parallel calls of one name apart by their keys, or else by a digest of their arguments. That fails for
+two calls with the same key, and for two whose arguments differ only in objects that are no data, such as two clients. A
+replay could swap their results, so the later call is refused with `KeyReused`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,10 @@ from actonce.features.steps.options import Step
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """Where a call was made, if that was in a worker process. The task that relays it here says nothing about that."""
+    """Where a call was made, if that was in a worker process.
+
+    An asyncio task of the replica relays such a call, and says nothing about its place in the handler.
+    """
 
     is_main_flow: bool
     branch: Branch
@@ -44,51 +52,59 @@ class Call:
 
     options: Step
     name: str
-    """With its key, if it has one."""
+    """The step's name, with its key if it has one."""
     before: str
+    """The fingerprint of the steps before it, by which releases before 0.4.0 match a step."""
     fn: Callable[..., Any]
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     returns: Any
     operation: Operation
+    """The call as the rules of replay see it."""
     is_part: bool = False
-    """It belongs to a wait or a step that has begun, and has no record of its own."""
+    """Whether it belongs to a wait or a step that has begun, and has no record of its own."""
     is_effect: bool = False
     is_per_branch: bool = False
     """Calls from different tasks or threads are different calls, even with equal arguments."""
     relayed: Origin | None = None
     refusal: ActonceError | None = None
-    """Raised when it begins."""
+    """An error that the call raises when it begins."""
     is_identified: bool = False
+    """Whether it is known by the digest of its arguments, because its order does not identify it."""
     overlaps: bool = False
+    """Whether another call of its name, also without a key, has been under way beside it."""
     ambiguous: bool = False
+    """Whether a different call may have the same digest."""
     arguments: Arguments | None = None
+    """Watches the call's arguments for changes, or makes the recorded changes again."""
     is_running: bool = False
+    """Whether its function has been allowed to run, and has not ended. Built-in steps never count."""
     cancellation: asyncio.CancelledError | None = None
-    """In a replay, the one that it has caught in place of its function."""
+    """In a replay, the cancellation that the step has caught in place of its function."""
     lines: Sequence[Any] = ()
     """The app's lines that have made the call, as `Watcher.lines` has returned them."""
     check_variables: Callable[[], None] | None = None
+    """What `Watcher.before_step` has returned. It is called when the function has ended."""
 
     @cached_property
     def identity(self) -> Identity:
-        """Of its function and arguments, as they were when this was first read."""
+        """The digests of the call's function and arguments, as they were when this was first read."""
         if self.relayed is not None and self.relayed.identity is not None:
             return self.relayed.identity
         return identity.of_call(self.fn, self.args, self.kwargs, packs=self.operation.is_packed)
 
     @property
     def label(self) -> str:
-        """Known once it has begun."""
+        """The call's id within its task, such as `name#2`. It is "" until the call has begun."""
         return self.operation.id
 
     @property
     def branch(self) -> str:
-        """The legacy digest of its asyncio task or thread, which tells functions apart."""
+        """The digest of its asyncio task or thread, as earlier releases make it. It is "" in the main flow."""
         return self.operation.legacy_branch
 
     def binding(self) -> bytes:
-        """The note by which a replica of an earlier release finds it."""
+        """Return the note by which a replica of an earlier release finds the call."""
         digest = self.identity.legacy
         return pack_binding(
             self.name, digest=digest, branch=self.branch, overlaps=self.overlaps, is_ambiguous=self.ambiguous
@@ -101,6 +117,7 @@ class _OfName:
 
     calls: dict[Call, None] = field(default_factory=dict)
     by_digest: dict[str, dict[Call, None]] = field(default_factory=dict)
+    """The identified ones among them."""
 
 
 class OpenCalls:
@@ -111,7 +128,11 @@ class OpenCalls:
         self._open: dict[str, _OfName] = {}
 
     def add(self, call: Call, *, is_ordered: bool) -> None:
-        """Register a call, and refuse it if nothing tells it from another one that is under way."""
+        """Register a call, and set its `refusal` if nothing tells it from another one that is under way.
+
+        Args:
+            is_ordered: the handler's main flow makes the call, so its order identifies it unless it overlaps another.
+        """
         with self._lock:
             others = self._open.get(call.name)
             if others is None:
@@ -121,7 +142,7 @@ class OpenCalls:
                     call.refusal = KeyReused(f"two steps {call.name!r} at once: give each its own key")
             elif others.calls or not is_ordered:
                 if others.calls:
-                    first = next(iter(others.calls))  # any later one overlaps already
+                    first = next(iter(others.calls))  # every later call is already marked as overlapping
                     self._identify(first, others)
                     first.overlaps = True
                     call.overlaps = True
@@ -129,6 +150,7 @@ class OpenCalls:
             others.calls[call] = None
 
     def _identify(self, call: Call, others: _OfName) -> None:
+        """Compare a call with its *twins*, which are the open calls of its name with the same digest."""
         if call.is_identified:
             return
         call.is_identified = True
@@ -152,7 +174,7 @@ class OpenCalls:
             return [call for others in self._open.values() for call in others.calls]
 
     def remove(self, call: Call) -> None:
-        """The call has ended."""
+        """Forget a call that has ended."""
         with self._lock:
             others = self._open[call.name]
             del others.calls[call]
@@ -171,7 +193,10 @@ def current_task() -> asyncio.Task[Any] | None:
 
 
 def count_cancel_requests() -> int:
-    """How often the current asyncio task was cancelled. A time limit takes its own request back when its block ends."""
+    """Return how often the current asyncio task was cancelled.
+
+    A time limit takes its own request back when its block ends.
+    """
     task = asyncio.current_task()
     return 0 if task is None else task.cancelling()
 

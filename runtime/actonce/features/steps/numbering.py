@@ -1,10 +1,28 @@
-"""Gives an adapter's calls the numbers that they had before, in whatever order they come. See `replay/debts.py`.
+"""Gives an adapter's calls the numbers that they had in earlier runs, in whatever order they come in a replay.
 
-Frameworks number effects, subgraphs and tasks as they arrive. Here each number is recorded with digests of its call's
-input, as a `Slot`, and a rerun's call takes the free slot that is closest to it. A call without an equal slot first
-gives the other branches time to take theirs. All this lives in the handler's process, and any thread may use it.
+An agent framework numbers effects, subgraphs and tasks as they arrive, and an adapter makes its keys from those
+numbers. Suppose that a tool mails Ann and Bob in parallel, and Ann's mail gets number 1. If Bob's mail comes first in
+the replay, it must still get number 2, or it would count as sent. So each number is recorded with digests of its call's
+input, and a replayed call takes the free number whose input is closest to its own. A call that finds no equal input
+first gives the other branches time to take their numbers.
 
-If the input holds the current time, the slot also has a mark: see `replay/clock_readings.py`.
+**Invariant: a new effect gets no number while a recorded one that it could replace is unaccounted for.**
+`replay/debts.py` has the same rule for whole agent runs, and "Parallel work" in `runtime/docs/internals/adapters.md`
+lists the limits of both.
+
+The words used here:
+
+- A *slot* (`Slot`) is a recorded number with the digests of its call. A *place* names the calls that are numbered
+  together. A slot is *excused* if it no longer binds the run, as after an operator has accepted the differences.
+- A *claim* (`Claim`) is one call on its way to a slot. It has nothing to do with a replica's claim to a task.
+- A *try* (`Try`) is one execution of a handler, a graph's node or a tool.
+- A *branch* is an asyncio task or a thread, known by a digest of its plain arguments. Its *siblings* are the other
+  asyncio tasks that run the same function.
+- An *agent run* is one run of a framework's agent. A `Debt` tags a call's record with its agent run and its slots.
+- A *reading* is the current time in a call's input. The slot of such a call has a *mark* after its digests, which lists
+  the readings (`replay/clock_readings.py`).
+
+All this lives in the handler's process, and any thread may use it.
 """
 
 from __future__ import annotations
@@ -31,8 +49,16 @@ from actonce.features.steps.functions import may_differ
 from actonce.model.agent import TaskSpec
 
 EQUAL, SIMILAR, LATER, LATER_IN_OTHER_SURROUNDINGS, BY_ORDER, UNRELATED = range(6)
-"""How close a call is to a slot. A later call differs only in its readings of the clock."""
+"""How close a call is to a slot, the closest first.
+
+- `EQUAL`: the first digests are equal, which cover the whole input.
+- `SIMILAR`: the second digests are equal. They leave out times and UUIDs or, for an effect, all but its arguments.
+- `LATER`: the inputs differ only in their readings of the clock.
+- `LATER_IN_OTHER_SURROUNDINGS`: the same, but the function's closure differs too.
+- `BY_ORDER`: only the third digests are equal, which say nothing about the input.
+"""
 _CLOSENESS_OF_DIGESTS = (EQUAL, SIMILAR, BY_ORDER)
+"""What it means if the first, the second or the third digest of a call equals that of a slot."""
 _MARK = len(_CLOSENESS_OF_DIGESTS)
 """The position of the mark among a slot's digests. Release 0.8.0 compares only those before it."""
 POLL_S = 0.02
@@ -42,11 +68,13 @@ ORDER_CURE = f"take what varies in their input from a step, or start them in a f
 _MAIN_RUNS = "runs"
 _TIMED_RUNS = "timed runs"
 _TIMED_BRANCHES = "timed branches"
+"""With the two above: the places of agent runs. See `Numbering.ordered` and `Numbering.name_timed_run`."""
 _NAMELESS = ("task", identity.THREAD_BRANCH.digest)
 """The digests of branches that have no plain arguments."""
 
 _attempts: WeakKeyDictionary[asyncio.Task[Any], Branches] = WeakKeyDictionary()
-"""Tells the attempt of each asyncio task that has made a call. Those of a failed attempt may live on."""
+"""For each asyncio task that has made a call, the `Branches` of its attempt. The tasks of a failed attempt may live on,
+and must not count as siblings in the next one."""
 
 
 host_time_s = time.time
@@ -54,26 +82,30 @@ host_time_s = time.time
 
 
 class Past(NamedTuple):
-    """What the task's records say. See `Debts`."""
+    """What the records of earlier runs say about the numbers. See `Debts`."""
 
     slots: list[tuple[Slot, bool]]
+    """Each recorded slot, with whether it still binds the run."""
     unnumbered: set[str]
+    """The labels of the effects that release 0.7.0 has made, which have no slot."""
     is_rerun: bool
     is_cleared: bool
+    """Whether an operator or the policy has let the task depart from its records."""
     abandoned: frozenset[Slot] = frozenset()
     """See `abandoned_runs`."""
 
 
 def abandoned_runs(records: Collection[Record], *, attempt: int, reopened_epoch: int) -> frozenset[Slot]:
-    """Return the slots of the runs known by their input, after which a failed attempt has neither acted nor waited.
+    """Return the slots of the agent runs that a retry starts anew.
 
+    Those are the runs that `name_timed_run` has named in a failed attempt, which has neither acted nor waited since.
     Nothing depends on such a run. If its prompt holds the time, a retry asks the model anew, and may need just that.
     """
     abandoned = set[Slot]()
     for run in records:
         slots = [slot for slot in run.debt.slots if slot.place == _TIMED_RUNS] if run.debt else []
-        has_failed = run.attempt != attempt or run.ran[0] <= reopened_epoch
-        if slots and has_failed:
+        attempt_has_failed = run.attempt != attempt or run.ran[0] <= reopened_epoch
+        if slots and attempt_has_failed:
             later = (record for record in records if record.attempt == run.attempt and record.began > run.began)
             if not any(record.has_acted or record.group.type == WAIT for record in later):
                 abandoned.update(slots)
@@ -89,24 +121,29 @@ class Caller(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Try:
-    """One execution of a handler, a node or a tool. It takes each number once."""
+    """One execution of a handler, a node or a tool. Within a try, each number is taken only once."""
 
     started_s: float
     outsiders: set[asyncio.Task[Any]] | None
-    """The other asyncio tasks that existed as it began, if it may be a rerun."""
+    """The other asyncio tasks that existed as the try began, and so are not its own. They are noted only for a node or
+    a tool that may have run before, and are otherwise None."""
     taken: dict[str, dict[int, Claim]] = field(default_factory=lambda: defaultdict(dict))
+    """By place and then by number, the calls that have their slots."""
     waiting: list[Claim] = field(default_factory=list)
+    """The calls that wait for a slot, in the order in which they came."""
     first_wait_s: float = math.inf
+    """When a call first began to wait for other branches to take a slot that fits it."""
     released: dict[tuple[str, bytes], Slot] = field(default_factory=dict)
-    """By place and digest, the failed work that a framework's retry of that call resumes."""
+    """By place and first digest, the slots of failed work. A framework's retry of the same call resumes that work."""
     branches: dict[Caller, str] = field(default_factory=dict)
-    """The branch of each caller's first slot. Its own digest may change, as that of a node does with its config."""
+    """The branch of each caller's first slot. The caller's own digest may change, as that of a node does with its
+    config."""
     failed: list[Claim] = field(default_factory=list)
     """The effects that have raised, and that the next try of a tool makes anew."""
     started_host_s: float = field(default_factory=host_time_s)
 
     def fresh(self, failed: Iterable[Claim] = ()) -> Try:
-        """Return a try with the same start, in which only the numbers of these calls are taken."""
+        """Return a try with the same start, in which only the numbers of the `failed` calls are taken."""
         made = Try(self.started_s, self.outsiders, failed=list(failed), started_host_s=self.started_host_s)
         for claim in made.failed:
             made.taken[claim.place][claim.slot.number] = claim
@@ -114,7 +151,10 @@ class Try:
 
 
 class Numbering:
-    """The slots of one attempt. Adapters use them only if `is_active`, in an exact agent that pauses."""
+    """The slots of one attempt.
+
+    Adapters use them only if `is_active`, which holds in an exact agent that pauses for in-doubt effects.
+    """
 
     digests_of = staticmethod(identity.of_input)
 
@@ -129,6 +169,13 @@ class Numbering:
         stop: Callable[[str], None],
         started_host_s: float,
     ) -> None:
+        """Start from the slots of earlier runs.
+
+        Args:
+            pause: waits for other branches, for this many seconds.
+            stop: fails the task with `StepsChanged` and this reason.
+            started_host_s: when the handler began, by `host_time_s`.
+        """
         self.past = past
         self.is_active = spec.is_exact and spec.pauses
         self._is_main_flow = is_main_flow
@@ -137,27 +184,40 @@ class Numbering:
         self.stop = stop
         self.lock = threading.RLock()
         self.slots: dict[str, dict[int, Slot]] = defaultdict(dict)
+        """By place and then by number. A slot without digests is *emptied*: its number is used, but no call takes
+        it."""
         self.excused = {slot for slot, is_binding in past.slots if not is_binding}
         self._branches = Branches(is_rerun=False, now_s=0)
         self._ordered: dict[int, Slot] = {}
+        """By number, the agent runs that this attempt has given to `ordered`."""
         self.handler = Try(now(), None, started_host_s=started_host_s)
+        """The try of the handler itself."""
         self.new_marks: set[bytes] = set()
-        """Those that this attempt has made. Their rerun begins with a node or a tool, and not with the handler."""
+        """The marks that this attempt has made. Their calls come again when a node or a tool is retried, so their
+        readings count from the start of that try, and not from the start of the handler."""
         self._closures: dict[Callable[..., Any], bytes] = {}
+        """The digest of each effect function's closure, as of its first call."""
         for slot, _ in past.slots:
-            self.slots[slot.place][slot.number] = slot._replace(digests=()) if slot in past.abandoned else slot
+            is_abandoned = slot in past.abandoned
+            self.slots[slot.place][slot.number] = slot._replace(digests=()) if is_abandoned else slot
 
     def restore(self, place: str, number: int, *fields: Any) -> None:
         """Add a slot that an adapter has stored itself."""
         slot = Slot(place, number, *fields)
-        if self.slots[place].setdefault(number, slot) is slot and self.past.is_cleared:
+        is_added = self.slots[place].setdefault(number, slot) is slot
+        if is_added and self.past.is_cleared:
             self.excused.add(slot)
 
     def begin(self, *, is_retry: bool = False, runs_here: bool = False) -> Try:
-        """Return the try of the node or tool that begins here. Without `runs_here`, it gets a new asyncio task."""
+        """Return the try of the node or tool that begins here.
+
+        Args:
+            is_retry: the node or tool may have run before, even if the handler has not.
+            runs_here: it runs in the current asyncio task. Otherwise it gets a new one.
+        """
         may_wait = self.is_active and (is_retry or self.past.is_rerun) and current_task() is not None
         own = {current_task()} if runs_here else set()
-        return Try(self.now(), asyncio.all_tasks() - own if may_wait else None)
+        return Try(self.now(), outsiders=asyncio.all_tasks() - own if may_wait else None)
 
     def caller(self) -> Caller:
         """Return the branch that runs here."""
@@ -169,13 +229,13 @@ class Numbering:
         return Caller(self._branches.of_task(task).digest, task)
 
     def siblings(self, caller: Caller, *, without: Iterable[object] = ()) -> list[str]:
-        """Return the other branches that run the same function as this one."""
+        """Return the branches of this attempt that run the same function as `caller`, except the tasks `without`."""
         branches = self._branches
         tasks = siblings_of(caller.task).difference(without)
-        return [branches.of_task(one).digest for one in tasks if _attempts.get(one, branches) is branches]
+        return [branches.of_task(task).digest for task in tasks if _attempts.get(task, branches) is branches]
 
     def debt(self, run: str = "", caller: Caller | None = None) -> Debt:
-        """Return the mark for the calls of the agent run whose first step has this label."""
+        """Return the tag for the calls of an agent run. `run` is the label of its first step."""
         if caller is None:
             return Debt(run)
         return Debt(run, caller.branch, siblings=tuple(self.siblings(caller)) if self.past.is_rerun else ())
@@ -186,52 +246,76 @@ class Numbering:
         return Claim(self, what, place, digests, caller, self.now(), may_differ.get(), **options)
 
     async def name_run(self, place: str, name: str, input: object) -> Slot:
-        """Return the slot of a run in a tool. Its first digest is the hexadecimal name under which the run goes on."""
+        """Return the slot of an agent run inside a tool.
+
+        `name` is hexadecimal. The slot's first digest is the name under which the run goes on, which may be an earlier
+        one.
+        """
         digests = (bytes.fromhex(name), identity.of_input(input)[1], b"")
         return await self.claim("agent run", place, digests, kind="work", within=self.handler).wait()
 
     async def name_timed_run(
         self, name: str, input: object, caller: Caller, *, is_found_by_branch: bool = False
     ) -> tuple[str, Debt | None]:
-        """Return the name under which a parallel run goes on, and the mark for its first step.
+        """Return the name under which a parallel agent run goes on, and the tag for its first step if it has a slot.
 
         Args:
             name: a hexadecimal digest of its input. If only the time in that has changed, the run keeps its old name.
             is_found_by_branch: the adapter finds the run under any name, as long as its branch is the same.
         """
         timed = TimedInput(identity.text_of(input), called_s=host_time_s())
-        digests = self._with_mark((bytes.fromhex(name),) * _MARK, timed)  # no run takes another's slot by order
+        # All three digests are the name, so that no run takes the slot of another as similar or by order.
+        digests = self._with_mark((bytes.fromhex(name),) * _MARK, timed)
         options = {"caller": caller, "kind": "work", "within": self.handler, "timed": timed}
         place = _TIMED_BRANCHES if is_found_by_branch else _TIMED_RUNS
         claim = self.claim("agent run", place, digests, **options)
         if not claim.take_equal():
-            own = (slot for slot, _ in self.past.slots if (slot.place, slot.branch) == (place, caller.branch))
+            slots_of_branch = (
+                slot for slot, _ in self.past.slots if (slot.place, slot.branch) == (place, caller.branch)
+            )
             has_reading = len(digests) > _MARK
-            if not has_reading or (is_found_by_branch and any(map(claim.repeats, own))):
+            if not has_reading:  # the clock has no part in the name
+                return name, None
+            if is_found_by_branch and any(
+                map(claim.repeats, slots_of_branch)
+            ):  # the adapter will find the earlier run itself
                 return name, None
         slot = await claim.wait()
         return slot.digests[EQUAL].hex(), Debt(slots=(slot,))
 
     def _with_mark(self, digests: tuple[bytes, ...], timed: TimedInput) -> tuple[bytes, ...]:
+        """Append the mark to a call's digests, if its input holds the current time."""
         mark = timed.mark(since_s=self.handler.started_host_s)
         return (*digests, mark) if mark else digests
 
     def ordered(self, number: int, input: object) -> Debt:
-        """Return the mark of an agent run that is matched by order. Stops if another run was given its records."""
+        """Return the tag of an agent run in the main flow, which is matched by its number alone.
+
+        Raises:
+            StepsChanged: its input was recorded under another number, which a run with other input has already taken.
+        """
         slot = self._ordered[number] = Slot(_MAIN_RUNS, number, (identity.of_value(input),), MAIN, 0)
         recorded = self.slots[_MAIN_RUNS]
-        for its in recorded.values() if recorded.get(number) != slot else ():
-            if its.digests == slot.digests and self._ordered.get(its.number, its) != its and its not in self.excused:
-                self.stop(f"another agent run was taken for one that comes only now: {ORDER_CURE}")
+        if recorded.get(number) != slot:
+            for earlier in recorded.values():
+                has_this_input = earlier.digests == slot.digests
+                is_taken_by_other_run = self._ordered.get(earlier.number, earlier) != earlier
+                if has_this_input and is_taken_by_other_run and earlier not in self.excused:
+                    self.stop(f"another agent run was taken for one that comes only now: {ORDER_CURE}")
         return Debt(slots=(slot,))
 
     def claim_effect(self, name: str, function: Callable[..., Any], given: object, place: str, **options: Any) -> Claim:
-        """As `claim`. Only its arguments must be equal, but its closure and their attributes tell equal calls apart."""
+        """Begin to number an effect that calls `function` with the arguments `given`.
+
+        It fits any slot with equal arguments. The function's closure and the arguments' attributes only choose among
+        those.
+        """
         call = identity.of_call(function, (given,), {}, packs=True)
         digests = (identity.of_value((call.digest, call.surrounding_words)), identity.of_value(given), b"")
         timed = TimedInput(identity.text_of(given, function), called_s=host_time_s())
         if timed.has_stamps:
-            # As of its first call: a function that fills a list of its closure must not reorder its own calls.
+            # The closure counts as of the first call. A function that fills a list in its closure would otherwise
+            # change the order of its own calls.
             closure = identity.of_call(function, (), {}).surrounding_words
             timed.surroundings = self._closures.setdefault(function, closure)
         digests_and_mark = self._with_mark(digests, timed)
@@ -240,24 +324,28 @@ class Numbering:
 
 @dataclass(eq=False, slots=True)
 class Claim:
-    """One call on its way to a number. Await `wait`, unless `decide` returns True."""
+    """One call on its way to a number. Call `decide`, and await `wait` unless that returns True."""
 
     numbering: Numbering
     what: str
+    """Names the call in an error."""
     place: str
     digests: tuple[bytes, ...]
     caller: Caller
     came_s: float
     may_differ: bool
+    """Whether the call is made under `ctx.may_differ()`."""
     kind: Literal["effect", "work"]
-    """A new effect waits for all slots. Work falls back to the order."""
+    """An effect without a close slot waits until the other slots are taken. Other work takes the next slot in order."""
     within: Try
     is_unnumbered: Callable[[int], bool] = lambda number: False
-    """Whether a call without a slot has this number. It is matched by order."""
+    """Tells whether a recorded call without a slot has this number. Such a call is matched by order."""
     cure: str = INPUT_CURE
+    """The advice in the error for other input."""
     is_retry: bool = False
     timed: TimedInput | None = None
     closeness: int = EQUAL
+    """How close the call is to the slot that it has taken."""
     is_decided: bool = False
     is_new: bool = False
     slot: Slot = field(init=False)
@@ -267,7 +355,8 @@ class Claim:
         self.within.waiting.append(self)
         try:
             while not self.decide():
-                await self.numbering.pause(POLL_S + (self.numbering.now() - self.came_s) / 20)
+                waited_s = self.numbering.now() - self.came_s
+                await self.numbering.pause(POLL_S + waited_s / 20)
         finally:
             self.within.waiting.remove(self)
         return self.slot
@@ -283,16 +372,24 @@ class Claim:
             for slot in fitting:
                 if slot.branch not in siblings:
                     return self._is_due(slot) and self._take(slot)
-                if self._resembles(slot) and self._has_time(GRACE_S):  # workers may have swapped their items
+                # The slot's own branch may still come for it. But workers may have swapped their items, so a call
+                # with similar input waits to see whether the slot stays free.
+                if self._resembles(slot) and self._has_time(GRACE_S):
                     return False
+
+            # No recorded slot is left for this call, so it is new.
             self._check_not_mistaken(BY_ORDER)
-            return (self.kind != "effect" or self._may_act(free, siblings)) and self._take(self._new_slot())
+            if self.kind == "effect" and not self._may_act(free, siblings):
+                return False
+            return self._take(self._new_slot())
 
     def take_equal(self) -> bool:
-        """Take the slot of an equal call. Returns whether there is one."""
+        """Take the slot of a call with equal input, and return whether there is one."""
         with self.numbering.lock:
-            if self.is_retry and (released := self.within.released.pop((self.place, self.digests[EQUAL]), None)):
-                return self._take(released)
+            if self.is_retry:
+                released = self.within.released.pop((self.place, self.digests[EQUAL]), None)
+                if released is not None:
+                    return self._take(released)
             equal = [slot for slot in self._free() if slot.digests[EQUAL] == self.digests[EQUAL]]
             return bool(equal) and self._take(min(equal, key=self._rank))
 
@@ -309,17 +406,17 @@ class Claim:
             self._take(self._new_slot())
 
     def is_certain(self) -> bool:
-        """Return whether its input or, among several branches, its own branch has chosen its slot."""
+        """Return whether the slot is surely the call's own: by equal input, or by its branch among several."""
         branches = {slot.branch for slot in self.numbering.slots[self.place].values()}
         return self.closeness == EQUAL or (self.slot.branch == self.caller.branch and len(branches) > 1)
 
     def repeats(self, slot: Slot) -> bool:
-        """Return whether it is the slot's call, with the time of this rerun."""
+        """Return whether this is the slot's call again, and its input differs only in readings of the clock."""
         if self.timed is None or len(slot.digests) <= _MARK:
             return False
         mark = slot.digests[_MARK]
-        rerun = self.within if mark in self.numbering.new_marks else self.numbering.handler
-        return self.timed.repeats(mark, since_s=rerun.started_host_s)
+        repeated_try = self.within if mark in self.numbering.new_marks else self.numbering.handler
+        return self.timed.repeats(mark, since_s=repeated_try.started_host_s)
 
     def has_later_time(self) -> bool:
         """Return whether its input differs from that of its slot, but only in readings of the clock."""
@@ -327,29 +424,39 @@ class Claim:
 
     @property
     def _branch(self) -> str:
+        """The branch under which the caller's slots are recorded."""
         return self.within.branches.get(self.caller, self.caller.branch)
 
     def _free(self) -> list[Slot]:
+        """Return the slots of the call's place that are not taken in its try, and not emptied."""
         slots = self.numbering.slots[self.place]
-        return [slots[number] for number in slots.keys() - self.within.taken[self.place] if slots[number].digests]
+        free_numbers = slots.keys() - self.within.taken[self.place]
+        return [slots[number] for number in free_numbers if slots[number].digests]
 
     def _compare(self, slot: Slot) -> int:
-        pairs = zip(_CLOSENESS_OF_DIGESTS, self.digests, slot.digests, strict=False)
-        closeness = next((closeness for closeness, mine, theirs in pairs if mine == theirs), UNRELATED)
+        """Return how close the call is to a slot, from `EQUAL` to `UNRELATED`."""
+        closeness = UNRELATED
+        for level, mine, theirs in zip(_CLOSENESS_OF_DIGESTS, self.digests, slot.digests, strict=False):
+            if mine == theirs:
+                closeness = level
+                break
         if closeness <= SIMILAR or self.timed is None or not self.repeats(slot):
             return closeness
         return LATER if self.timed.has_surroundings_of(slot.digests[_MARK]) else LATER_IN_OTHER_SURROUNDINGS
 
     def _resembles(self, slot: Slot) -> bool:
+        """Return whether the slot's input is not equal to the call's, but is similar or differs only in the time."""
         return EQUAL < self._compare(slot) < BY_ORDER
 
     def _fits(self, slot: Slot) -> bool:
+        """Return whether the call may take the slot. An effect takes one by order only if its input is exempt."""
         is_exempt = self.may_differ or slot in self.numbering.excused
         takes_order = self.kind == "work" or is_exempt
         closeness = self._compare(slot)
         return closeness < BY_ORDER or (closeness == BY_ORDER and takes_order)
 
     def _rank(self, slot: Slot) -> tuple[int, bool, int]:
+        """Return a sort key that puts the closest slot first, then one of the call's branch, then the lowest number."""
         return self._compare(slot), slot.branch != self._branch, slot.number
 
     def _has_branch_of(self, slot: Slot) -> bool:
@@ -357,24 +464,28 @@ class Claim:
 
     def _siblings(self) -> set[str]:
         """Return the branches of its try that may still come for their slots."""
-        absent = [*(self.within.outsiders or ()), *(one.caller.task for one in self.within.waiting)]
+        absent = [*(self.within.outsiders or ()), *(claim.caller.task for claim in self.within.waiting)]
         return set(self.numbering.siblings(self.caller, without=absent)) - {self.caller.branch}
 
     def _is_due(self, slot: Slot) -> bool:
-        """Return whether no call with a better claim to this slot can be expected."""
-        if self not in self.within.waiting:
+        """Return whether the call may take this slot now, because no call with a better claim to it is expected."""
+        if self not in self.within.waiting:  # only a call in `wait` takes a slot that is not equal
             return False
-        rivals = (one for one in self.within.waiting if one.place == self.place and one._fits(slot))
-        if any(one._rank(slot) < self._rank(slot) for one in rivals):
+        rivals = (claim for claim in self.within.waiting if claim.place == self.place and claim._fits(slot))
+        if any(rival._rank(slot) < self._rank(slot) for rival in rivals):
             return False
         if self.repeats(slot) and any(rival._rank(slot) == self._rank(slot) for rival in self._earlier_calls()):
             return False  # calls that differ only in the time take their slots in the order in which they have come
         if self._has_branch_of(slot) and (self.kind == "effect" or self._resembles(slot)):
             return True
+
+        # The slot's own call may yet come. Wait for a multiple of its recorded delay, up to a limit that is higher if a
+        # sibling with the slot's branch exists.
         now_s = self.numbering.now()
         self.within.first_wait_s = min(self.within.first_wait_s, now_s)
-        has_twin = slot.branch in self.numbering.siblings(self.caller, without=self.within.outsiders or ())
-        allowed_s = min(GRACE_S if has_twin else UNSEEN_WAIT_S, JITTER_S + SLOWDOWN_MAX * slot.delay_ms / 1000)
+        branch_exists = slot.branch in self.numbering.siblings(self.caller, without=self.within.outsiders or ())
+        limit_s = GRACE_S if branch_exists else UNSEEN_WAIT_S
+        allowed_s = min(limit_s, JITTER_S + SLOWDOWN_MAX * slot.delay_ms / 1000)
         return now_s >= self.within.first_wait_s + allowed_s or not self._has_time(GRACE_S)
 
     def _earlier_calls(self) -> list[Claim]:
@@ -383,39 +494,53 @@ class Claim:
         return [claim for claim in waiting[: waiting.index(self)] if claim.place == self.place]
 
     def _has_time(self, limit_s: float) -> bool:
-        """Return whether it may wait on. That is of no use once all asyncio tasks of its try are waiting here."""
+        """Return whether the call should go on waiting, for at most `limit_s` since it came.
+
+        Waiting is of no use once all asyncio tasks of its try are waiting for slots.
+        """
         waited_s = self.numbering.now() - self.came_s
         task, outsiders = self.caller.task, self.within.outsiders
-        if outsiders is None or task is None or task in outsiders or waited_s < POLL_S:
+        if outsiders is None or task is None or task in outsiders:  # it is not known which tasks belong to the try
             return waited_s < limit_s
-        others = asyncio.all_tasks(task.get_loop()) - outsiders
-        return waited_s < limit_s and bool(others.difference(one.caller.task for one in self.within.waiting))
+        if waited_s < POLL_S:  # until its first pause is over, a call waits in any case
+            return waited_s < limit_s
+        tasks_of_try = asyncio.all_tasks(task.get_loop()) - outsiders
+        waiting_tasks = (claim.caller.task for claim in self.within.waiting)
+        return waited_s < limit_s and bool(tasks_of_try.difference(waiting_tasks))
 
     def _may_act(self, free: list[Slot], siblings: set[str]) -> bool:
-        """Return whether a new effect replaces none of these. A sibling may be waiting for it, as at a semaphore."""
+        """Return whether a new effect may go out now, because it replaces the effect of none of the `free` slots.
+
+        Raises:
+            StepsChanged: no call has come for such a slot in time.
+        """
         owed = [slot for slot in free if slot not in self.numbering.excused]
         if not owed or self.is_unnumbered(self._new_slot().number):
             return True
         if all(slot.branch in siblings for slot in owed):
+            # Those branches are still running, and may be waiting for this one, as at a semaphore.
             return not self._has_time(GRACE_S)
         if not self._has_time(OWED_WAIT_S):
             self.numbering.stop(f"the {self.what} was made with other input than this run gives it: {self.cure}")
         return False
 
     def _check_not_mistaken(self, closeness: int) -> None:
-        """Stop if another call has taken a slot that is closer to this one than any which is left."""
+        """Raise `StepsChanged` if another call has taken a slot that fits this call better than `closeness`."""
         for other in self.within.taken[self.place].values():
             is_guessed = other.closeness != EQUAL and other.slot not in self.numbering.excused
+            # The slot must also be closer to this call than to the one that has taken it.
             if is_guessed and self._compare(other.slot) < min(closeness, other.closeness):
                 self.numbering.stop(f"another {self.what} was taken for one that comes only now: {ORDER_CURE}")
 
     def _new_slot(self) -> Slot:
+        """Return a slot with the lowest number that the place has never used."""
         slots = self.numbering.slots[self.place]
         number = next(number for number in count(1) if number not in slots)
         delay_ms = int((self.came_s - self.within.started_s) * 1000)
         return Slot(self.place, number, self.digests, self._branch, delay_ms)
 
     def _take(self, slot: Slot) -> bool:
+        """Make this the call's slot. It returns True, so that callers can return its result as "decided"."""
         self.closeness = self._compare(slot)
         self._check_not_mistaken(self.closeness)
         self.is_decided = True
