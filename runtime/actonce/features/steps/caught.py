@@ -1,4 +1,13 @@
-"""Rule 1 for errors and cancellations: once the handler has gone on, a rerun gets them again."""
+"""Records the errors and cancellations of a handler's calls, and raises them again in a replay.
+
+Suppose that a handler catches the error of a step "charge", and mails an apology. If a replay called that step again
+and it succeeded, the handler would take another path, and the customer would have both the apology and the charge.
+
+**Invariant: once the handler has gone on after an error or a cancellation, a replay gets the same one.**
+
+An error that ends the attempt is different, since the retry should make that call again. Such an error is *released*.
+`service.py` says when errors are written, and "Caught errors" in `runtime/docs/internals/replay.md` lists all cases.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +15,7 @@ import asyncio
 import math
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.features.replay.matching import CURE
@@ -20,6 +30,16 @@ from actonce.model.outages import CAUGHT_STEPS_MAX
 from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
 from actonce_crdt import Note, pack_value
+
+
+class _Raised(NamedTuple):
+    """An error that a call has raised."""
+
+    error: BaseException
+    if_uncaught: Callable[[], None]
+    """What the engine does if the error ends the attempt."""
+    commitments: int
+    """How many effects, children, cancellations and questions the run had come to when it was raised."""
 
 
 class CaughtErrors:
@@ -44,25 +64,31 @@ class CaughtErrors:
         self.home = str(getattr(run.spec.handler, "__module__", ""))
         """The name of the handler's module."""
         self.has_new = False
-        """A call has raised since the last operation began."""
+        """Whether a call has raised since the last operation began."""
         self._actions_before: dict[str, int] = {}
+        """By the label of a failed call, how many posts, effects and children the run had come to by then."""
         self._labels: dict[int, str] = {}
-        """By the id of one of `_errors`, the label of its call."""
-        self._errors: list[tuple[BaseException, Callable[[], None], int]] = []
-        """Errors that calls raised, what the engine does if one ends the attempt, and `Replay.commitments` by then."""
+        """By the `id()` of an error, the label of its call. `_errors` keeps the errors alive, so no id is reused."""
+        self._errors: list[_Raised] = []
 
     def raised(self, operation: Operation, label: str, before: str, error: BaseException) -> None:
-        """A call ends with this error, which is recorded if the handler goes on. Any thread."""
+        """Note that a call ends with this error, which is recorded if the handler goes on. Any thread.
+
+        Args:
+            before: the call's fingerprint, as in `Call.before`.
+        """
         if isinstance(error, GeneratorExit):  # the coroutine is being collected, perhaps on the engine thread
             return
         replay = self._replay
         if replay.divergence is not None:  # the history must still fit the code that wrote it
             return
         is_attempt_over = self._deadline.scope is not None and self._deadline.scope.cancel_called
-        if isinstance(error, asyncio.CancelledError) and not is_attempt_over:
+        if isinstance(error, asyncio.CancelledError) and not is_attempt_over:  # the handler's own code has cancelled it
             before = CANCELLED
+            # From these two durations, `_park` knows how long to wait for the same cancellation.
             lasted_s = [replay.now() - operation.started_s, replay.now() - replay.started_s]
             replay.note(Note.ENDED, label, pack_value(lasted_s))
+        # A cancellation, or an error about the replica or a misuse, is never raised from a record.
         packed = pack_error(error) if isinstance(error, Exception) and not is_control(error) else RELEASED
         self.has_new = True
         self._bridge.tell(partial(self._steps.raised, self._run, label, before, packed))
@@ -77,15 +103,19 @@ class CaughtErrors:
         outcome = history.recorded.outcomes.get(label)
         if outcome is not None and outcome.raised:
             rebuilt = rebuild_error(outcome.packed, self.home)
-            if not rebuilt.is_complete:  # so the handler may take another path
+            if not rebuilt.is_complete:  # the handler may take another path, so the later records are provisional
                 history.distrust(label)
-            if rebuilt.is_catchable:
+            if rebuilt.is_catchable:  # otherwise the call runs again
                 await self._replay.deliver_recorded(operation, history.end_of(label))
                 self.release_if_uncaught(rebuilt.error, label)
                 raise rebuilt.error
 
     async def _park(self, operation: Operation, label: str) -> None:
-        """It does not run again, unless nothing cancels it in time and the policy or an operator allows that."""
+        """Wait for the handler to cancel a call again, as it has in an earlier run. The call's function is not called.
+
+        If no cancellation comes in time, this returns and the call runs again, provided that the policy or an operator
+        allows that. Otherwise it raises `StepsChanged`.
+        """
         replay = self._replay
         history = replay.history
         lasted_s, run_s = history.cancelled_after_s.get(label, (0.0, 0.0))
@@ -93,8 +123,10 @@ class CaughtErrors:
         try:
             with self._deadline.waiting():
                 await replay.deliver_recorded(operation, history.end_of(label))
-                left_s = await self._timers.expire(label, operation.task, lasted_s, history.end_of(label))
-                await asyncio.sleep(max(run_s, left_s if left_s < math.inf else 0.0) + GRACE_S)
+                next_timer_s = await self._timers.expire(label, operation.task, lasted_s, history.end_of(label))
+                if next_timer_s == math.inf:  # the handler has no time limit around the call
+                    next_timer_s = 0.0
+                await asyncio.sleep(max(run_s, next_timer_s) + GRACE_S)
         except asyncio.CancelledError as error:
             operation.is_cancelled_again = True
             replay.delivered(operation)
@@ -102,36 +134,45 @@ class CaughtErrors:
             raise
         finally:
             del replay.parked[operation]
-        if label in history.cancelled_after_s and history.end_of(label)[0] > replay.waived_epoch:
+
+        cancelled_in_epoch, _ = history.end_of(label)
+        if label in history.cancelled_after_s and cancelled_in_epoch > replay.waived_epoch:
             with replay.checking():
                 raise Divergence(f"the handler has cancelled {operation.id!r} before, and no longer does: {CURE}")
         history.distrust(label)
 
     def release_if_uncaught(self, error: BaseException, label: str) -> None:
-        """The call runs again if this error, or one raised from it, ends the attempt."""
+        """Have the call run again if this error, or one that was raised from it, ends the attempt."""
         self._actions_before[label] = self._replay.actions
         self._labels[id(error)] = label
         self.if_uncaught(error, partial(self._steps.release, self._run, label))
 
     def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
         """Run `action` on the engine if this error, or one raised from it, ends the attempt."""
-        self._errors.append((error, action, self._replay.commitments))
+        self._errors.append(_Raised(error, action, self._replay.commitments))
 
     def attempt_failed(self, error: BaseException) -> None:
-        """The handler raised this error."""
+        """The handler has raised this error. Release the errors of the calls that have caused it."""
         if self._replay.divergence is not None:
             return
-        causes = {id(one) for one in related(error, implicit=True)}
-        found = [(known, action, count) for known, action, count in self._errors if id(known) in causes]
-        if found:  # the retry is for that call, and not for errors on which the handler has acted before
+        # A *stated* cause is the error itself, a member of its group, or what it was raised `from`. The other causes
+        # were only being handled when it was raised.
+        cause_ids = {id(cause) for cause in related(error, implicit=True)}
+        causes = [raised for raised in self._errors if id(raised.error) in cause_ids]
+        if causes:  # the retry is for those calls, and not for earlier errors on which the handler has acted
             acted_on = [label for label, count in self._actions_before.items() if count < self._replay.actions]
             self._bridge.tell(partial(self._steps.keep, self._run, acted_on))
-        stated = {id(one) for one in related(error, implicit=False)}
-        if labels := [label for key, label in self._labels.items() if key in stated]:
-            self._run.failed_step = labels[0]
-        others = [label for label in self._labels.values() if label != self._run.failed_step]
-        self._run.caught_steps = tuple(others[-CAUGHT_STEPS_MAX:])
-        latest = max((count for _, _, count in found), default=0)
-        for known, action, count in found:
-            if id(known) in stated or count == latest:  # else a fallback has acted on it, and then a call has failed
-                self._bridge.tell(action)
+
+        stated_ids = {id(cause) for cause in related(error, implicit=False)}
+        failed_labels = [label for error_id, label in self._labels.items() if error_id in stated_ids]
+        if failed_labels:
+            self._run.failed_step = failed_labels[0]
+        caught_labels = [label for label in self._labels.values() if label != self._run.failed_step]
+        self._run.caught_steps = tuple(caught_labels[-CAUGHT_STEPS_MAX:])
+
+        latest_commitments = max((cause.commitments for cause in causes), default=0)
+        for cause in causes:
+            # If a fallback has acted on an error before another call has failed, the retry takes that fallback again.
+            has_led_to_fallback = cause.commitments < latest_commitments
+            if id(cause.error) in stated_ids or not has_led_to_fallback:
+                self._bridge.tell(cause.if_uncaught)

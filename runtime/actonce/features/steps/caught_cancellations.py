@@ -1,8 +1,13 @@
-"""Rule 1 for a step whose function catches its cancellation, and returns or raises something else.
+"""Replays a step whose function has caught its cancellation, and has returned or raised something else.
 
-A replay does not call the function, so nothing would catch the cancellation, and the handler would take another path.
-Here the step catches it in the function's place. It must not do that for every recorded outcome: a replay runs at
-another pace, so a cancellation may reach an earlier step of a loop than it did before, and must still end that loop.
+Suppose that a step streams an answer under `asyncio.timeout`, and its function catches the cancellation and returns the
+text so far. A replay does not call the function. So nothing would catch the cancellation, and the handler would take
+another path. Therefore the first run writes a *note*, and in a replay the noted step catches the cancellation in its
+function's place.
+
+**Invariant: a replay gives the handler the outcome that it has seen before.** A step must not catch cancellations just
+because it has a recorded outcome. A replay runs at another pace, so a cancellation may reach an earlier step of a loop
+than it did before, and must still end that loop.
 """
 
 from __future__ import annotations
@@ -39,15 +44,20 @@ class CaughtCancellations:
     def note(self, operation: Operation) -> None:
         """Record that the step's function has ended with an outcome, although its asyncio task was cancelled."""
         replay = self._replay
+        # The note holds how long the step has lasted, and how long the run.
         lasted_s = [replay.now() - operation.started_s, replay.now() - replay.started_s]
         replay.note(Note.ENDED, CAUGHT + operation.id, pack_value(lasted_s))
 
     def is_noted(self, record: Record | None) -> bool:
-        """Whether the recorded outcome follows such a cancellation. A note from before the step ran again is void."""
+        """Return whether the record's outcome follows a caught cancellation.
+
+        A note from before the step last ran is void.
+        """
         history = self._replay.history
-        if record is None or (noted := history.ended.get(CAUGHT + record.id)) is None:
+        if record is None:
             return False
-        return noted > record.ran and record.id in history.recorded.outcomes
+        noted_at = history.ended.get(CAUGHT + record.id)
+        return noted_at is not None and noted_at > record.ran and record.id in history.recorded.outcomes
 
     def may_be_noted(self, operation: Operation) -> bool:
         """Whether a step has a noted record, or has not found its record yet and could take a noted one."""
@@ -66,7 +76,8 @@ class CaughtCancellations:
                 return await begin()
             except asyncio.CancelledError as error:
                 scope = self._deadline.scope
-                if self._run.revoked or (scope is not None and scope.cancel_called):
+                is_attempt_over = self._run.revoked or (scope is not None and scope.cancel_called)
+                if is_attempt_over:
                     raise
                 step.cancellation = error
 
@@ -78,6 +89,7 @@ class CaughtCancellations:
         await self.catching(step, partial(self._wait, step))
 
     async def _wait(self, step: Call) -> None:
+        """Sleep until the cancellation comes, unless the step has already caught it."""
         if step.cancellation is not None:
             return
         replay = self._replay

@@ -1,7 +1,19 @@
 """Records an exception as plain data, and rebuilds it for a replay.
 
-Rebuilding unpickles nothing and does not call the class's `__init__`. It looks for the class among those that this
-process has loaded, makes an empty instance, and sets the recorded attributes.
+If a handler has caught a step's error, a replay must raise an error that the same `except` clause catches, with the
+same message and attributes. Rebuilding unpickles nothing and does not call the class's `__init__`. It looks for the
+class among those that this process has loaded, makes an empty instance, and sets the recorded attributes. If that
+fails, it makes a *stand-in*: a new class with the original's name and message, which derives from its loaded bases.
+
+The *record* of an error is a dict with these keys:
+
+- "classes": the module and name of its class, and then of each base.
+- "text": its message.
+- "attributes": by name, in the form that release 0.4.0 reads where there is one.
+- "exact": the attributes that also have a more faithful form, such as enums. These take precedence.
+- "complete": whether no attribute was left out.
+- "cause", "group" and "validation", where they apply: its `__cause__`, the message and members of an exception group,
+  and the title and details of pydantic's `ValidationError`.
 """
 
 from __future__ import annotations
@@ -41,6 +53,7 @@ ERROR_BYTES_MAX = 96 * 1024
 TEXT_CHARS_MAX = 16_000
 DEPTH_MAX = 9
 LOCAL_CLASSES_MAX = 16
+"""Bounds the classes of one name that are considered. A function that defines a class makes a new one in each call."""
 
 CONTROL_ERRORS = (
     ConfigError,
@@ -60,48 +73,54 @@ RECORD = "_actonce_record"
 """The attribute in which the copy of an error from another process keeps the record of the original."""
 
 _STAND_IN = "_actonce_stand_in"
+"""The class attribute that marks a stand-in."""
 _VALIDATION_ERROR = ("pydantic_core", "ValidationError")
-"""It exists only through a factory. Tools raise it often, and an effect cannot be run again to get it."""
+"""Pydantic's error can only be made by a factory. It gets special treatment because tools raise it often, and an effect
+cannot be run again to get it."""
 
 
 def related(error: BaseException, *, implicit: bool) -> Iterator[BaseException]:
-    """The error, the members of a group, and what it was raised from. With `implicit`, also what was being handled."""
+    """Yield the error, the members of a group, and what each was raised `from`.
+
+    With `implicit`, also yield the errors that were being handled when one of those was raised.
+    """
     seen: set[int] = set()
     pending: list[BaseException | None] = [error]
     while pending:
-        one = pending.pop()
-        if one is not None and id(one) not in seen:
-            seen.add(id(one))
-            yield one
-            pending += [one.__cause__, one.__context__ if implicit else None]
-            pending += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
+        current = pending.pop()
+        if current is not None and id(current) not in seen:
+            seen.add(id(current))
+            yield current
+            pending += [current.__cause__, current.__context__ if implicit else None]
+            pending += current.exceptions if isinstance(current, BaseExceptionGroup) else ()
 
 
 def is_control(error: BaseException) -> bool:
     """Whether this is a cancellation or one of `CONTROL_ERRORS`, perhaps wrapped by a framework."""
     causes = related(error, implicit=False)
-    return not isinstance(error, Exception) or any(isinstance(one, CONTROL_ERRORS) for one in causes)
+    return not isinstance(error, Exception) or any(isinstance(cause, CONTROL_ERRORS) for cause in causes)
 
 
 def is_non_retryable(error: BaseException) -> bool:
     """Whether this is a `NonRetryable`, was raised from one, or is a group that holds one."""
-    return any(isinstance(one, NonRetryable) for one in related(error, implicit=False))
+    return any(isinstance(cause, NonRetryable) for cause in related(error, implicit=False))
 
 
 # Recording
 
 
 def pack_error(error: Exception) -> bytes:
-    """The record of an error. Attributes that are not data, or are too large, are left out. Never raises."""
-    if isinstance(original := vars(error).get(RECORD), bytes):
+    """Return the packed record of an error. It leaves out attributes that are no data or too large. Never raises."""
+    if isinstance(original := vars(error).get(RECORD), bytes):  # the error is a copy from another process
         return original
     try:
         record = _describe(error, depth=0)
         attributes = record["attributes"]
         by_size = sorted(attributes, key=lambda name: len(pack_value(attributes[name])))
         while len(packed := pack_value(record)) > ERROR_BYTES_MAX and by_size:
-            del attributes[by_size[-1]]
-            record.get("exact", {}).pop(by_size.pop(), None)
+            largest = by_size.pop()
+            del attributes[largest]
+            record.get("exact", {}).pop(largest, None)
             record["complete"] = False
         if len(packed) <= ERROR_BYTES_MAX:
             return packed
@@ -111,7 +130,7 @@ def pack_error(error: Exception) -> bytes:
 
 
 def _outline(error: Exception) -> dict[str, Any]:
-    """The class and the message alone."""
+    """Return a record with the error's classes and message alone."""
     try:
         text = storable(str(error))[:TEXT_CHARS_MAX]
     except Exception:
@@ -122,21 +141,24 @@ def _outline(error: Exception) -> dict[str, Any]:
 
 
 def _describe(error: Exception, depth: int) -> dict[str, Any]:
+    """Return the whole record of an error that is nested `depth` levels deep in another record."""
     record = _outline(error)
     record["complete"] = True
     if isinstance(error, ExceptionGroup):
-        record["group"] = [storable(error.message), [_ErrorEncoder(depth + 1).encode(one) for one in error.exceptions]]
+        message = storable(error.message)
+        members = [_ErrorEncoder(depth + 1).encode(member) for member in error.exceptions]
+        record["group"] = [message, members]
     module, qualname = record["classes"][0]
     if (module.partition(".")[0], qualname) == _VALIDATION_ERROR:
         record["validation"] = _describe_validation(error, depth)
-    found = {name: value for name, value in _slots(error) if value is not None} | vars(error)
-    found.pop(RECORD, None)
+    attributes = {name: value for name, value in _slots(error) if value is not None} | vars(error)
+    attributes.pop(RECORD, None)
     if not isinstance(error, ExceptionGroup):
-        found["args"] = error.args
+        attributes["args"] = error.args
     if isinstance(error.__cause__, Exception):
         with suppress(Unstorable):
             record["cause"] = _ErrorEncoder(depth + 2).encode(error.__cause__)
-    for name, value in found.items():
+    for name, value in attributes.items():
         try:
             _add_attribute(record, name, value, depth + 1)
         except Exception:  # not data, or an object that cannot be read
@@ -145,7 +167,11 @@ def _describe(error: Exception, depth: int) -> dict[str, Any]:
 
 
 def _add_attribute(record: dict[str, Any], name: str, value: Any, depth: int) -> None:
-    """An earlier release goes without an attribute whose tags it does not know. It keeps what it could store itself."""
+    """Add an attribute to a record, if possible in both the old and the exact form.
+
+    An earlier release drops an attribute whose tags it does not know. With the old form, it keeps all that it could
+    have stored itself. This raises `IndexError` if the value has neither form.
+    """
     forms = []
     for is_exact in (False, True):
         with suppress(Unstorable):
@@ -156,6 +182,7 @@ def _add_attribute(record: dict[str, Any], name: str, value: Any, depth: int) ->
 
 
 def _describe_validation(error: Any, depth: int) -> list[Any]:
+    """Return the title and the details of pydantic's `ValidationError`, from which its factory makes it again."""
     details = []
     for detail in error.errors():
         kept = {"input": None}
@@ -167,15 +194,22 @@ def _describe_validation(error: Any, depth: int) -> list[Any]:
 
 
 def _slot_descriptors(cls: type) -> dict[str, MemberDescriptorType]:
-    """Attributes outside `__dict__`, such as `OSError.errno`."""
+    """Return the descriptors of the attributes outside `__dict__`, such as `OSError.errno`."""
     bases = [base for base in reversed(cls.__mro__) if base not in (BaseException, BaseExceptionGroup)]
-    return {name: one for base in bases for name, one in vars(base).items() if isinstance(one, MemberDescriptorType)}
+    members = (item for base in bases for item in vars(base).items())
+    return {name: member for name, member in members if isinstance(member, MemberDescriptorType)}
 
 
 def _slots(error: Exception) -> Iterator[tuple[str, object]]:
     for name, descriptor in _slot_descriptors(type(error)).items():
         with suppress(AttributeError):
             yield name, descriptor.__get__(error)
+
+
+def _is_storable_number(value: float) -> bool:
+    """Return whether this is an integer that fits 64 bits, or a float that is neither infinite nor NaN."""
+    limit = 2**63 if isinstance(value, int) else math.inf
+    return abs(value) < limit
 
 
 class _ErrorEncoder(Encoder):
@@ -199,24 +233,30 @@ class _ErrorEncoder(Encoder):
                 return storable(value)
             case bytes():
                 return http.masked_bytes(value)
-            case int() | float() if not abs(value) < (2**63 if isinstance(value, int) else math.inf):
+            case int() | float() if not _is_storable_number(value):
                 raise Unstorable
             case None | int() | float():
                 return value
             case list() | tuple():
-                return ["list" if isinstance(value, list) else "tuple", self._deeper(1, list, map(self.encode, value))]
+                tag = "list" if isinstance(value, list) else "tuple"
+                return [tag, self._deeper(1, list, map(self.encode, value))]  # `map` is lazy, so it runs one level down
             case dict() if all(isinstance(key, str) for key in value):
-                return ["dict", self._deeper(1, dict, ((storable(key), self.encode(value[key])) for key in value))]
+                encoded_items = ((storable(key), self.encode(value[key])) for key in value)
+                return ["dict", self._deeper(1, dict, encoded_items)]
             case Exception():
                 return ["error", self._deeper(1, lambda error: _describe(error, self._depth), value)]
         if (found := http.encode(value)) is not None:
             return found
         names = attributes_of(value) if kind_of(value) in OBJECTS else ()
-        if not self._is_exact or "headers" in names or any(map(SECRET_NAME.search, names)):
+        if not self._is_exact:  # the old form has no other objects
+            raise Unstorable
+        may_hold_credentials = "headers" in names or any(map(SECRET_NAME.search, names))
+        if may_hold_credentials:
             raise Unstorable
         return self._deeper(2, super().encode, value)
 
     def _deeper(self, levels: int, encode: Callable[[Any], Any], value: Any) -> Any:
+        """Return `encode(value)`, which nests the value `levels` deeper. Raises `Unstorable` at `DEPTH_MAX`."""
         if self._depth >= DEPTH_MAX:
             raise Unstorable
         self._depth += levels
@@ -234,9 +274,9 @@ class Rebuilt:
 
     error: Exception
     is_catchable: bool
-    """Every `except` clause that caught the original catches it."""
+    """Whether every `except` clause that caught the original catches it."""
     is_complete: bool
-    """It also has all the original's attributes."""
+    """Whether it also has all the original's attributes."""
 
 
 def rebuild_error(packed: bytes, home: str) -> Rebuilt:
@@ -251,29 +291,39 @@ def rebuild_error(packed: bytes, home: str) -> Rebuilt:
 
 
 class _Builder(Decoder):
+    """Rebuilds one recorded error, and notes how faithful the result is. See `Rebuilt`."""
+
     def __init__(self, home: str) -> None:
         super().__init__(home)
         self.is_catchable = True
         self.is_complete = True
 
     def build(self, record: dict[str, Any]) -> Exception:
+        """Return the error as an instance of its own class if possible, and otherwise of a stand-in."""
         self.is_complete &= record["complete"]
-        found = [self._find(module, name) for module, name in record["classes"]]
-        if "validation" in record and found[0]:
+        # For the error's own class, and then for each of its bases: the loaded classes of that name.
+        candidates = [self._find(module, name) for module, name in record["classes"]]
+        own_classes = candidates[0]
+        loaded = [classes for classes in candidates if classes]
+        if "validation" in record and own_classes:
             with suppress(Exception):
-                return self._build_validation(found[0][0], *record["validation"])
+                return self._build_validation(own_classes[0], *record["validation"])
+
         # A subclass may take the name of its base, and add other bases. That name then finds the wrong class.
-        if len(found[0]) == 1 and all(issubclass(found[0][0], tuple(classes)) for classes in found if classes):
+        is_right_class = len(own_classes) == 1 and all(issubclass(own_classes[0], tuple(bases)) for bases in loaded)
+        if is_right_class:
             with suppress(Exception):
-                error = self._instantiate(found[0][0], record)
-                if storable(str(error))[:TEXT_CHARS_MAX] == storable(record["text"]):
+                error = self._instantiate(own_classes[0], record)
+                has_recorded_message = storable(str(error))[:TEXT_CHARS_MAX] == storable(record["text"])
+                if has_recorded_message:
                     return error
-        self.is_complete &= bool(found[0])
-        loaded = [classes for classes in found if classes]
+
+        self.is_complete &= bool(own_classes)
         while loaded:
             with suppress(Exception):
-                return self._instantiate(_stand_in(record, [cls for classes in loaded for cls in classes]), record)
-            del loaded[0]  # it cannot be made without its constructor
+                stand_in = _stand_in(record, [cls for classes in loaded for cls in classes])
+                return self._instantiate(stand_in, record)
+            del loaded[0]  # the most derived class cannot be made without its constructor, so go on with its bases
             self.is_catchable = False
             self.is_complete = False
         return Exception(record["text"])
@@ -285,14 +335,17 @@ class _Builder(Decoder):
             error = cls.from_exception_data(title, details)
         except (KeyError, TypeError):  # a custom type of error, or one whose context is not data
             custom = sys.modules["pydantic_core"].PydanticCustomError
-            error = cls.from_exception_data(title, [one | {"type": custom(one["type"], one["msg"])} for one in details])
+            custom_details = [detail | {"type": custom(detail["type"], detail["msg"])} for detail in details]
+            error = cls.from_exception_data(title, custom_details)
             self.is_complete = False
         return error
 
     def _instantiate(self, cls: Any, record: dict[str, Any]) -> Exception:
+        """Make an instance of `cls` without calling its constructor, and set the recorded attributes."""
         if "group" in record:
-            message, members = record["group"]
-            error: Exception = BaseExceptionGroup.__new__(cls, message, [self.decode(one) for one in members])
+            message, encoded_members = record["group"]
+            members = [self.decode(member) for member in encoded_members]
+            error: Exception = BaseExceptionGroup.__new__(cls, message, members)
         else:
             native = next(base for base in cls.__mro__ if not _has_own_new(base))
             error = native.__new__(cls)
@@ -310,12 +363,14 @@ class _Builder(Decoder):
             except (LookupError, ValueError, AttributeError, TypeError):
                 self.is_complete = False
         if "cause" in record:
-            cause = _Builder(self._home).build(record["cause"][1])  # nothing catches it, so it need not be exact
+            # No `except` clause sees the cause. It gets its own builder, so that its flaws do not count.
+            cause_record = record["cause"][1]  # after the tag "error"
+            cause = _Builder(self._home).build(cause_record)
             BaseException.__setattr__(error, "__cause__", cause)
         return error
 
     def _decode_part(self, encoded: Any) -> Any:
-        """Each attribute numbers its objects anew."""
+        """Decode one attribute. Each was encoded on its own, and so numbers its objects anew."""
         outer, self._made = self._made, {}
         try:
             return self.decode(encoded)
@@ -342,6 +397,7 @@ class _Builder(Decoder):
             found = getattr(found, "__dict__", {}).get(part)
         if isinstance(found, type) and issubclass(found, Exception):
             return [found]
+        # The module does not hold the class, as when a function has defined it.
         alike = [cls for cls in _subclasses() if (module_name(cls.__module__), cls.__qualname__) == (module, qualname)]
         return alike[-LOCAL_CLASSES_MAX:]
 
@@ -352,6 +408,7 @@ def _has_own_new(cls: type) -> bool:
 
 
 def _subclasses() -> list[type[Exception]]:
+    """Return all loaded subclasses of `Exception`, except stand-ins."""
     found: dict[type[Exception], None] = {}
     pending: list[type[Exception]] = [Exception]
     while pending:
@@ -364,6 +421,7 @@ def _subclasses() -> list[type[Exception]]:
 def _stand_in(record: dict[str, Any], classes: list[type[Exception]]) -> type:
     """A class with the recorded name and message that derives from all these classes."""
     module, qualname = record["classes"][0]
+    # Only the most derived classes are bases, since they inherit from the rest.
     bases = [cls for cls in classes if not any(other is not cls and issubclass(other, cls) for other in classes)]
     text = record["text"]
     namespace = {"__module__": module, "__qualname__": qualname, "__str__": lambda self: text, _STAND_IN: True}
