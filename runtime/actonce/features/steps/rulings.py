@@ -1,6 +1,13 @@
-"""`actonce dead retry --same` and `--unrelated`: turns what an operator has typed into rulings on pairs of actions.
+"""Turns the options `--same` and `--unrelated` of `actonce dead retry` into rulings on pairs of actions.
 
-A key answers for one pair: that finished action, and the new one at which the task has stopped. The name of a sink, an
+Suppose that a task has charged a customer, and after a fix of its code comes to a charge that matches no record. Only a
+person can tell whether that is the same charge. So the task fails with `StepsChanged`, and stores a *stop*, which names
+the new action and the finished ones that the run has not reached. An *action* is a post, an effect or a child.
+
+The operator's answer is a *ruling*. With `--same`, the finished action stands for the new one, and nothing is sent.
+With `--unrelated`, the new one goes out. `features/replay/repairs.py` applies the rulings.
+
+The key of a finished action answers for one pair: that action, and the new one of the stop. The name of a sink, an
 effect or a kind answers for all its finished actions.
 """
 
@@ -25,9 +32,11 @@ class Stop(NamedTuple):
 
     situation: str
     earlier: list[str]
+    """The keys of the finished actions, the most similar first."""
     new_type: str = ""
     new_target: str = ""
     new_place: str = ""
+    """Identifies the new action from run to run: see `Operation.place`."""
     new_digest: bytes = b""
     new_input: Any = None
 
@@ -39,7 +48,7 @@ def current_stop(history: History) -> Stop | None:
         return None
     if any(record.ran > moment_of(note) for record in history.records.values()):
         return None
-    return Stop(*unpack_value(note.result)[: len(Stop._fields)])
+    return Stop(*unpack_value(note.result)[: len(Stop._fields)])  # a later release may append fields
 
 
 def plan_rulings(
@@ -54,10 +63,12 @@ def plan_rulings(
         WrongState: the task has no such finished action, or that cannot stand for the new one.
         PayloadInvalid: the two flags name the same action.
     """
-    finished: dict[str, list[Record]] = {}  # by key; one that stands in for another call has both their records
+    # The records by key. An action that stands in for another call has the records of both.
+    finished: dict[str, list[Record]] = {}
     for record in history.finished_actions():
         finished.setdefault(history.key_of(record), []).append(record)
-    for name in () if ignores_unknown else (*same, *unrelated):
+    required_names = () if ignores_unknown else (*same, *unrelated)
+    for name in required_names:
         if not _keys_named(finished, [name]):
             raise WrongState(f"task {history.task!r} has no finished action {name!r}; it has: {some([*finished])}")
     same_keys = _keys_named(finished, same)
@@ -68,7 +79,7 @@ def plan_rulings(
     stop = current_stop(history)
     rulings = [] if stop is None else _standing_rulings(history, without=same_keys | unrelated_keys)
     if stop is None or stop.situation != Situation.NEW_ACTION:
-        stop = Stop(Situation.NEW_ACTION, earlier=[])
+        stop = Stop(Situation.NEW_ACTION, earlier=[])  # no new action was shown, so no ruling is for a pair
     for key, is_by_name in unrelated_keys.items():
         if key in stop.earlier and not is_by_name:
             rulings.append((key, _ruling_on_pair(history, key, stop, is_same=False)))
@@ -87,15 +98,24 @@ def plan_rulings(
 
 
 def _ruling_on_pair(history: History, key: str, stop: Stop, *, is_same: bool) -> Ruling:
-    """It holds only for the input that was shown, unless an earlier answer has shown that to differ in every run."""
+    """Return the ruling on the finished action with this key and the stop's new action.
+
+    It holds only for the input that was shown. But if an earlier ruling was for other input at the same place, that
+    input differs in every run, as when it holds the time. The ruling then goes by the place alone.
+    """
     earlier = history.rulings.get(key, {}).get(stop.new_place)
     input_varies = earlier is not None and earlier.input != stop.new_digest
     return Ruling(is_same, stop.new_place, stop.new_target, None if input_varies else stop.new_digest)
 
 
 def _standing_rulings(history: History, *, without: Container[str]) -> list[tuple[str, Ruling]]:
-    """The answers by name that the last retry has given. They last while one stop follows another."""
-    return [(key, places[""]) for key, places in history.rulings.items() if "" in places and key not in without]
+    """Return the rulings by name that the last retry has given. They last while one stop follows another."""
+    any_place = ""
+    return [
+        (key, by_place[any_place])
+        for key, by_place in history.rulings.items()
+        if any_place in by_place and key not in without
+    ]
 
 
 def _keys_named(finished: dict[str, list[Record]], names: Sequence[str]) -> dict[str, bool]:

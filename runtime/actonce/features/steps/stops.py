@@ -1,7 +1,11 @@
-"""What an operator sees of a task that has stopped over an action: both actions, and the commands that go on.
+"""Shows an operator why a task has failed over an action, and the commands with which it can go on.
 
-The run stores its conflict in a note. The task's error, `dead retry --dry-run` and the dashboard are all made from that
-note, and `rewinds.py` ties the operator's answer to it. The rules are in `features/replay/repairs.py`.
+An *action* is a post, an effect or a child. An exact agent's task fails with `StepsChanged` if a replay gives a
+finished action other input, leaves it out, or comes to a new action that may repeat it. Such a conflict is called a
+*stop*. The rules are in `features/replay/repairs.py`.
+
+The run stores its stop in a note. The task's error, `dead retry --dry-run` and the dashboard are all made from that
+note, so they show the same actions and choices. `rewinds.py` ties the operator's answer to it.
 """
 
 from __future__ import annotations
@@ -77,6 +81,14 @@ class Past(NamedTuple):
     stop: ShownStop | None
 
 
+class _Dated(NamedTuple):
+    """An action with what orders it among the others."""
+
+    stamp: int
+    key: str
+    action: ShownAction
+
+
 def _stop_of(conflict: Conflict) -> Stop:
     """Return the stored form of a run's conflict."""
     earlier = conflict.earlier[:KEYS_MAX]
@@ -94,13 +106,14 @@ def past_of(ledger: Ledger, task: str, spec: TaskSpec | None) -> Past:
 
 
 def record_stop(ledger: Ledger, steps: Steps, run: Run, conflict: Conflict) -> str:
-    """Store the conflict over which a run has stopped. Returns the lines that follow the first one of its error."""
+    """Store the conflict over which a run has failed. Return the lines that follow the first one of its error."""
     task = run.task
     history = history_of(ledger, task, run.spec)
     stop = _stop_of(conflict)
     known = current_stop(history)
     # A held task stops again whenever a replica starts. Its input may hold the time, and is no reason for another note.
-    if known is None or known._replace(new_digest=stop.new_digest, new_input=stop.new_input) != stop:
+    is_stored = known is not None and known._replace(new_digest=stop.new_digest, new_input=stop.new_input) == stop
+    if not is_stored:
         steps.write_note(run, Note.STOPPED, "", pack_value(list(stop)))
     shown = _show(history, stop, _actions(ledger, history))
     lines = [_line(action) for action in shown["earlier"][:ACTIONS_IN_ERROR]]
@@ -131,13 +144,14 @@ def command(task: str, request: RewindRequest | None = None) -> str:
 
 
 def _line(action: ShownAction) -> str:
+    """Return the line that shows an action in a task's error."""
     text = json.dumps(shrink(action["input"], INPUT_BYTES_IN_ERROR), ensure_ascii=False, default=repr)
     key = "" if action["id"] is None else f" ({action['id']})"
     return f"  {action['state']}: {Group(action['type'], action['target'], '')}{key}, with {text}"
 
 
 def shown_input(stored: bytes) -> Any:
-    """Values under names such as "password" are hidden, as in the recorded inputs of steps."""
+    """Return a stored input in a short form. Values under names such as "password" are hidden."""
     if parse_ref(stored) is not None:
         return "[a large value]"
     return shrink(capture(lambda: unpack_value(without_notes(stored))), INPUT_BYTES_MAX)
@@ -145,7 +159,12 @@ def shown_input(stored: bytes) -> Any:
 
 def _actions(ledger: Ledger, history: History) -> dict[str, ShownAction]:
     """Return all that the task has sent or tried to send, by key, the oldest first."""
-    found: list[tuple[int, str, ShownAction]] = []
+    found = [*_posts_and_effects(history), *_children(ledger, history), *_signalling_steps(history)]
+    found.sort(key=lambda dated: (dated.stamp, dated.key))
+    return {dated.key: dated.action for dated in found}
+
+
+def _posts_and_effects(history: History) -> Iterator[_Dated]:
     for key, intent in history.intents.items():
         state = "in doubt"
         if key in history.unsent:
@@ -155,25 +174,35 @@ def _actions(ledger: Ledger, history: History) -> dict[str, ShownAction]:
         its_type = EFFECT if intent.sink.startswith(SINK_PREFIX) else POST
         target = intent.sink.removeprefix(SINK_PREFIX)
         shown = ShownAction(id=key, type=its_type, target=target, state=state, input=shown_input(intent.body))
-        found.append((intent.stamp, key, shown))
+        yield _Dated(intent.stamp, key, shown)
+
+
+def _children(ledger: Ledger, history: History) -> Iterator[_Dated]:
+    """Yield each child that the task has spawned, and each repeat of it."""
     for record in history.records.values():
         if record.group.type != CHILD or record.id in history.stand_ins:
             continue
+        _, stamp = record.began
         for key in history.keys_so_far(record.id):
             child = ledger.task(key).task  # None if it was forgotten, or is in another cell
-            if child is not None or (key == history.key_of(record) and record.has_acted):
+            was_spawned = child is not None or (key == history.key_of(record) and record.has_acted)
+            if was_spawned:
                 payload = shown_input(pack_value("[unknown]") if child is None else child.payload)
                 shown = ShownAction(id=key, type=CHILD, target=record.group.target, state="finished", input=payload)
-                found.append((record.began[1], key, shown))
+                yield _Dated(stamp, key, shown)
+
+
+def _signalling_steps(history: History) -> Iterator[_Dated]:
+    """Yield the steps that have sent a signal or a reply."""
     for label, note in history.sent.items():
         if (sender := history.records.get(label)) is not None:
             sent = unpack_value(note.result)
             shown = ShownAction(id=label, type=STEP, target=sender.group.target, state="finished", input=sent)
-            found.append((note.stamp, label, shown))
-    return {key: shown for _, key, shown in sorted(found, key=lambda entry: entry[:2])}
+            yield _Dated(note.stamp, label, shown)
 
 
 def _show(history: History, stop: Stop, actions: dict[str, ShownAction]) -> ShownStop:
+    """Return a stop as the operator sees it. `actions` has all the task's actions, by key."""
     earlier = [actions[key] for key in stop.earlier if key in actions]
     new = None
     if stop.new_type:
@@ -192,7 +221,10 @@ def _show(history: History, stop: Stop, actions: dict[str, ShownAction]) -> Show
 def _choices(
     history: History, stop: Stop, earlier: list[ShownAction], *, may_be_same: bool
 ) -> Iterator[tuple[RewindRequest, str, bool]]:
-    """Yield each request that answers the stop, what it does, and whether it sends. One that does not comes first."""
+    """Yield each request that answers the stop, with what it does and whether it sends anything.
+
+    A request that sends nothing comes first.
+    """
     closest = stop.earlier[0]
     accept = RewindRequest(accept_differences=True)
     match stop.situation:
@@ -211,14 +243,18 @@ def _choices(
                 yield RewindRequest(same=[closest]), meaning, False
             if len(stop.earlier) <= ACTIONS_IN_ERROR:
                 yield RewindRequest(unrelated=stop.earlier), "if the new action is another one: it is sent", True
-            if len(stop.earlier) > ACTIONS_IN_ERROR or history.rulings:  # else one question may follow another for long
+            # Also offer an answer by name. With answers by key alone, one stop may follow another for a long time.
+            if len(stop.earlier) > ACTIONS_IN_ERROR or history.rulings:
                 names = list(dict.fromkeys(action["target"] for action in earlier))
                 meaning = "if no new action repeats a finished one of these names: the new ones are sent"
                 yield RewindRequest(unrelated=names), meaning, True
 
 
 def _repeating(history: History, key: str) -> Iterator[RewindRequest]:
-    """Yield the least request that is allowed to repeat an action, if any. A finished step around it must run again."""
+    """Yield the mildest request that is allowed to repeat an action, if there is one.
+
+    If a finished step surrounds the action, that step must run again, and the answers since then may have to be voided.
+    """
     requests = [RewindRequest(repeat=[key])]
     for record in history.records.values():
         if history.key_of(record) == key:
