@@ -1,7 +1,9 @@
-"""What is recorded only for people: the input, duration and token usage of calls, and tracebacks.
+"""Records what only people read: the input, duration and token usage of calls, and tracebacks.
 
-They are loose notes, so they are replicated, archived and erased with their task. No run inherits them, and nothing
-waits for them. An input is written when its call begins, since that call may hang or end its process.
+An `Observation` wraps one call, such as that of a step's function or of a model. It reports `Began` and `Ended` to the
+run's `CallLog`, which writes each as a note of the task. So this data is replicated, archived and erased with its task.
+No replay depends on it, and nothing waits for it. An input is written when its call begins, since that call may hang or
+end its process.
 """
 
 from __future__ import annotations
@@ -118,7 +120,7 @@ class Observation:
                 self.used(input_tokens=sent, cached_tokens=cached, output_tokens=received, model=model)
 
     def __exit__(self, kind: object, error: BaseException | None, frames: object) -> None:
-        if self._report is None or isinstance(error, GeneratorExit):  # it is being collected, in any thread
+        if self._report is None or isinstance(error, GeneratorExit):  # a coroutine is being collected
             return
         text = trace = ""
         is_interrupted = error is not None and is_control(error)
@@ -139,16 +141,17 @@ class CallLog:
         self._write = write
         self._numbers = count(1)
         self._open: dict[object, tuple[int, str, str | None, float]] = {}
-        """Each call's number, name, label if it is a step's own, and beginning."""
+        """For each running call: its number, its name, the step's label if it is a step's own call, and its start."""
         self._step_usage: dict[str, Counter[str]] = {}
         self._bytes = 0
+        """How much the run has recorded so far."""
 
     def add_to_step(self, step: str, usage: dict[str, int]) -> None:
         """Show these tokens with the call of the step that has this label, and is running."""
         self._step_usage.setdefault(step, Counter()).update(usage)
 
     def report(self, call: object, event: Began | Ended) -> None:
-        """`call` is equal for the two events of one call."""
+        """Write the note on a call's beginning or end. `call` is any value that is equal for the two events."""
         room = INPUT_BYTES_MAX if self._bytes < RUN_BYTES else SHORT_BYTES_MAX
         if isinstance(event, Began):
             number = next(self._numbers)
@@ -170,7 +173,10 @@ class CallLog:
 
 
 def traceback_of(error: BaseException) -> str:
-    """As it is stored: without the runtime's own frames and the keys in URLs. Empty if it cannot be formatted."""
+    """Return an error's traceback as it is stored: without the runtime's own frames, and without the keys in URLs.
+
+    It is empty if it cannot be formatted.
+    """
     try:
         text = vars(error).get(WORKER_TRACEBACK) or "".join(traceback.format_exception(error))
         return cut_text(storable(_NOISE.sub("", text)), TRACEBACK_BYTES_MAX)

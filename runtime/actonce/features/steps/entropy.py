@@ -1,4 +1,7 @@
-"""Replay-safe time, ids and randomness. Each value is a small step that has no place in the handler's order."""
+"""`ctx.now`, `ctx.uuid` and `ctx.random`: the time, ids and random numbers that stay the same in a replay.
+
+Each value is the result of a small built-in step, so a replay gets the recorded value.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,14 @@ def recorded(
     read: Callable[[StepRunner], Coroutine[Any, Any, Any]],
     convert: Callable[[Any], _Value],
 ) -> Coroutine[Any, Any, _Value]:
-    """Inside a step the value is fresh, since the step's result is what a replay gets."""
+    """Declare the step that records one value, and return a coroutine for that value.
+
+    Inside another step nothing is recorded and the value is fresh, since a replay gets that step's result.
+
+    Args:
+        read: makes the value as plain data, which is what is recorded.
+        convert: turns that data into what the handler gets.
+    """
     step = None if inside.get() else runner.declare(Step(name, key=key), read, (runner,), {}, is_draw=True)
 
     async def value() -> _Value:
@@ -52,7 +62,7 @@ async def _read_clock(runner: StepRunner) -> float:
 
 
 async def _draw(runner: StepRunner) -> str:
-    """128 bits, hashed so that they do not reveal the state of the replica's generator."""
+    """Return 128 random bits in hexadecimal, hashed so that they do not reveal the replica's generator."""
     world = runner.services.world
     drawn: bytes = await runner.services.ask(lambda reply: reply(world.rng.randbytes(32)))
     return blake2b(drawn, digest_size=16).hexdigest()

@@ -1,4 +1,11 @@
-"""Runs the function of a step, an effect or a poll, and tells the code inside it where it is."""
+"""Calls the function of a step, an effect or a poll, and tells the code inside it where it is.
+
+`call` awaits an async function, and runs a sync one in a thread. A thread cannot be cancelled, so after a timeout it is
+*abandoned*: it runs on, but `run_from_thread` refuses its further calls of `ctx`.
+
+A call of `ctx` must know what surrounds it, such as the step whose function makes it. The context variables of this
+module hold that, and its context managers set them for a block.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +25,22 @@ from actonce.core.world import RunAsync
 from actonce.features.steps.threads import Reservation
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
-"""Label of the step whose function runs here, or ""; None where that is not known, as in the threads of a pool."""
+"""The label of the step whose function runs here, or "" outside any step. It is None where that is not known, as in the
+threads of a pool."""
 
 skippable: ContextVar[str] = ContextVar("actonce_skippable", default="")
-"""Names the code that runs here if a rerun of the handler may skip it; else ""."""
+"""Names the code that runs here if a replay may skip it, as it does a graph's finished node. Otherwise it is ""."""
 
 work_around: ContextVar[Callable[[], tuple[str, ...]]] = ContextVar("actonce_work_around", default=tuple)
-"""Returns `Debt.within` for an action that the program makes here under its own key."""
+"""Names the framework's work that surrounds this code. It gives `Debt.within` for an action that the program makes here
+under its own key."""
 
 may_differ: ContextVar[bool] = ContextVar("actonce_may_differ", default=False)
-"""A rerun may give the actions that are made here other input."""
+"""Whether a replay may give the actions that are made here other input."""
 
 latest: ContextVar[Any] = ContextVar("actonce_latest", default=None)
-"""The operation that was made last here, or before this task began; in a worker process, the number of its request."""
+"""The operation that was made last here, or before this asyncio task began. In a worker process it is the number of
+that operation's request."""
 
 
 @dataclass(slots=True)
@@ -44,7 +54,7 @@ class _Worker:
 
 @dataclass(slots=True)
 class NotedCalls:
-    """See `noting_calls`."""
+    """What the block of `noting_calls` has done."""
 
     has_operation: bool = False
     has_write: bool = False
@@ -57,12 +67,13 @@ _return_types: WeakKeyDictionary[FunctionType, Any] = WeakKeyDictionary()
 
 @contextmanager
 def within(label: str | None) -> Iterator[None]:
-    """The function of this step runs here."""
+    """Mark a block as the function of the step with this label. "" stands for code outside any step."""
     token = inside.set(label)
-    outer = latest.set(None if label else latest.get())
+    outer = latest.set(None if label else latest.get())  # the first operation inside a step follows no other
     try:
         yield
-    except SystemExit as error:  # of one of several steps at once it would end the process, and the next one's
+    except SystemExit as error:
+        # In one of several parallel steps, this would end the replica's process, and then that of the next owner.
         raise RuntimeError(f"step {label!r} ended with SystemExit: {error}") from error
     finally:
         inside.reset(token)
@@ -101,7 +112,7 @@ def naming_work(name_work: Callable[[], tuple[str, ...]]) -> Iterator[None]:
 
 @contextmanager
 def noting_calls() -> Iterator[NotedCalls]:
-    """Tells whether the block makes an operation or writes to memory, so that a rerun must not skip it."""
+    """Note whether the block makes an operation or writes to memory. If it does, a replay must not skip it."""
     noted = NotedCalls()
     token = _noted.set(noted)
     try:
@@ -111,14 +122,14 @@ def noting_calls() -> Iterator[NotedCalls]:
 
 
 def note_call(*, is_write: bool = False) -> None:
-    """See `noting_calls`."""
+    """Tell an enclosing `noting_calls` of an operation or, with `is_write`, of a write to memory."""
     if (noted := _noted.get()) is not None:
         noted.has_write |= is_write
         noted.has_operation |= not is_write
 
 
 def check_has_position(call: str) -> None:
-    """Raise `ConfigError` if a call without a key could take the place of one that a rerun skips."""
+    """Raise `ConfigError` if a call without a key could take the record of one that a replay skips."""
     if skippable.get() and not inside.get():
         raise ConfigError(f"{call} needs a key in {skippable.get()}, which a rerun of the handler may skip")
 
@@ -130,10 +141,11 @@ async def call(
     kwargs: dict[str, Any],
     reservation: Reservation | None = None,
 ) -> Any:
-    """`fn(...)`: awaited if it is async, else in a worker thread; an awaitable that it returns is awaited.
+    """Return the result of `fn(*args, **kwargs)`. A sync function runs in a thread, and any awaitable is awaited.
 
     Args:
-        reservation: is released when the thread is done, even if that is after the call was given up.
+        reservation: the call's place among the step threads. It is released when the thread is done, even if that is
+            after the call was abandoned.
     """
     if inspect.iscoroutinefunction(fn):
         return await fn(*args, **kwargs)
@@ -146,7 +158,9 @@ async def call(
         try:
             return fn(*args, **kwargs)
         finally:
-            worker.is_running = False  # first: either we see that the call was given up, or it sees this
+            # This thread clears `is_running` before it reads `is_abandoned`, and the caller sets `is_abandoned` before
+            # it reads `is_running`. So at least one of the two releases the reservation.
+            worker.is_running = False
             if worker.is_abandoned and reservation is not None:
                 bridge.world.runner.post(reservation.release)
 
@@ -177,7 +191,7 @@ def run_from_thread(default: RunAsync, function: Callable[[], Coroutine[Any, Any
 
 
 def result_type(fn: Callable[..., Any]) -> Any:
-    """`return_type`, cached for functions and methods because every step asks."""
+    """Return a function's return annotation. It is cached for functions and methods, because every step asks."""
     function = fn.__func__ if isinstance(fn, MethodType) else fn
     if not isinstance(function, FunctionType):
         return return_type(fn)

@@ -1,4 +1,7 @@
-"""Turns the input of a call into plain data of bounded size, for people to read. It never raises.
+"""Turns the input of a call into plain data of bounded size, for people to read. `capture` never raises.
+
+That takes two passes. `_Copier` makes plain data with a bounded amount of work, and hides the values under names such
+as "password". `shrink` then cuts that data until it packs into a given number of bytes, which is called its *room*.
 
 Only data is looked into. Any other object appears as the name of its class: its `repr` could hold a key, and reading an
 iterator would take the items away from the call.
@@ -32,7 +35,7 @@ HIDDEN = "[hidden]"
 _DEPTH_MAX = 12
 _ITEMS_MAX = 200
 _VALUES_MAX = 10_000
-"""Bounds the work for one input. Text counts once more for every `_CHARS_PER_VALUE`."""
+"""Bounds the work for one input. A text counts as one more value for every `_CHARS_PER_VALUE` characters."""
 _CHARS_PER_VALUE = 100
 _NAME_BYTES_MAX = 100
 _ROOM_MIN = 64
@@ -43,7 +46,7 @@ SECRET_NAME = re.compile(
 
 
 def capture(read: Callable[[], object]) -> Any:
-    """A copy of `read()` that packs into `INPUT_BYTES_MAX`."""
+    """Return a plain copy of `read()` that packs into `INPUT_BYTES_MAX`."""
     try:
         return shrink(_Copier().copy(read(), depth=0), INPUT_BYTES_MAX)
     except Exception as error:
@@ -51,7 +54,7 @@ def capture(read: Callable[[], object]) -> Any:
 
 
 def arguments(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Those of a call by name, including what a `partial` or a lambda holds. None if there are none."""
+    """Return a call's arguments by name, including what a `partial` or a lambda holds. None if there are none."""
     if isinstance(fn, partial):
         return arguments(fn.func, (*fn.args, *args), {**fn.keywords, **kwargs})
     try:
@@ -59,7 +62,7 @@ def arguments(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str
     except (TypeError, ValueError):
         named = {"args": args} if args else {}
     if inspect.isfunction(fn) and fn.__name__ == "<lambda>":
-        defaults = {name: one.default for name, one in inspect.signature(fn).parameters.items()}
+        defaults = {name: parameter.default for name, parameter in inspect.signature(fn).parameters.items()}
         named = {name: value for name, value in defaults.items() if value is not inspect.Parameter.empty} | named
         with suppress(ValueError):  # a variable is not assigned yet
             named.update(inspect.getclosurevars(fn).nonlocals)
@@ -67,6 +70,8 @@ def arguments(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str
 
 
 class _Copier:
+    """Copies one input as plain data. It leaves out what it comes to after `_VALUES_MAX` values."""
+
     def __init__(self) -> None:
         self._left = _VALUES_MAX
 
@@ -93,7 +98,9 @@ class _Copier:
         return f"<{type(value).__name__}>"
 
     def _text(self, text: str) -> str:
-        if len(text) > 2 * INPUT_BYTES_MAX:  # `shrink` removes the seam, where a URL may be cut off from its key
+        if len(text) > 2 * INPUT_BYTES_MAX:
+            # `storable` hides the keys in URLs, and would miss one that this cut parts from its URL. But `shrink`
+            # later removes the middle of the text, and with it the place of the cut.
             text = f"{text[:INPUT_BYTES_MAX]} {text[-INPUT_BYTES_MAX:]}"
         self._left -= len(text) // _CHARS_PER_VALUE
         return storable(text)
@@ -106,7 +113,10 @@ class _Copier:
         return copied | {LEFT_OUT: None} if len(fields) > _ITEMS_MAX else copied
 
     def _list(self, items: list[Any], depth: int) -> list[Any]:
-        """It uses at most half of the work that is left, so that what follows a long history is still read."""
+        """Copy the first item and the newest ones. This consumes `items`.
+
+        It uses at most half of the work that is left, so that what follows a long history is still read.
+        """
         reserve = self._left // 2
         newest: list[Any] = []
         while len(items) > 1 and len(newest) < _ITEMS_MAX and self._left > reserve:
@@ -117,7 +127,10 @@ class _Copier:
 
 
 def _fields(value: Any) -> dict[Any, Any] | None:
-    """Those of a dict or a record, without the ones that its class keeps out of dumps or of its `repr`."""
+    """Return the fields of a dict, a struct, a named tuple, a pydantic model or a dataclass, or else None.
+
+    Fields that the class keeps out of dumps or of its `repr` are left out.
+    """
     if isinstance(value, dict):
         return value
     if isinstance(value, msgspec.Struct):
@@ -126,8 +139,8 @@ def _fields(value: Any) -> dict[Any, Any] | None:
     if isinstance(value, tuple) and hasattr(cls, "_fields"):
         return dict(zip(cls._fields, value, strict=True))
     declared = cls.model_fields if is_pydantic_model(cls) else getattr(cls, "__pydantic_fields__", {})
-    hidden = {name for name, one in declared.items() if one.exclude or not one.repr}
-    if hasattr(cls, "model_computed_fields"):
+    hidden = {name for name, info in declared.items() if info.exclude or not info.repr}
+    if hasattr(cls, "model_computed_fields"):  # a pydantic model
         dumped = value.model_dump(exclude={*hidden, *cls.model_computed_fields}, warnings=False)
         return dumped if isinstance(dumped, dict) else {"root": dumped}
     if dataclasses.is_dataclass(cls):
@@ -149,14 +162,14 @@ def shrink(value: Any, room: int) -> Any:
 
 
 def _shrink_list(items: list[Any], room: int) -> list[Any]:
-    """Keeps the first item, which is often the system prompt, and as many of the last ones as fit."""
+    """Keep the first item, which is often the system prompt, and as many of the last ones as fit."""
     first = shrink(items[0], max(room // 4, room - _size(items[1:])))
     room -= _size(first)
     newest = []
     for item in reversed(items[1:]):
         newest.append(shrink(item, room))
         room -= _size(newest[-1])
-        if newest[-1] is not item:
+        if newest[-1] is not item:  # it had to be cut, so the room is used up
             break
     if len(newest) < len(items) - 1 and newest[-1] != LEFT_OUT:
         newest.append(LEFT_OUT)
@@ -164,10 +177,11 @@ def _shrink_list(items: list[Any], room: int) -> list[Any]:
 
 
 def _shrink_dict(fields: dict[str, Any], room: int) -> dict[str, Any]:
-    """Small values stay whole, and the large ones share the rest."""
+    """Keep the small values whole, and let the large ones share the rest of the room."""
     kept = {}
     for index, name in enumerate(sorted(fields, key=lambda name: _size(fields[name]))):
-        value = shrink(fields[name], room // (len(fields) - index) - _size(name))
+        fair_share = room // (len(fields) - index)
+        value = shrink(fields[name], fair_share - _size(name))
         room -= _size(name) + _size(value)
         if room < 0:
             break

@@ -1,4 +1,8 @@
-"""The options of a step, which ride on its name because the keyword arguments of `ctx.step` belong to its function."""
+"""The options of a step, such as its key and its retries.
+
+The keyword arguments of `ctx.step` belong to the step's function. So a `Step` carries the options, and is passed in
+place of the name.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +62,7 @@ class Step:
         self.retry_on = retry_on
         self.returns = returns
         self._debt: Any = None
+        """An adapter sets this to the `Debt` that tags the call's record: see `replay/debts.py`."""
 
     def __repr__(self) -> str:
         return f"Step({self.name!r})" if self.key is None else f"Step({self.name!r}, key={self.key!r})"
@@ -83,8 +88,8 @@ def wants_retry(step: Step, error: Exception) -> bool:
 def _check_retry_on(name: str, rule: object) -> None:
     if callable(rule) and not isinstance(rule, type):
         return
-    for one in rule if isinstance(rule, tuple) else (rule,):
-        if not (isinstance(one, type) and issubclass(one, Exception)):
+    for error_class in rule if isinstance(rule, tuple) else (rule,):
+        if not (isinstance(error_class, type) and issubclass(error_class, Exception)):
             raise ConfigError(
                 f"step {name!r}: retry_on must be an exception class, a tuple of them or a function, not {rule!r}"
             )

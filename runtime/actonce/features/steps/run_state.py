@@ -1,7 +1,21 @@
-"""A framework's call as a step that also restores what the call changed in the state of its run.
+"""Runs a framework's call as a step, and in a replay restores what the call has changed in the state of its agent run.
 
-The record travels as a change to an argument of the step, so it is kept with an error or a cancellation too. It holds
-every batch that is not known to be recorded yet: whichever step is recorded first, a replay has all that came before.
+The *state* is the object that a framework gives to all tools of a run, such as PydanticAI's `deps`. Suppose that a tool
+adds an item to `deps.cart`. A replay skips the finished tool, so the item would be missing. `RunState` therefore
+records the change with the tool's step, and makes it again.
+
+Nothing shows which of two overlapping calls has made a change. So their changes form one *batch*, together with their
+results (`changes/watch.py`). A batch is *closed* when no call is running any more, when one raises, or after
+`PATIENCE_S`. It is *unconfirmed* until a step that carries it has finished.
+
+**Invariant: whichever step is recorded first, a replay has all changes that came before it.** For that, the *record* of
+each step carries every unconfirmed batch. The record is a dict that is given to the step's function, and travels as a
+change to that argument. So it is kept with an error or a cancellation too. It has these keys:
+
+- "text": the batches and the adapter's notes, as JSON.
+- "digest": if that text is large, the key of the substep that holds it.
+- "clock": orders the records, so that a replay restores them in the same order.
+- "after": the calls without a step that must have run again before the record is restored.
 """
 
 from __future__ import annotations
@@ -29,11 +43,13 @@ from actonce.model.run import Run
 PATIENCE_S = 10.0
 """How long a call that may have changed the state waits for those beside it, so that they are recorded together."""
 CANCEL_S = 0.5
-"""How long it waits once one of those has raised. A framework then cancels it, and a retry runs them all again."""
+"""How long such a call waits once another one has raised. A framework then cancels it, and a retry runs them all
+again."""
 POLL_S = 0.005
 AFTER_MAX = 100
 """How many of the latest unrecorded calls a record names."""
 INLINE_BYTES_MAX = 16 * 1024
+"""A longer text goes into a substep."""
 
 
 class StepContext(Protocol):
@@ -45,7 +61,7 @@ class StepContext(Protocol):
 
 
 class RunState:
-    """The steps of the calls that are given one object. See `Context.run_state`."""
+    """Runs the calls that share one state object as steps. See `Context.run_state`."""
 
     def __init__(
         self,
@@ -66,15 +82,22 @@ class RunState:
             watching.states.append(state)
         self._unconfirmed: list[Batch] = []
         self._waiting: list[anyio.CancelScope] = []
+        """The waits of the calls that are in `_await_closing`."""
         self._closings = 0
+        """How many batches have been closed."""
         self._entry = anyio.Lock(fast_acquire=True)
-        """Calls that must wait start in the order in which they came."""
+        """Makes the calls that must wait start in the order in which they came."""
         self._committing: set[str] = set()
+        """The calls whose steps are recording a batch. No call starts meanwhile."""
         self._restoring: list[int] = []
+        """The clocks of the records that are being restored. No call starts meanwhile either."""
         self._unrecorded: set[str] = set()
+        """The running calls that are no steps. Each has its number after its name, from `_unrecorded_counts`."""
         self._unrecorded_counts = Counter[str]()
         self._unrecorded_ended: list[str] = []
+        """Those that have ended while a step's call was running, so that a batch may hold their changes."""
         self._large: dict[str, str | None] = {}
+        """The texts in substeps, by digest."""
         self._large_lock = anyio.Lock()
 
     def has_earlier_release(self) -> bool:
@@ -116,9 +139,9 @@ class RunState:
             result = await self._context.step(step, partial(run, record))
         finally:
             self._committing.discard(call)
-            if record and not has_run:
+            if record and not has_run:  # a replay has filled the record, as a recorded change to an argument
                 await self._restore(record, notes)
-        self._unconfirmed = [one for one in self._unconfirmed if one not in carried]
+        self._unconfirmed = [batch for batch in self._unconfirmed if batch not in carried]
         return result
 
     async def watch_call(
@@ -129,7 +152,10 @@ class RunState:
 
     @contextmanager
     def unrecorded(self, call: str) -> Iterator[None]:
-        """The block of a call that runs again in a replay. A batch that may hold its changes is restored after it."""
+        """Wrap a call that is no step, and so runs again in a replay.
+
+        A batch that may hold the changes of this call is restored only after the call has run again.
+        """
         self._unrecorded_counts[call] += 1
         call += f" {self._unrecorded_counts[call]}"
         self._unrecorded.add(call)
@@ -142,13 +168,14 @@ class RunState:
 
     @contextmanager
     def watching_effects(self, *, are_given_it: bool = False) -> Iterator[None]:
-        """The block, inside a step, whose effects record their changes to this state and to those of outer runs.
+        """Wrap a block inside a step, whose effects record their changes to this state and to those of outer runs.
 
         Args:
-            are_given_it: they can reach the state, whatever their arguments.
+            are_given_it: the effects can reach the state, whatever their arguments.
         """
         outer = effect_changes.get()
         watch, roots = outer.args if isinstance(outer, partial) else (self.watch, {})
+        # Nested runs may call their states the same, so each level adds a prefix.
         own = {"inner " * len(roots) + name: state for name, state in self.watch.roots.items()}
         token = effect_changes.set(partial(EffectChanges, watch, roots | own, is_given=are_given_it))
         try:
@@ -159,13 +186,14 @@ class RunState:
     # The first run
 
     async def _call(self, call: str, body: Callable[[], Awaitable[Any]], notes: dict[str, Any]) -> Any:
+        """Make a call inside its step. If it may have changed the state, return once its batch is closed."""
         watch = self.watch
         async with self._entry:
             while self._committing or self._restoring:
                 await _until(lambda: not (self._committing or self._restoring))
                 await anyio.sleep(POLL_S)  # the hooks after those calls go first, as they do in a replay
         watch.check()
-        if call in watch.known:
+        if call in watch.known:  # the batch of another step has restored its changes, and holds its result
             result, its_notes = watch.known[call]
             notes.update(its_notes)
             return result
@@ -190,16 +218,18 @@ class RunState:
         return result
 
     async def _await_closing(self, call: str) -> None:
+        """Wait until another call closes the batch. After `PATIENCE_S` or a cancellation, close it here."""
         closings = self._closings
         try:
             with anyio.move_on_after(PATIENCE_S) as scope:
                 self._waiting.append(scope)
                 await anyio.sleep_forever()
         finally:
-            if closings == self._closings:
+            if closings == self._closings:  # no other call has closed the batch
                 self._close(call, wake_in_s=0 if scope.cancelled_caught else CANCEL_S)
 
     def _close(self, call: str, *, wake_in_s: float = 0) -> None:
+        """Close the current batch, and let the calls that wait for that go on after `wake_in_s`."""
         self._closings += 1
         for scope in self._waiting:
             scope.deadline = anyio.current_time() + wake_in_s
@@ -210,10 +240,16 @@ class RunState:
     async def _write(
         self, record: dict[str, Any], call: str, batches: list[Batch], notes: dict[str, Any], *, may_wait: bool
     ) -> None:
-        stored = [{**one, "results": {}} if list(one["results"]) == [call] else one for one in batches]
+        """Fill the record of a step.
+
+        Args:
+            may_wait: the call has not been cancelled, so there is time to store a large text in a substep.
+        """
+        # A batch of this call alone need not hold its result, since the step records that.
+        stored = [{**batch, "results": {}} if list(batch["results"]) == [call] else batch for batch in batches]
         text = json.dumps([stored, notes], separators=(",", ":"))
         record.update(clock=self.watch.clock, after=self._unrecorded_ended[-AFTER_MAX:])
-        if len(text) <= NOTE_BYTES_MAX:  # also if the call is cancelled below
+        if len(text) <= NOTE_BYTES_MAX:  # even if a substep follows, since the call may be cancelled during that
             record["text"] = text
         if len(text) > INLINE_BYTES_MAX and may_wait:
             record["digest"] = blake2b(text.encode(), digest_size=16).hexdigest()
@@ -221,7 +257,7 @@ class RunState:
             record.pop("text", None)
 
     async def _large_text(self, digest: str, text: str | None = None) -> str | None:
-        """Store it as a result of its own, which the calls of a batch share; or without `text`, load it."""
+        """Store a text in a substep, which the calls of a batch share. Without `text`, load it from there."""
 
         async def given() -> str | None:
             return text
@@ -235,15 +271,17 @@ class RunState:
     # A replay
 
     async def _restore(self, record: dict[str, Any], notes: dict[str, Any]) -> None:
+        """Make the changes in the record of a skipped step again, and fill `notes` from it."""
         clock = record["clock"]
         self._restoring.append(clock)
         try:
             text = record.get("text")
             if text is None and "digest" in record:
                 text = await self._large_text(record["digest"])
-            if text is None:
+            if text is None:  # the changes are lost, so `load` raises unless the state needs no restoring
                 self.watch.load(TOO_LARGE, self.watch.roots)
                 return
+            # The calls without a step that came before this record go first, and so do the earlier records.
             await _until(lambda: self._unrecorded.isdisjoint(record["after"]) and clock == min(self._restoring))
             batches, its_notes = json.loads(text)
             notes.update(its_notes)
@@ -255,6 +293,6 @@ class RunState:
 
 
 async def _until(condition: Callable[[], bool]) -> None:
-    """It polls, because the calls of a sync handler end on another event loop."""
+    """Wait until the condition holds. This polls, because the calls of a sync handler end on another event loop."""
     while not condition():  # noqa: ASYNC110
         await anyio.sleep(POLL_S)

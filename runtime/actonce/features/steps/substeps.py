@@ -1,7 +1,11 @@
-"""`ctx.substep`: results that a step's function keeps for the case that it is called again.
+"""`ctx.substep`: keeps a partial result of a step's function, for the case that the function is called again.
 
-The work runs as part of the enclosing step, and only its result is a step of its own. Posts, effects and children are
-matched by their order in the enclosing step, so work that has made one is not recorded: a rerun must come by it again.
+Suppose that a step makes three model calls, and its replica dies after the second. If each call is a substep, the next
+call of the function gets the first two results from their records.
+
+The work runs as part of the enclosing step, and only its result is recorded as a step of its own. Posts, effects and
+children are matched by their order in the enclosing step. So work that has made one is not recorded, because the next
+call of the function must come to that action again.
 """
 
 from __future__ import annotations
@@ -20,6 +24,8 @@ from actonce.features.steps.options import Step
 
 @dataclass(slots=True)
 class _Work:
+    """The work of one running substep."""
+
     has_acted: bool = False
 
 
@@ -27,7 +33,7 @@ _running: ContextVar[tuple[_Work, ...]] = ContextVar("actonce_substeps", default
 
 
 def note_action() -> None:
-    """The code that runs here makes a call which a rerun of its step must not skip."""
+    """Note that the code which runs here makes an action, so that no substep around it is recorded."""
     for work in _running.get():
         work.has_acted = True
 
@@ -46,7 +52,7 @@ async def perform_substep(
     if key is None:
         raise ConfigError("ctx.substep needs a key that stands for its input")
     options = Step(substep_name(enclosing), key=key, returns=Any)
-    with within(""):
+    with within(""):  # a step cannot begin inside another one
         recorded = await step(options, _constant, None) if await has_step(options) else None
     if recorded is not None:
         return recorded
@@ -57,6 +63,7 @@ async def perform_substep(
     finally:
         _running.reset(token)
     if value is not None and not work.has_acted:
+        # A value that cannot be stored is returned without a record.
         with within(""), suppress(PayloadInvalid, PayloadTooLarge):
             return await step(options, _constant, value)
     return value

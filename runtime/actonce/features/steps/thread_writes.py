@@ -1,4 +1,9 @@
-"""Writes to memory from threads that know of no step. If a step has started the thread, a rerun would lose them."""
+"""Notices a write to memory that a replay would lose, because it came from a thread that a step has started.
+
+The thread of a pool does not know in which step it runs, so the runtime cannot tell whether its write belongs to a step
+or to the handler. If it belongs to a step, a replay skips it together with the step's function. So each such write is
+noted for all steps that are running. A replay that ends without a write to the same name fails with `StepsChanged`.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +17,19 @@ from actonce_crdt import Note, pack_value
 
 
 class ThreadWrites:
-    """Notes such a write, and a rerun that lacks it stops."""
+    """The writes that unknown threads make during one attempt."""
 
     def __init__(self, *, run: Run, calls: OpenCalls, replay: Replay) -> None:
         self._run = run
         self._calls = calls
         self._replay = replay
         self.own_threads: set[int] = set()
-        """Those that have made steps, and so belong to the handler."""
+        """The ids of the threads that have made steps, and so belong to the handler."""
         self._noted: set[tuple[str, str]] = set()
+        """The label of the step and the name in memory, for each note that this run has written."""
 
     def check(self, name: str) -> None:
-        """This thread is about to write to a name."""
+        """Note that the current thread is about to write to this name in memory, unless it is the handler's own."""
         thread = threading.current_thread()
         if origin.get() is None and thread.ident in self.own_threads:
             return
@@ -33,7 +39,7 @@ class ThreadWrites:
                 self._replay.note(Note.THREAD_WROTE, step.label, pack_value(name))
 
     def check_none_lost(self) -> None:
-        """The handler has returned.
+        """Check, when the handler has returned, that the run has made every noted write.
 
         Raises:
             Divergence: a step was replayed, and a write that came with it did not come again.

@@ -1,8 +1,9 @@
 """Limits the threads in which the sync functions of steps run. Further calls queue, and attempts take turns.
 
-A fixed limit would deadlock functions that wait for a queued one, and nothing tells those from slow ones. So while
-calls are queued, a few long-running functions stop counting in every period. The queue therefore moves until
-`THREADS_CAP` threads exist.
+At most `THREADS_MAX` functions count as running on a replica, and at most `ATTEMPT_THREADS_MAX` for one attempt. A
+fixed limit would deadlock functions that wait for a queued one, and nothing tells those from slow ones. So while calls
+are queued, a few long-running functions become *exempt* in every period, which means that they no longer count. The
+queue therefore moves until `THREADS_CAP` threads exist.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from actonce.tasks.deadline import AttemptDeadline
 
 THREADS_MAX = 512
 THREADS_CAP = 4096
-"""With those that no longer count."""
+"""The limit for all threads, including the exempt ones."""
 ATTEMPT_THREADS_MAX = 128
 PERIOD_S = 1.0
 EXEMPT_MAX = 32
-"""In each period, so many functions that have run for at least a period stop counting."""
+"""At most this many functions become exempt in each period."""
 
 USES_THREAD = "actonce_uses_thread"
 """The attribute that marks an async function which stands for a sync one in a worker process."""
@@ -47,7 +48,7 @@ class Reservation:
     granted: asyncio.Event
     has_queued: bool = False
     is_lent: bool = False
-    """A thread that outlives the call will release it."""
+    """Whether a thread has outlived the call, and will release the reservation itself."""
 
     def release(self) -> None:
         """Give up the place. Releasing twice does nothing."""
@@ -59,12 +60,13 @@ class StepThreads:
 
     def __init__(self) -> None:
         self._counted: dict[Reservation, float] = {}
-        """When each was granted, oldest first."""
+        """The reservations that count towards the limits, each with the time at which it was granted, oldest first."""
         self._counts: Counter[Run] = Counter()
+        """How many of those each attempt has."""
         self._exempt: set[Reservation] = set()
         self._has_warned = False
         self._queues: OrderedDict[Run, OrderedDict[Reservation, None]] = OrderedDict()
-        """In the order of the attempts' turns."""
+        """The queued reservations of each attempt, in the order of the attempts' turns."""
         self._is_timer_set = False
 
     @property
@@ -109,6 +111,7 @@ class StepThreads:
             del self._queues[reservation.run]
 
     def _grant(self) -> None:
+        """Give the free threads to queued calls, one attempt after another. If calls remain, set the timer."""
         if not self._queues:
             return
         loop = asyncio.get_running_loop()
@@ -124,16 +127,19 @@ class StepThreads:
             reservation.granted.set()
         if self._queues and not self._is_timer_set:
             self._is_timer_set = True
-            loop.call_later(PERIOD_S, self._exempt_oldest, context=Context())  # keeps no handler's variables alive
+            # With an empty context, the timer keeps no handler's context variables alive.
+            loop.call_later(PERIOD_S, self._exempt_oldest, context=Context())
 
     def _exempt_oldest(self) -> None:
+        """Exempt some of the functions that have run for a period and keep a queued call from starting."""
         self._is_timer_set = False
-        old_at = asyncio.get_running_loop().time() - PERIOD_S
+        period_ago = asyncio.get_running_loop().time() - PERIOD_S
         is_full = len(self._counted) >= THREADS_MAX
+        # If the replica has threads to spare, a call is queued only because its own attempt has too many.
         in_the_way = [
             reservation
             for reservation, granted_at in self._counted.items()
-            if granted_at <= old_at and self._queues and (is_full or reservation.run in self._queues)
+            if granted_at <= period_ago and self._queues and (is_full or reservation.run in self._queues)
         ]
         room = THREADS_CAP - THREADS_MAX - len(self._exempt)
         for reservation in in_the_way[: min(EXEMPT_MAX, room)]:

@@ -45,7 +45,8 @@ def read_counts(usage: object) -> TokenCounts:
     if sent:  # Gemini and xAI count their reasoning only in the total
         received = max(received, total - sent)
     in_details = map(fields_of(details), _CACHED_DETAILS)
-    cached = next(filter(None, (*in_details, *map(field, _CACHED_FIELDS))), 0)
+    cached_figures = (*in_details, *map(field, _CACHED_FIELDS))
+    cached = next(filter(None, cached_figures), 0)  # the first one that the provider has filled in
     return TokenCounts(sent, as_count(cached), received)
 
 

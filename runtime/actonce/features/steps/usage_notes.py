@@ -1,4 +1,7 @@
-"""Writes the note on a model call's tokens together with its step's result, which saves a turn of the engine."""
+"""Holds back the note on a model call's tokens, so that it is written together with the result of the call's step.
+
+Writing the note at once would cost another turn of the engine thread for each model call.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ Reply = Callable[[], None]
 
 
 class UsageNotes:
-    """Those of one attempt. Any thread may add one, and the engine takes them.
+    """The notes on token usage of one attempt. Any thread may add one, and the engine writes them.
 
     At most one note is held, so a step that makes many calls loses only one in a crash.
     """
