@@ -1,7 +1,14 @@
-"""The records of releases 0.1.0 to 0.3.0: reads them, and writes the one that their replicas need. Pure.
+"""Reads the records of releases 0.1.0 to 0.3.0, and writes the one note that their replicas need. Pure.
 
-A plain step of theirs has only its label, and a fingerprint of the steps before it. A parallel one has a `bound`
-note, whose digests hold the names of functions. Release 0.3.0 added `made` notes for posts, children and some steps.
+A task may have begun under such a release, and be replayed under this one. Those releases stored less than a `Record`:
+
+- A plain step has only its label and a *fingerprint*, which is a digest of the names of the steps before it.
+- A parallel step has a `bound` note, whose digests also cover the names of functions.
+- From 0.3.0 on, posts, children and some steps have a `made` note.
+- Before that, a post has only its *intent*, the entry that is written before it is sent.
+
+This module turns the notes and intents into records without a version, which are called *legacy*. Plain steps get no
+record: `misfit` checks them by their fingerprints.
 """
 
 from __future__ import annotations
@@ -14,17 +21,18 @@ from actonce.features.replay.records import EFFECT, MAIN, POST, STEP, WAIT, Grou
 from actonce_crdt import Intent, Note, Step, pack_value, read_note, unpack_value
 
 ASSUMED_DELAY_MS = 100
+"""The `Record.delay_ms` of every legacy record, since those releases did not measure it."""
 
 _NUMBERED = re.compile(r"(?P<scope>.*)#(?P<number>[1-9][0-9]{0,8})")
 
 
 def pack_binding(name: str, *, digest: str, branch: str, overlaps: bool, is_ambiguous: bool) -> bytes:
-    """The content of a `bound` note."""
+    """Return the content of a `bound` note, by which those releases match a parallel step."""
     return pack_value([name, digest, branch, overlaps, is_ambiguous, 0])
 
 
 def record(group: Group, subject: str, moment: Moment, digest: bytes, *, branch: str = MAIN, number: int = 0) -> Record:
-    """A record of which only this much is known."""
+    """Return a legacy record. Its offset of -1 keeps its unknown position from being equal to any operation's."""
     return Record(
         group=group,
         position=Position(branch, offset=-1),
@@ -38,20 +46,29 @@ def record(group: Group, subject: str, moment: Moment, digest: bytes, *, branch:
 
 
 def records_in(task: str, steps: Iterable[Step], intents: Mapping[str, Intent]) -> Iterator[Record]:
-    """The records that `bound` and `made` notes, and the beginnings of waits, stand for."""
+    """Yield the records that `bound` notes, `made` notes and the beginnings of waits stand for."""
     for step in steps:
         note, subject, before = read_note(step)
         if note is Note.BOUND:
             name, digest, branch, *_ = unpack_value(step.result)
-            its_type = WAIT if name.startswith(WAITS) else EFFECT if f"{task}/{subject}#0" in intents else STEP
-            data = b"" if name.startswith("ctx.") else bytes.fromhex(digest)
-            if not start_of_wait(subject):
+            if name.startswith(WAITS):
+                its_type = WAIT
+            elif f"{task}/{subject}#0" in intents:  # the key that an effect with this label has
+                its_type = EFFECT
+            else:
+                its_type = STEP
+            is_built_in = name.startswith("ctx.")
+            data = b"" if is_built_in else bytes.fromhex(digest)
+            is_end_of_wait = bool(start_of_wait(subject))
+            if not is_end_of_wait:
                 yield record(Group(its_type, name, ""), subject, moment_of(step), data, branch=branch)
         elif note is Note.MADE:
             yield _from_made_note(subject, step)
         elif note is None and subject.startswith(WAITS) and not start_of_wait(subject):
-            name = found["scope"] if (found := _NUMBERED.fullmatch(subject)) else subject
-            if before != fingerprint(BESIDE, name):
+            with_number = _NUMBERED.fullmatch(subject)
+            name = with_number["scope"] if with_number else subject
+            is_unordered = before == fingerprint(BESIDE, name)  # it has a key, or was made in a parallel branch
+            if not is_unordered:
                 yield record(Group(WAIT, name, ""), subject, moment_of(step), b"")
 
 
@@ -60,15 +77,23 @@ def _from_made_note(subject: str, note: Step) -> Record:
     branch = flow.rpartition(":")[2]
     made = record(Group(its_type, target, scope), subject, moment_of(note), digest, branch=branch, number=number)
     made.attempt = attempt
-    made.handles_error = follows_error or site[1]  # a `raise` followed
+    made.handles_error = follows_error or site[1]  # `site[1]` says that a `raise` followed the call
     return made
 
 
 def posts_without_notes(task: str, intents: Mapping[str, Intent], known: Container[str]) -> Iterable[Record]:
-    """The posts of each scope were numbered from 1, which tells them from keys that look alike."""
-    found = ((_NUMBERED.fullmatch(key, len(task) + 1), key) for key in intents if key not in known)
+    """Return records for the posts that have only an intent. `known` has the ids of those with a record.
+
+    The key of such a post is `TASK/SCOPE#NUMBER`, but a key that the handler has chosen may look alike. The posts of
+    each scope were numbered from 1, so a key counts only if the number before it exists too.
+    """
+    numbered_keys: list[tuple[int, str, str]] = []
+    for key in intents:
+        parts = None if key in known else _NUMBERED.fullmatch(key, len(task) + 1)
+        if parts is not None:
+            numbered_keys.append((int(parts["number"]), parts["scope"], key))
     posts: dict[str, Record] = {}
-    for number, scope, key in sorted((int(one["number"]), one["scope"], key) for one, key in found if one is not None):
+    for number, scope, key in sorted(numbered_keys):
         previous = f"{task}/{scope}#{number - 1}"
         if number == 1 or previous in known or previous in posts:
             intent = intents[key]
@@ -78,16 +103,18 @@ def posts_without_notes(task: str, intents: Mapping[str, Intent], known: Contain
 
 
 def misfit(recorded: Recorded, label: str, before: str, positional: Mapping[str, str]) -> str:
-    """Why a step does not fit the fingerprints; "" if it does.
+    """Say why the step with this label does not fit the recorded fingerprints. Returns "" if it does.
 
     Args:
-        positional: label -> fingerprint, of the unused outcomes that only their position identifies.
+        before: the fingerprint of the steps that this run has made before it.
+        positional: by label, the fingerprints of the unused outcomes that only their position identifies.
     """
     if label in recorded.outcomes:
-        if positional.get(label, before) != before and not recorded.is_provisional(recorded.outcomes[label].moment):
+        follows_other_steps = positional.get(label, before) != before
+        if follows_other_steps and not recorded.is_provisional(recorded.outcomes[label].moment):
             return f"step {label!r} was remembered after other steps than those that come before it now"
         return ""
-    for other, theirs in positional.items():
-        if theirs == before and not recorded.is_provisional(recorded.outcomes[other].moment):
+    for other, other_before in positional.items():
+        if other_before == before and not recorded.is_provisional(recorded.outcomes[other].moment):
             return f"step {label!r} comes now where step {other!r} was remembered"
     return ""

@@ -1,4 +1,11 @@
-"""What is recorded of an operation when it begins. Pure."""
+"""The record that is stored when an operation begins, and by which a replay recognizes that operation. Pure.
+
+An *operation* is a step, effect, post, child or wait that a handler makes through `ctx`. Its record says what was
+called (`Group`), where in the run (`Position`), by which source text (`statement`) and with which data (`input`). It
+holds digests of that data, and not the outcome, which is stored separately. `matching.py` compares these fields.
+
+**Invariant: the stored format only grows at its end**, since replicas of other releases read the same records.
+"""
 
 from __future__ import annotations
 
@@ -24,16 +31,23 @@ STEP = "step"
 EFFECT = "effect"
 WAIT = "wait"
 ACTIONS = (POST, CHILD, EFFECT)
+"""The types of operation that have a side effect."""
+
+STATEMENT_TEXT = slice(None, -1)
+"""The part of `Record.statement` that is the digest of the call's source text."""
+STATEMENT_INDENTATION = slice(-1, None)
+"""The part of `Record.statement` that says how deeply the call is indented."""
 
 
 class Group(NamedTuple):
-    """The operations that can be mistaken for each other."""
+    """What an operation calls. The operations of one group can be mistaken for each other."""
 
     type: str
+    """`POST`, `CHILD`, `STEP`, `EFFECT` or `WAIT`."""
     target: str
     """The sink, the kind of task, or the name of the step, effect or wait."""
     scope: str
-    """The label of the enclosing step, or ""."""
+    """The label of the step or effect whose function makes the operation, or "" if the handler itself does."""
 
     def __str__(self) -> str:
         joint = {POST: " to", CHILD: " of kind"}.get(self.type, "")
@@ -44,7 +58,7 @@ class Position(NamedTuple):
     """Where in a run an operation is made."""
 
     branch: str = MAIN
-    """The digest of the plain arguments of its asyncio task."""
+    """Identifies the asyncio task that makes it, by a digest of that task's plain arguments."""
     after: str = ""
     """The id of the operation that it follows."""
     offset: int = 0
@@ -52,114 +66,130 @@ class Position(NamedTuple):
 
 
 class Slot(NamedTuple):
-    """The number that an adapter has given a call. See `features/steps/numbering.py`."""
+    """The number that an agent framework's adapter has given a call. See `features/steps/numbering.py`."""
 
     place: str
     """Names the calls that are numbered together."""
     number: int
     digests: tuple[bytes, ...]
-    """Of its input. Each leaves out more than the one before."""
+    """Digests of the call's input. Each leaves out more than the one before."""
     branch: str
     delay_ms: int
-    """How long its handler, node or tool took to come to it."""
+    """How long the handler, node or tool took to come to the call."""
 
 
 class Debt(NamedTuple):
-    """Marks a call whose key an adapter has made up. See `debts.py`."""
+    """Marks a call whose key an adapter has made up, so that a replay still owes the call. See `debts.py`."""
 
     run: str = ""
-    """The label of the first step of its agent run, if a rerun could give that run another name."""
+    """The label of the first step of its agent run, if a replay could give that run another name."""
     starter: str = MAIN
-    """The branch that has started that run. In the older modes, the digest of its thread."""
+    """The branch that has started that run. With the default options, the digest of the run's thread."""
     within: tuple[str, ...] = ()
-    """The work around it that the adapter skips once it has finished."""
+    """The work around the call that the adapter skips once it has finished."""
     slots: tuple[Slot, ...] = ()
-    """Its own, and for an effect then those of the tool calls around it."""
+    """The call's own slot. For an effect, the slots of the tool calls around it follow."""
     siblings: tuple[str, ...] = ()
     """The branches that ran the same function as `starter`. They are not stored."""
 
 
 class Pin(IntEnum):
-    """What may still match a record that was once mistaken."""
+    """Limits which operation may take a record, after a run has given that record to the wrong one."""
 
     STATEMENT = 1
+    """Only an operation with the record's statement, or with its input."""
     INPUT = 2
+    """Only an operation with the record's input."""
 
 
 @dataclass(eq=False, kw_only=True, slots=True)
 class Record:
-    """One operation, as a run makes it or as an earlier run has made it."""
+    """One operation, as this run makes it or as an earlier run has made it. Records compare by identity."""
 
     group: Group
     position: Position
     id: str = ""
-    """The key of the post, the id of the child, or the label of any other."""
+    """The key of a post, the id of a child, or the label of any other operation."""
     number: int = 0
-    """Of a post or child without a key, within its scope."""
+    """For a post or a child without a key: its number within its scope."""
     has_key: bool = False
+    """Whether the call was given a key, which then identifies it wherever it is made."""
     input: bytes = b""
     """The digest of its data; empty if it has none."""
     is_packed: bool = False
-    """Its run has made packed digests of calls: see `identity.py`."""
+    """Whether its run has made the faster, *packed* digests of long inputs: see `identity.py`."""
     words: bytes = b""
-    """See `contents.word_digests`."""
+    """Short hashes of the first words in its input, which show what item it is about: see `contents.word_digests`."""
     version: bytes = b""
+    """The digest of the handler's file, without comments and blank lines. It is empty before release 0.4.0."""
     statement: bytes = b""
-    """With `version`: see `HandlerSource`. Both are empty in a record of a release before 0.4.0."""
+    """The digest of the call's source text, and then one byte for its indentation. It is empty before release 0.4.0."""
     verbatim_version: bytes = b""
-    """What release 0.4.0 has in place of `version`."""
+    """The digest of the handler's file with its comments, which release 0.4.0 has in place of `version`."""
     app: bytes = b""
-    """The version of the app; empty in a record of an earlier release."""
+    """The version of the whole app; empty in a record of an earlier release."""
     event: bytes = b""
-    """Of a wait: the digest of its approval event."""
+    """For a wait: the digest of its approval event."""
     shown: str = ""
-    """Of a wait: the text of its approval event, of which a long one ends in a digest. Release 0.5.0 has none."""
+    """For a wait: the text of its approval event, of which a long one ends in a digest. Release 0.5.0 has none."""
     attempt: int = 0
+    """The number of the attempt that has made it, or 0 if that is not known."""
     delay_ms: int = 0
     """How long the handler took to come to it from the operation that it follows."""
     follows_own: bool = False
-    """Its own asyncio task has made the operation that it follows."""
+    """Whether its own asyncio task has made the operation that it follows."""
     follows_pause: bool = False
-    """No outcome had just reached the handler, so a timer or other unrecorded work has led to it."""
+    """Whether no outcome had just reached the handler, so that a timer or other unrecorded work has led to it."""
     is_skippable: bool = False
+    """Whether it is made in code that a replay may skip, such as a finished node of a framework's graph."""
     is_parallel: bool = False
-    """Another operation was under way."""
+    """Whether another operation was under way when it began."""
     handles_error: bool = False
+    """Whether it is made while an exception is being handled, as in an `except` block."""
     surroundings: bytes = b""
-    """See `Identity.surroundings`. For a step with a key, in a loop, it also covers the input."""
+    """A digest of data that its function uses and `input` leaves out, such as a lambda's dict: see `Identity`.
+
+    For a step with a key, in a loop, it also covers the input.
+    """
     surrounding_words: bytes = b""
-    """As `words`, of the surroundings."""
+    """The hashes of the words in its surroundings, in the form of `words`."""
     item: bytes = b""
-    """The digest of the variables of the `for` loops around it; empty for none. It counts only after an edit."""
+    """The digest of the variables of the `for` loops around it, which name the item that it serves; empty for none.
+
+    Unless the agent is exact, it counts only after an edit.
+    """
     debt: Debt | None = None
 
-    # Not stored: `History` derives these.
+    # The fields below are not stored. `History` derives them.
     began: Moment = NOW
+    """When it first began."""
     ran: Moment = NOW
     """When it last began, which differs from `began` if it ran again."""
     has_acted: bool = False
+    """Whether its side effect was begun, or that of an operation inside it."""
     has_outcome: bool = False
+    """Whether it has returned, raised or been cancelled."""
     is_provisional: bool = False
-    """It followed an outcome that the handler may not get again, such as a released error."""
+    """Whether it followed an outcome that the handler may not get again, such as the error of a retried step."""
     is_excused: bool = False
-    """An operator has ruled on it, or on an action inside it, so the run need not come to it."""
+    """Whether an operator has ruled on it, or on an action inside it, so that the run need not come to it."""
     is_of_other_side: bool = False
-    """The other side of a partition has made it, after steps of its own."""
+    """Whether the other side of a partition has made it, after steps of its own."""
     own_inputs: tuple[bytes, ...] = ()
     """For a record of the other side: the inputs with which this run's side has made the same call."""
     round: str = ""
-    """The id of the last operation before it that is no post."""
+    """The id of the last operation before it that is no post. Posts with the same one form a round."""
     sealed_by: Record | None = None
     """The next wait after it."""
 
     @property
     def is_legacy(self) -> bool:
-        """Whether an earlier release has made it."""
+        """Whether a release before 0.4.0 has made it: see `legacy.py`."""
         return not self.version
 
     @property
     def is_binding(self) -> bool:
-        """Whether anything has come of it."""
+        """Whether anything has come of it. A record that only began does not bind a replay."""
         return self.has_acted or self.has_outcome
 
     @property
@@ -169,26 +199,27 @@ class Record:
 
     @property
     def is_approval(self) -> bool:
-        """Whether it is a wait whose signal's name, or whose approval event, makes it one for an approval."""
+        """Whether it is a wait for an approval, as its approval event or the name of its signal shows."""
         return bool(self.event) or is_approval(signal_in(self.group.target))
 
     def pack(self) -> bytes:
-        """The content of its note."""
+        """Return the stored form of the record."""
         optional: list[object] = [self.shown] if self.shown else []
         if self.debt is not None:
-            optional = [self.shown, self.debt[:-1]]
+            optional = [self.shown, self.debt[:-1]]  # without `siblings`
         packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self), *optional])
         return packed
 
     @classmethod
     def unpack(cls, subject: str, packed: bytes, moment: Moment) -> Record:
-        """The inverse of `pack`."""
+        """Read the stored form of the record with the id `subject`, which was written at this moment."""
         group, position, *values = msgpack.unpackb(packed, use_list=False)
+        # Another release may have stored fewer fields, or more.
         fields = dict(zip((*_STORED, "shown", "debt"), values, strict=False))
         if "debt" in fields:
             run, starter, within, slots, *_ = fields["debt"]
             fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))
-        fields.setdefault("version", fields.get("verbatim_version", b""))
+        fields.setdefault("version", fields.get("verbatim_version", b""))  # release 0.4.0 stored only the latter
         return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
 
 
@@ -214,22 +245,22 @@ _STORED = (
     "event",
     "is_packed",
 )
-"""In the order of the stored format, which may only be extended. `shown` and `debt` follow unless they are empty."""
+"""The fields in their stored order, which may only be extended. `shown` and `debt` follow unless they are empty."""
 _stored_values = attrgetter(*_STORED)
 
 
 def input_digest(stored: bytes) -> bytes:
-    """Of a body or a payload, packed or as an entry holds it."""
+    """Return the digest of a post's body or a child's payload, whether it is packed or as an entry holds it."""
     return value_digest(stored)[:INPUT_BYTES]
 
 
 def numbered(name: str, count: int) -> str:
-    """The label of the `count`-th call of a name."""
+    """Return the label of the `count`-th call of a name."""
     return name if count == 1 else f"{name}#{count}"
 
 
 def bounded(label: str) -> str:
-    """The label itself, or a form that fits into an effect's key."""
+    """Return the label, shortened with a digest if it is too long for an effect's key."""
     encoded = label.encode()
     if len(encoded) <= KEY_BYTES_MAX:
         return label
