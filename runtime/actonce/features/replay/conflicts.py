@@ -1,4 +1,13 @@
-"""What an exact agent's task asks its operator when it stops over an action, and what the operator answers. Pure."""
+"""The question that a diverged task puts to its operator, and the operator's answer. Pure.
+
+Suppose that a task has paid with the effect "pay" and then failed, and that a fix has renamed the effect to "charge".
+In an agent with `replay="exact"`, the retry does not send "charge", since that may be the same payment. It fails with a
+`Conflict` that names both. The operator answers with `actonce dead retry --same` or `--unrelated`, which is stored as a
+`Ruling`. `repairs.py` and `exact.py` find the conflicts.
+
+An *action* is a post, an effect or a child. It is *finished* if it has happened or may have, and *refused* if it is
+known not to have happened.
+"""
 
 from __future__ import annotations
 
@@ -7,39 +16,40 @@ from typing import NamedTuple, Protocol
 
 
 class Situation(StrEnum):
-    """What the run has met. The values are stored."""
+    """Why the run could not go on. The values are stored."""
 
     OTHER_INPUT = "other input"
-    """The same call as a finished action, with other input."""
+    """It has made the same call as a finished action, with other input."""
     REFUSED = "refused"
-    """The same call as a refused action, with other input."""
+    """It has made the same call as a refused action, with other input."""
     LEFT_OUT = "left out"
-    """Its end, although it has not reached a finished action."""
+    """It has come to its end without reaching a finished action."""
     NEW_ACTION = "new action"
-    """A new action, although it has not reached a finished one."""
+    """It has come to a new action without reaching a finished one."""
 
 
 class NewAction(NamedTuple):
-    """An action that a run has not sent, because it has stopped."""
+    """An action that a run has not sent, because the run has diverged there."""
 
     type: str
     target: str
     place: str
-    """See `Operation.place`."""
+    """Identifies the action from run to run, since it has no id yet: see `Operation.place`."""
     input: bytes
+    """The digest of its data."""
     body: bytes
     """The packed body, payload or arguments."""
 
 
 class Conflict(NamedTuple):
-    """The actions over which a run has stopped."""
+    """The actions over which a run has diverged."""
 
     situation: Situation
     earlier: list[str]
     """The keys of the earlier actions, the most similar first."""
     new: NewAction | None
     follows_retry: bool
-    """An operator has retried the task since the first of those was made."""
+    """Whether an operator has retried the task since the first of the `earlier` actions was made."""
 
 
 class Placed(Protocol):
@@ -52,11 +62,11 @@ class Placed(Protocol):
 
 
 class Ruling(NamedTuple):
-    """An operator's `--same` or `--unrelated` for one finished action. It is stored in this order."""
+    """An operator's `--same` or `--unrelated` for one finished action. The fields are stored in this order."""
 
     is_same: bool
     place: str = ""
-    """Of the new action that the operator was shown. It is empty if the ruling is not about a particular one."""
+    """The place of the new action that the operator was shown; empty if the ruling is about no particular one."""
     target: str = ""
     """For `--same`: the sink, effect or kind of the action that was shown."""
     input: bytes | None = None

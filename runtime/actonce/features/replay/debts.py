@@ -1,10 +1,15 @@
-"""What a rerun owes to the actions that an agent framework has made in earlier runs. Pure.
+"""Keeps an agent framework from starting over in a replay, and so from making its actions a second time. Pure.
+
+The adapter of a framework such as LangGraph makes up the keys of its calls from prompts, counters and a model's ids.
+Suppose that a prompt holds the time. In the replay, the *agent run* (one call of the framework's agent) then gets
+another name, finds none of its records, and would book the same flight again.
+
+A key that the program itself has chosen says that a call may be left out, but a made-up key does not. So an adapter
+marks its calls with a `Debt`: the replay still *owes* them. An agent run is *missing* while the replay has not come to
+its first step. This module finds the missing runs that have made an *action*, which is a post, an effect or a child.
+`features/steps/numbering.py` matches the calls within a run by their *slots*, which are their recorded numbers.
 
 **Invariant: no new action goes out while an earlier one that it could replace is unaccounted for.**
-
-Only the program's own key says that a call may be left out. An adapter makes its keys from prompts, counters and a
-model's ids, so it marks its calls with a `Debt`. This module finds the agent runs that have acted and are missing.
-`features/steps/numbering.py` matches the calls within a run.
 """
 
 from __future__ import annotations
@@ -24,54 +29,76 @@ MISSING_RUN = (
     "and let steps decide which runs start and in which order"
 )
 ACT_AGAIN = "`actonce dead retry --accept-differences` lets it act again"
-"""The cure in the older modes. An exact agent asks about the two actions: see `repairs.py`."""
+"""The cure with the default options. An exact agent asks its operator about the two actions: see `repairs.py`."""
 
 
 class Debts:
-    """Those of one run. It owes nothing for the records after `last_epoch`, or for the `refused` effects' keys."""
+    """What one run of the handler owes to the marked calls of earlier runs."""
 
     def __init__(self, history: History, matcher: Matcher, *, last_epoch: float, refused: set[str]) -> None:
+        """
+        Args:
+            last_epoch: the run owes nothing for the records after this epoch.
+            refused: the keys of the effects that are known not to have happened. It owes nothing for those either.
+        """
         self._history = history
         self._matcher = matcher
         self._last_epoch = last_epoch
         self.cleared = max(history.accepted, history.rewound, history.restarted)
         """When an operator or the policy last let the task depart from its records."""
-        begun = (one for one in history.records.values() if one.has_acted)
-        self._acted = {
-            one: one.debt for one in begun if one.debt and history.current_key(self._key(one)) not in refused
-        }
+        self._acted: dict[Record, Debt] = {}
+        """The marked calls that have acted and were not refused."""
+        for record in history.records.values():
+            if record.has_acted and record.debt and history.current_key(self._effect_key(record)) not in refused:
+                self._acted[record] = record.debt
         self._of_steps: dict[str, Debt] = {}
+        """By label, the marks of the operations that this run has begun."""
         self.skipped: set[str] = set()
-        """The finished nodes, calls and runs that an adapter does not run again."""
+        """The finished nodes, calls and agent runs that an adapter does not run again."""
 
-    def _key(self, effect: Record) -> str:
+    def _effect_key(self, effect: Record) -> str:
         return f"{self._history.task}/{effect.id}#0"
 
-    def _is_binding(self, record: Record) -> bool:
-        is_repeated = self._key(record) in self._history.repeated
-        is_current = record.ran > self.cleared and record.ran[0] <= self._last_epoch
+    def _is_owed(self, record: Record) -> bool:
+        """Whether neither an operator nor the policy has freed the run from this record."""
+        is_repeated = self._effect_key(record) in self._history.repeated
+        epoch, _ = record.ran
+        is_current = record.ran > self.cleared and epoch <= self._last_epoch
         return is_current and not (is_repeated or record.is_excused)
 
     def slots(self) -> Iterator[tuple[Slot, bool]]:
-        """Yield the slot of each recorded call, and whether it still binds the run."""
+        """Yield the slots of the recorded calls, each with whether the run still owes its call."""
         for record in self._history.records.values():
-            if record.debt and record.is_binding:
-                is_binding = self._is_binding(record) and not record.own_inputs  # else each side has its own input
-                is_refused = record.has_acted and record not in self._acted  # then its tool calls may start anew
-                yield from ((slot, is_binding) for slot in record.debt.slots[: 1 if is_refused else None])
+            if not (record.debt and record.is_binding):
+                continue
+            # If both sides of a partition have made the call, each had its own input, and the slot binds neither.
+            is_owed = self._is_owed(record) and not record.own_inputs
+            is_refused = record.has_acted and record not in self._acted
+            # A refused effect keeps only its own slot, so the tool calls around it may start anew.
+            slots = record.debt.slots[:1] if is_refused else record.debt.slots
+            for slot in slots:
+                yield slot, is_owed
 
     def unnumbered(self) -> set[str]:
         """Return the labels of the effects without a slot, as release 0.7.0 has made them."""
-        effects = (one for one in self._history.records.values() if one.group.type == EFFECT and one.has_acted)
-        return {one.id for one in effects if not (one.debt and one.debt.slots)}
+        labels = set()
+        for record in self._history.records.values():
+            has_slot = record.debt is not None and bool(record.debt.slots)
+            if record.group.type == EFFECT and record.has_acted and not has_slot:
+                labels.add(record.id)
+        return labels
 
     def has_unmarked_graph_effect(self) -> bool:
-        """Return whether an earlier release has made an effect in a graph, of which it is not known in which run."""
-        effects = (self._history.records[label] for label in self.unnumbered())
-        return any(one.is_skippable and not (one.debt and one.debt.run) and self._is_binding(one) for one in effects)
+        """Return whether an earlier release has made an effect in a graph, without recording in which agent run."""
+        for label in self.unnumbered():
+            effect = self._history.records[label]
+            names_its_run = effect.debt is not None and bool(effect.debt.run)
+            if effect.is_skippable and not names_its_run and self._is_owed(effect):
+                return True
+        return False
 
     def debt_of(self, operation: Operation) -> Debt | None:
-        """Return the mark of an operation that begins. Inside a tool, that of the tool's step counts."""
+        """Return the mark of an operation that begins. Inside a tool, it inherits the mark of the tool's step."""
         debt = self._of_steps.get(operation.group.scope, operation.debt)
         if debt is not None:
             self._of_steps[operation.id] = debt
@@ -81,17 +108,34 @@ class Debts:
         """Return whether an earlier effect may have had the arguments of this one."""
         if action.debt is None or not action.debt.slots:
             return True
-        arguments = action.debt.slots[0].digests[1:2]  # without the mark, which equal calls need not share
-        return any(debt.slots and debt.slots[0].digests[1:2] == arguments for debt in self._acted.values())
+        arguments = _digest_of_arguments(action.debt)
+        return any(debt.slots and _digest_of_arguments(debt) == arguments for debt in self._acted.values())
 
     def replaced_by(self, action: Operation, run: str) -> Iterator[tuple[Record, Debt]]:
-        """Yield the actions of the missing agent runs, if the run of this new action could be one that starts over."""
-        if action.group.type not in ACTIONS or (action.record is not None and action.record.has_acted):
+        """Yield the actions of the missing agent runs, if the agent run of this new action could be one of those.
+
+        Args:
+            run: the label of the first step of the new action's agent run.
+        """
+        was_begun_before = action.record is not None and action.record.has_acted
+        if action.group.type not in ACTIONS or was_begun_before:
             return
+        # An agent run that has acted under this very name has found its records, so it is not starting over.
         if not run or any(debt.run == run for debt in self._acted.values()):
             return
         records = self._history.records
-        for record, debt in self._acted.items():
-            ran_beside = run in records and records[run].began < record.began
-            if records.get(debt.run) in self._matcher.unused and self._is_binding(record) and not ran_beside:
-                yield record, debt
+        for earlier, debt in self._acted.items():
+            is_missing = records.get(debt.run) in self._matcher.unused
+            # If the new action's agent run had begun before that action, it ran beside the missing one.
+            ran_beside = run in records and records[run].began < earlier.began
+            if is_missing and self._is_owed(earlier) and not ran_beside:
+                yield earlier, debt
+
+
+def _digest_of_arguments(debt: Debt) -> tuple[bytes, ...]:
+    """Return the digest in an effect's own slot that covers only its arguments, or nothing if the slot is empty.
+
+    The slot's other digests also cover the closure or the current time, which equal calls need not share.
+    """
+    own_slot = debt.slots[0]
+    return own_slot.digests[1:2]

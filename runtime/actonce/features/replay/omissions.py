@@ -1,6 +1,8 @@
-"""Finds the posts, effects and children that an earlier run has made, and a successful one has left out. Pure.
+"""Finds the *actions* (posts, effects and children) that an earlier run has made and a successful one left out. Pure.
 
-A refund that a retry leaves out looks like an apology, so each is reported, and none stops the task.
+Suppose that a first attempt fails and posts "Sorry", and that the retry succeeds and posts no such thing. That is
+harmless, but a refund that the retry leaves out looks just the same. So each omission is reported to the operator, and
+none fails the task.
 """
 
 from __future__ import annotations
@@ -20,7 +22,12 @@ CHANGED_KEY = (
 
 
 def omissions(history: History, matcher: Matcher, scope: str, skipped: set[str]) -> Iterator[Record]:
-    """Yield the actions that the step with this label has returned without; for "", the handler."""
+    """Yield the recorded actions that a step's function, or the handler, has returned without.
+
+    Args:
+        scope: the label of the step, or "" for the handler.
+        skipped: the finished nodes, calls and agent runs that a framework's adapter has gone past.
+    """
     made_again = matcher.ids_in(scope)
     for record in list(matcher.unused):
         if record.group.scope != scope or record.id in made_again or not record.has_acted:
@@ -29,32 +36,39 @@ def omissions(history: History, matcher: Matcher, scope: str, skipped: set[str])
             continue
         if record.group.type in ACTIONS:
             yield record
-        elif record.group.type == STEP:
-            within = (one for one in history.records.values() if one.group.scope == record.id)
-            yield from (one for one in within if one.group.type in ACTIONS and not matcher.has_used_input_of(one))
+        elif record.group.type == STEP:  # with the step, the run has left out the actions inside it
+            for inner in history.records.values():
+                is_its_action = inner.group.scope == record.id and inner.group.type in ACTIONS
+                if is_its_action and not matcher.has_used_input_of(inner):
+                    yield inner
 
 
 def _is_accounted_for(record: Record, matcher: Matcher, skipped: set[str]) -> bool:
-    """Whether a framework resumes behind the record, or it is a heartbeat's round for which a replay has no time."""
-    if record.debt is not None and record.debt.within:
-        if not record.debt.slots and call_of(record) not in matcher.new_actions:
-            return True  # it has its own key, and its node may have finished under another id
-        return not skipped.isdisjoint((record.debt.run, *record.debt.within))
+    """Whether it is normal that the run has not come to the record.
+
+    A framework may resume behind it. Or it is a further round of a *heartbeat*, a loop that lasts as long as other
+    work, for which a replay has no time.
+    """
+    debt = record.debt
+    if debt is not None and debt.within:  # the record names the framework's work around it
+        if not debt.slots and call_of(record) not in matcher.new_actions:
+            return True  # the action has its own key, and its node may have finished under another id
+        return not skipped.isdisjoint((debt.run, *debt.within))
     is_heartbeat = matcher.is_spare(record) and (record.follows_pause or matcher.has_used_input_of(record))
-    return record.is_skippable or (is_heartbeat and record.debt is None)
+    return record.is_skippable or (is_heartbeat and debt is None)
 
 
 def describe_omission(record: Record, history: History, matcher: Matcher) -> str:
     """Return the line for the operator. It names a new action that differs only in its key, or in that of its step."""
     text = f"an earlier run has made the {record.group} ({record.id}), and the successful run has left it out"
     step = history.records.get(record.group.scope)
-    has_key = record.has_key or (step is not None and step.has_key and step in matcher.unused)
-    again = matcher.new_actions.get(call_of(record), record.id)
-    if has_key and again != record.id:
-        return f"{text}, but has made the same call under another key ({again}). {CHANGED_KEY}"
+    is_in_unused_keyed_step = step is not None and step.has_key and step in matcher.unused
+    new_id = matcher.new_actions.get(call_of(record), record.id)
+    if (record.has_key or is_in_unused_keyed_step) and new_id != record.id:
+        return f"{text}, but has made the same call under another key ({new_id}). {CHANGED_KEY}"
     return text
 
 
 def call_of(action: Record) -> tuple[object, ...]:
-    """Return what an action does, whatever its key."""
+    """Return a value that is equal for actions that do the same, whatever their keys."""
     return action.group.type, action.group.target, action.input, action.surroundings

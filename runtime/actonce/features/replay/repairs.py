@@ -1,14 +1,19 @@
-"""What a task of an exact agent may send after a retry or a deploy. Pure.
+"""Decides what a task of an exact agent may send after an operator's retry or a deploy. Pure.
+
+Suppose that a task has paid with the effect "pay" and then failed, and that the fix renames the effect to "charge". To
+the replay, "charge" is a new action, and sending it would pay twice. But a removed mail followed by an unrelated new
+effect looks just the same, and only a person can tell the two cases apart. So the new action does not go out, and the
+task fails with a question. The operator *rules* on it with `--same` or `--unrelated`. `stand_ins.py` carries out
+`--same`, and `features/steps/stops.py` words the errors.
 
 **Invariant: only `--repeat` makes a finished action again, or gives a refused one another body under the same key.**
 
-An action is *finished* if it has happened or may have. A run has *reached* it once a call has taken its record, or once
-the run has skipped it together with finished work around it. A new action may be an unreached one in another form, such
-as a renamed payment, so it does not go out. Only a person can tell that from a mail that was removed: an operator
-answers with `--same` or `--unrelated`, and `stand_ins.py` carries out the first.
+An *action* is a post, an effect or a child. It is *finished* if it has happened or may have, and *refused* if it is
+known not to have happened. A run has *reached* it once a call has taken its record, or once the run has skipped it
+together with finished work around it.
 
 An operator's retry waives the checks of `matching.py`, and so does a released error for the records after it. Neither
-waives these checks. `features/steps/stops.py` words the errors.
+waives the checks here.
 """
 
 from __future__ import annotations
@@ -16,6 +21,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from functools import cached_property
+from typing import NamedTuple
 
 from actonce.features.replay.conflicts import Ruling, Situation
 from actonce.features.replay.history import History
@@ -25,6 +31,17 @@ from actonce.features.replay.records import ACTIONS, POST, Group, Position, Reco
 from actonce.features.replay.stand_ins import StandIns
 
 UNRELATED_TO_ALL = Ruling(is_same=False)
+"""An `--unrelated` that is about no particular new action, and so holds for all of them."""
+
+
+class _Differences(NamedTuple):
+    """How a finished action differs from a new one. Tuples compare in order, so the first field weighs most."""
+
+    other_data: bool
+    other_item: bool
+    stands_in_already: bool
+    other_predecessor: bool
+    other_group: bool
 
 
 class Repairs:
@@ -43,6 +60,7 @@ class Repairs:
         self.running_steps: dict[str, Operation] = {}
         """By label, the steps whose functions this run has called."""
         self._calls_at = Counter[tuple[Group, Position]]()
+        """How many actions this run has made at each `Operation.site`."""
         self._taken_by_others: dict[bytes, Record] = {}
         """By their input, the finished actions whose record a call with other input has taken."""
 
@@ -53,7 +71,7 @@ class Repairs:
 
     @cached_property
     def _awaited(self) -> list[Record]:
-        """The finished actions that could stop a new one. Those that the run has reached are dropped from this list."""
+        """The finished actions that could block a new one. Those that the run reaches are dropped from this list."""
         history = self._history
         return [action for action in history.finished_actions() if UNRELATED_TO_ALL not in history.rulings_on(action)]
 
@@ -74,13 +92,21 @@ class Repairs:
     # What the run comes to
 
     def declared(self, action: Operation) -> None:
-        """Number the calls that share a position, as those of branches without plain arguments do. Any thread."""
+        """Give an action its `rank` among the calls that share its position. Any thread may call this.
+
+        The calls of asyncio tasks without plain arguments share one, and a ruling must be able to tell them apart.
+        """
         action.rank = self._calls_at[action.site]
         self._calls_at[action.site] += 1
 
     def matched(self, operation: Operation, record: Record) -> list[str]:
-        """A call has taken this record. Returns the keys of the actions whose rulings have thereby served their end."""
-        if record.input and not operation.has_own_input_of(record) and self._history.is_finished(record):
+        """Note that a call has taken this record.
+
+        Returns the keys of the ruled actions that the run has thereby reached. The caller withdraws their rulings, so
+        that these cannot excuse a later deploy.
+        """
+        has_other_input = bool(record.input) and not operation.has_own_input_of(record)
+        if has_other_input and self._history.is_finished(record):
             self._taken_by_others[record.input] = record
         return self._ruled_keys.pop(record, []) if record.is_excused else []
 
@@ -89,31 +115,40 @@ class Repairs:
         return [action, *self._history.scopes_of(action)][-1]
 
     def _is_reached(self, action: Record) -> bool:
+        """Whether neither the action's record nor that of a step or effect around it is still unused."""
         unused = self._matcher.unused
         return not any(record in unused for record in (action, *self._history.scopes_of(action)))
 
     def _is_skipped(self, action: Record) -> bool:
-        """Whether a framework resumes behind the action, or it is a heartbeat's round that a replay leaves out."""
+        """Whether the run goes past the action for a good reason, such as a framework that resumes behind it."""
         outer = self.outermost(action)
-        if self._matcher.is_spare(action) and self._matcher.has_used_input_of(action):
+        # A loop that lasts as long as other work has time for fewer of its equal rounds in a replay.
+        is_heartbeat = self._matcher.is_spare(action) and self._matcher.has_used_input_of(action)
+        if is_heartbeat:
             return True
         debt = outer.debt
-        if debt is not None and not self._skipped_work().isdisjoint((debt.run, *debt.within)):
-            return True
-        if debt is not None and (debt.within or self._history.records.get(debt.run) in self._matcher.unused):
-            return False
-        # Nothing names the work around it. That has stayed finished, unless `--from` has gone back behind it.
+        if debt is not None:  # an adapter has recorded the agent run and the nodes or tool calls around the action
+            if not self._skipped_work().isdisjoint((debt.run, *debt.within)):
+                return True
+            is_run_missing = self._history.records.get(debt.run) in self._matcher.unused
+            if debt.within or is_run_missing:
+                return False
+        # Nothing names the work around the action. That work has stayed finished, unless `--from` went back behind it.
         return outer.is_skippable and (outer.has_outcome or outer.ran > self._history.rewound)
 
     def _is_unreached(self, finished: Record, new: Operation) -> bool:
-        """An accepted difference may have shifted a loop by one item. An action is not reached for its own input."""
+        """Whether the run has not come to a finished action, as this new one sees it.
+
+        An accepted difference may have shifted a loop by one item, so that another item has taken the action's record.
+        For a new action with that record's very input, it then still counts as unreached.
+        """
         is_displaced = self._taken_by_others.get(new.input) is finished
         return is_displaced or not (self._is_reached(finished) or self._is_skipped(finished))
 
     def _unreached(self, new: Operation) -> Iterator[Record]:
         """Yield the finished actions that this new one could replace, because the run has not come to them."""
         history = self._history
-        if new.group.scope in self.admitted:  # the effect around it has passed all the actions outside it
+        if new.group.scope in self.admitted:  # the effect around it was checked against all the actions outside it
             inner = (record for record in self._matcher.unused if record.group.scope == new.group.scope)
             yield from filter(history.is_finished, inner)
             return
@@ -122,19 +157,20 @@ class Repairs:
             is_its_own_part = any(scope is new.record for scope in history.scopes_of(record))
             if not (is_its_own_part or self._is_skipped(record)):
                 yield record
-        if (displaced := self._taken_by_others.get(new.input)) is not None:
+        displaced = self._taken_by_others.get(new.input)  # see `_is_unreached`
+        if displaced is not None:
             yield displaced
 
     # New actions
 
     def _would_send(self, operation: Operation) -> bool:
-        """Whether it is an action that has not happened yet, and that nobody has asked for already."""
+        """Whether the operation is an action that would go out now, and that is neither admitted nor to be repeated."""
         history = self._history
         if operation.group.type not in ACTIONS or operation.id in self.admitted:
             return False
         own = operation.record
         if own is None:
-            return history.intent_of(operation.id) is None  # an early release has left no record of it
+            return history.intent_of(operation.id) is None  # an early release may have sent it without a record
         is_settled = history.is_finished(own) or history.key_of(own) in history.answered
         return not (is_settled or history.awaits_repeat(own))
 
@@ -145,20 +181,24 @@ class Repairs:
         return next((action for action in self._stand_ins.candidates(new) if self._is_unreached(action, new)), None)
 
     def unanswered(self, operation: Operation) -> list[Record]:
-        """Return the unreached actions that an operator has not told from this one, if this one would go out."""
+        """If this action would go out, return the unreached ones that no operator has ruled unrelated to it."""
         if not self._would_send(operation):
             return []
         return [record for record in self._unreached(operation) if not self._is_answered(record, operation)]
 
     def _is_answered(self, finished: Record, new: Operation) -> bool:
+        """Whether an operator's rulings already say that the new action does not repeat the finished one."""
         history = self._history
         for ruling in history.rulings_on(finished):
             if ruling == UNRELATED_TO_ALL or (not ruling.is_same and ruling.is_about(new)):
                 return True
-        if not (replaced := history.stands_for(finished)):
+        replaced_target = history.stands_for(finished)
+        if not replaced_target:
             return False
-        # It counts as reached, except for a further action of its kind. The operator may have paired the wrong two.
-        return not (new.group.target in (finished.group.target, replaced) or new.has_same_data_as(finished))
+        # An action that stands in for another counts as reached. But the operator may have paired the wrong two, so a
+        # further new action like it is asked about.
+        is_alike = new.group.target in (finished.group.target, replaced_target) or new.has_same_data_as(finished)
+        return not is_alike
 
     def blockers(self, operation: Operation) -> list[Record]:
         """Return the unreached actions that keep an operation from going out, in the order in which they began."""
@@ -167,7 +207,11 @@ class Repairs:
         return [finished for finished in self.unanswered(operation) if self._blocks(finished, operation)]
 
     def _blocks(self, finished: Record, new: Operation) -> bool:
-        """After a retry a person is there, so a needless question is cheap. Otherwise it stops a working program."""
+        """Whether an unreached action keeps the new one from going out.
+
+        After an operator's retry it always does: a person is there, so a needless question is cheap. After only a
+        deploy, such a question would fail a working program, so the new action must look like an edit of the other.
+        """
         if self._history.precedes_retry(finished):
             return True
         if not self._matcher.is_deployed(finished):
@@ -179,22 +223,29 @@ class Repairs:
         return is_in_changed_step or _is_changed_call(new, finished)
 
     def _repeats_despite_policy(self, new: Operation, finished: Record) -> bool:
-        """The policies "keep" and "restart" ask for new actions to go out, so only a plain repeat stops one."""
+        """Whether the new action plainly repeats the finished one, with equal input or only an edited constant.
+
+        `on_changed="keep"` and `"restart"` ask for new actions to go out, so nothing less blocks one.
+        """
         if new.input == finished.input:
-            is_in_other_step = new.group[:2] == finished.group[:2] and new.group.scope != finished.group.scope
+            is_same_call = new.group.type == finished.group.type and new.group.target == finished.group.target
+            is_in_other_step = is_same_call and new.group.scope != finished.group.scope
             return is_in_other_step or _is_changed_call(new, finished)
+        # If the file still holds the old constant, the call is for another item and does not repeat the old one.
         has_edited_constant = new.has_statement_of(finished) and not self._matcher.names_a_constant(finished, new)
         return has_edited_constant and _is_changed_call(new, finished)
 
     def stop_before(self, new: Operation, blockers: list[Record]) -> Divergence:
         """Return the error for a new action. It shows the most similar finished action first."""
 
-        def differences(finished: Record) -> tuple[bool, ...]:
-            has_other_data = not new.has_same_data_as(finished)
-            is_other_item = not new.has_item_of(finished)
-            is_taken = bool(self._history.stands_for(finished))
-            is_elsewhere = new.position.after != finished.position.after
-            return has_other_data, is_other_item, is_taken, is_elsewhere, new.group != finished.group
+        def differences(finished: Record) -> _Differences:
+            return _Differences(
+                other_data=not new.has_same_data_as(finished),
+                other_item=not new.has_item_of(finished),
+                stands_in_already=bool(self._history.stands_for(finished)),
+                other_predecessor=new.position.after != finished.position.after,
+                other_group=new.group != finished.group,
+            )
 
         ordered = sorted(blockers, key=differences)
         closest = ordered[0]
@@ -207,7 +258,8 @@ class Repairs:
     # Refused actions
 
     def check_body(self, operation: Operation) -> None:
-        """
+        """Check that a refused action which is sent again still has the input that it was refused with.
+
         Raises:
             Divergence: after an operator's retry, a refused action would go out under its key although its input has
                 changed. A post would have its old body, and an effect its new arguments.

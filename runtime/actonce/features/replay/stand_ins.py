@@ -1,4 +1,11 @@
-"""`actonce dead retry --same`: which finished action may stand in place of a new one. Pure."""
+"""Carries out `actonce dead retry --same`: finds the finished action that stands in for a new one. Pure.
+
+Suppose that a fix has renamed the effect "pay" to "charge", after a task had paid. With `--same`, the operator *rules*
+that the two are one action. The new call then gets the key and the outcome of the finished one, and sends nothing.
+
+An *action* is a post, an effect or a child, and is *finished* if it has happened or may have. A ruling is either about
+the one new action that the operator was shown, which it knows by its `place`, or about all the actions of a name.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +22,16 @@ KEEP_OLD_CALL = "to send nothing twice, roll back or keep the old call with ctx.
 
 
 class StandIns:
-    """The finished actions that an operator has called the same as a new one. A loop may have thousands."""
+    """An index of the finished actions that an operator has ruled the same as a new one. A loop may have thousands."""
 
     def __init__(self, history: History) -> None:
         self._history = history
         self._by_place: dict[str, list[tuple[Record, Ruling]]] = defaultdict(list)
+        """The actions whose ruling is about one new action, by the place of that."""
         self._by_input: dict[bytes, list[Record]] = defaultdict(list)
+        """The actions whose ruling is about a name, by their input."""
         self._by_item: dict[tuple[bytes, str, str], list[Record]] = defaultdict(list)
-        """By loop item, branch, and the target that their counterpart may have."""
+        """The same actions by loop item, branch, and the target that their new counterpart may have."""
         for action in history.finished_actions():
             for ruling in history.rulings_on(action):
                 if ruling.is_same and ruling.place:
@@ -33,17 +42,17 @@ class StandIns:
                         self._by_item[action.item, action.position.branch, target].append(action)
 
     def candidates(self, new: Operation) -> Iterator[Record]:
-        """Yield those that the operator may mean for this action, the best first.
+        """Yield the finished actions that the operator may mean for this new one, the best first.
 
-        The operator has not seen the actions that a name answers for. So it takes one only if that has equal input, or
-        serves the same item through a target that the operator knows, and takes each finished action only once.
+        An operator who rules on a name has not seen each new action. So such a ruling covers one only if that has equal
+        input, or serves the same item through a target that the operator knows. It uses each finished action only once.
         """
         history = self._history
-        shown = [action for action, ruling in self._by_place.get(new.place, ()) if ruling.is_about(new)]
+        ruled_for_it = [action for action, ruling in self._by_place.get(new.place, ()) if ruling.is_about(new)]
         with_equal_input = self._by_input.get(new.input, []) if new.input else []
         for_same_item = self._by_item.get((new.item, new.position.branch, new.group.target), [])
-        for action in (*shown, *with_equal_input, *for_same_item):
-            is_free = action in shown or not history.stands_for(action)
+        for action in (*ruled_for_it, *with_equal_input, *for_same_item):
+            is_free = action in ruled_for_it or not history.stands_for(action)
             if is_free and not objection(history, action, new.group.type, new.group.target):
                 yield action
 
