@@ -14,7 +14,7 @@ from actonce.storage.expiry import has_unknown_pins
 
 
 def status(archive: Archive, progress: CatchUpProgress | None) -> ArchiveStatus:
-    """The totals, which cost nothing to read."""
+    """Return the archive's totals, which cost nothing to read. Rows without a kind are not those of tasks."""
     rows = archive.head.rows
     return ArchiveStatus(
         tasks=sum(count for (kind, _), count in rows.items() if kind),
@@ -36,7 +36,7 @@ def _catch_up(progress: CatchUpProgress) -> CatchUpStatus:
 
 
 def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str]:
-    """A catch-up under way, damaged rows, and rows that a salvage may have lost."""
+    """Warn of a catch-up under way, of damaged rows, and of rows that may have been lost with a damaged journal."""
     if progress is not None:
         yield (
             f"{progress_text(_catch_up(progress))}. This replica lags behind until the copy is complete. Wait, and "
@@ -51,7 +51,8 @@ def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str
             "a damaged row fail, and listings and counts omit it, until a peer supplies it. Keep a peer reachable, "
             "and check the disk."
         )
-    if conversations := {one.conversation for one in archive.head.damaged_open.values() if one.conversation}:
+    conversations = {turn.conversation for turn in archive.head.damaged_open.values() if turn.conversation}
+    if conversations:
         count = len(conversations)
         yield (
             f"{count} {'conversation waits' if count == 1 else 'conversations wait'} for the repair of a damaged turn, "

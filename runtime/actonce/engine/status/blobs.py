@@ -71,7 +71,8 @@ def wait_reason(engine: Engine, task: str) -> str | None:
             return f"fetches {describe(load.ref)}: {load.download.received:,} bytes so far"
     for upload in blobs.uploads.waiting():
         if upload.terms.task == task:
-            lacking = [*([] if upload.on_disk else [engine.me.name]), *blobs.uploads.lacking(upload)]
+            lacking = [] if upload.on_disk else [engine.me.name]
+            lacking += blobs.uploads.lacking(upload)
             if lacking:
                 return f"waits until {describe(upload.ref)} is stored on {', '.join(lacking)}"
     return None

@@ -1,8 +1,17 @@
-"""Status of majority guards: the roster, whether a majority is reachable, and the tasks that wait for grants."""
+"""Explains the state of `guard="majority"` to an operator: the roster, its health, and who waits for votes. Read-only.
+
+A task of a *guarded* kind starts only after a majority of the *voters* has granted a replica's claim. The *roster* is
+the set of voters, and each change makes a new `roster.Version` of it. A voter is a pair of a replica's name and the id
+of its journal, so a replica that loses its data folder loses its vote. The names given with `--roster` are *declared*.
+The *autopilot* adapts the roster as replicas come and go, but adds no replica whose vote an operator has taken.
+
+Each warning gives the fact, the consequence and the action. The rules themselves are in `guards/`.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 
 from actonce.core.ownership import Member
 from actonce.engine.engine import Engine
@@ -26,7 +35,9 @@ def is_ready(engine: Engine) -> bool:
     electorate = engine.electorate
     if engine.follow or (electorate.version is None and electorate.declared):
         return True
-    return not engine.autopilot.is_joining and (electorate.can_decide or not _guarded(engine))
+    if engine.autopilot.is_joining:
+        return False
+    return electorate.can_decide or not _guarded(engine)
 
 
 def minority(engine: Engine) -> list[str]:
@@ -47,12 +58,7 @@ def degraded(engine: Engine) -> list[str]:
     guarded = _guarded(engine)
     is_stuck = not electorate.can_decide and engine.membership.settled is not None
     if facts:
-        waiting = _waiting(engine) if guarded else 0
-        if waiting:
-            facts[0] += f": {waiting} {'task waits' if waiting == 1 else 'tasks wait'} for a majority"
-        facts[0] += f". Tasks that need a majority cannot start here. {RESTORE}"
-        facts[0] += f" {RECOVER}" if is_stuck else ""
-        facts[0] += f" {THIRD_VOTER}" if version is not None and len(version.voters) == 2 else ""
+        facts = [_minority_warning(engine, facts[0], is_stuck=is_stuck)]
     elif version is not None and is_stuck:
         facts.append(f"too few voters have taken up roster {version.number}. No claim is granted. {RESTORE} {RECOVER}")
     if engine.autopilot.is_joining and engine.copies.is_complete:
@@ -69,7 +75,8 @@ def degraded(engine: Engine) -> list[str]:
     if electorate.can_decide:  # else every change would be refused
         facts += _wanted_changes(engine, version)
     founders = roster.founders(engine.ledger.state.rosters)
-    if len(founders) > 1 and not engine.autopilot.is_on and not set(founders) <= set(version.names):
+    all_founders_vote = set(founders) <= set(version.names)
+    if len(founders) > 1 and not engine.autopilot.is_on and not all_founders_vote:
         facts.append(
             f"{' and '.join(founders)} were each started with --new and founded separate meshes. Only the "
             f"roster of {version.names[0]} counts. Give the others a vote with `actonce roster add`."
@@ -77,11 +84,22 @@ def degraded(engine: Engine) -> list[str]:
     return facts
 
 
+def _minority_warning(engine: Engine, fact: str, *, is_stuck: bool) -> str:
+    """Add the consequence and the actions to the line of `minority`."""
+    waiting = _waiting(engine) if _guarded(engine) else 0
+    if waiting:
+        fact += f": {waiting} {'task waits' if waiting == 1 else 'tasks wait'} for a majority"
+    warning = f"{fact}. Tasks that need a majority cannot start here. {RESTORE}"
+    if is_stuck:
+        warning += f" {RECOVER}"
+    version = engine.electorate.version
+    if version is not None and len(version.voters) == 2:
+        warning += f" {THIRD_VOTER}"
+    return warning
+
+
 def _wanted_changes(engine: Engine, version: roster.Version) -> list[str]:
-    """Warnings whose cure is a change of the roster. What the autopilot is about to do needs none."""
-    electorate = engine.electorate
-    guarded = _guarded(engine)
-    is_automatic = engine.autopilot.is_on
+    """Return the warnings whose cure is a change of the roster, except for what the autopilot is about to do."""
     facts = [
         (
             f"{name} is named by --roster but was removed from the roster. It does not vote. Run `actonce "
@@ -89,43 +107,75 @@ def _wanted_changes(engine: Engine, version: roster.Version) -> list[str]:
         )
         for name in removed(engine, version)
     ]
-    others = sorted(member.name for member in engine.membership.view.members if member.name not in version.names)
-    if guarded and len(version.voters) == 1 and others and not electorate.declared:
-        fact = f"only {version.names[0]} votes. Tasks of {', '.join(guarded)} wait whenever it is down."
-        if is_automatic and len(others) == 1:
-            facts.append(f"{fact} Start a third replica, with --witness if it is to run no tasks.")
-        elif not is_automatic or sum(not _is_barred(engine, name) for name in others) < VOTERS_MIN - 1:
-            facts.append(f"{fact} Add voters with `actonce roster add {others[0]}`.")
-    facts += superfluous(engine, version) if guarded and not is_automatic else []
+    facts += _single_voter(engine, version)
+    if _guarded(engine) and not engine.autopilot.is_on:
+        facts += superfluous(engine, version)
     for name, journal in version.voters:
-        peer = engine.membership.peers.get(name)
-        lost = peer is not None and peer.linked and peer.metadata is not None and peer.metadata.journal != journal
-        if lost or (name == engine.me.name and journal != electorate.me[1]):
-            action = f"Run `actonce roster remove {name}`"
-            if is_automatic and not _is_barred(engine, name):
-                action = "Wait a few seconds: its new journal becomes the voter"
-            elif name not in electorate.declared:
-                action += f", then `actonce roster add {name}`"
+        if _has_lost_journal(engine, name, journal):
+            action = _lost_journal_action(engine, name)
             facts.append(f"{name} lost the journal that it voted with. It cannot vote. {action}.")
     return facts
+
+
+def _single_voter(engine: Engine, version: roster.Version) -> list[str]:
+    """Warn if guarded tasks depend on one voter although the mesh has more members, unless --roster was given."""
+    guarded = _guarded(engine)
+    others = sorted(member.name for member in engine.membership.view.members if member.name not in version.names)
+    depends_on_one_voter = bool(guarded) and len(version.voters) == 1
+    if not depends_on_one_voter or not others or engine.electorate.declared:
+        return []
+    fact = f"only {version.names[0]} votes. Tasks of {', '.join(guarded)} wait whenever it is down."
+    if engine.autopilot.is_on:
+        if len(others) == 1:
+            return [f"{fact} Start a third replica, with --witness if it is to run no tasks."]
+        eligible = sum(not _is_barred(engine, name) for name in others)
+        if 1 + eligible >= VOTERS_MIN:  # the autopilot is about to add them
+            return []
+    return [f"{fact} Add voters with `actonce roster add {others[0]}`."]
+
+
+def _has_lost_journal(engine: Engine, name: str, journal: str) -> bool:
+    """Whether the replica with this voter's name is up, but with another journal than the one that has the vote."""
+    _, own_journal = engine.electorate.me
+    if name == engine.me.name and journal != own_journal:
+        return True
+    peer = engine.membership.peers.get(name)
+    if peer is None or not peer.linked or peer.metadata is None:
+        return False
+    return peer.metadata.journal != journal
+
+
+def _lost_journal_action(engine: Engine, name: str) -> str:
+    if engine.autopilot.is_on and not _is_barred(engine, name):
+        return "Wait a few seconds: its new journal becomes the voter"
+    action = f"Run `actonce roster remove {name}`"
+    if name not in engine.electorate.declared:
+        action += f", then `actonce roster add {name}`"
+    return action
 
 
 def _is_barred(engine: Engine, name: str) -> bool:
     """Whether an operator took the vote of the member with this name."""
     peer = engine.membership.peers.get(name)
-    voter = (name, peer.metadata.journal) if peer is not None and peer.metadata is not None else engine.electorate.me
+    voter = engine.electorate.me
+    if peer is not None and peer.metadata is not None:
+        voter = (name, peer.metadata.journal)
     return departures.is_barred(engine.ledger.state, voter)
 
 
 def superfluous(engine: Engine, version: roster.Version) -> list[str]:
-    """With an even number of voters, an absent one only does harm: without it a majority needs one vote less. This
-    happens when a replica is replaced under another name.
+    """Warn of an absent voter in a roster of even size, as is left when a replica is replaced under another name.
+
+    Such a voter only does harm: four voters need three votes, and without it the other three would need two.
     """
     membership = engine.membership
     here = {member.name for member in membership.view.members | membership.view.lingering}
     here |= {name for name, peer in membership.peers.items() if peer.linked}  # slow, or still catching up
     gone = sorted({*version.names} - here)
-    if not gone or len(version.voters) % 2 or membership.settled is None or not engine.electorate.has_majority:
+    is_even = len(version.voters) % 2 == 0
+    if not gone or not is_even:
+        return []
+    if membership.settled is None or not engine.electorate.has_majority:
         return []
     return [
         (
@@ -151,15 +201,17 @@ def removed(engine: Engine, version: roster.Version) -> list[str]:
     """Names in `--roster` whose replicas are up but were removed from the roster."""
     electorate = engine.electorate
     members = {member.name for member in engine.membership.view.members}
-    return sorted(name for name in members & set(electorate.declared) - set(version.names) if _is_barred(engine, name))
+    declared_without_vote = set(electorate.declared) - set(version.names)
+    return sorted(name for name in members & declared_without_vote if _is_barred(engine, name))
 
 
 def _guarded(engine: Engine) -> list[str]:
+    """Return the task kinds that need a majority, sorted."""
     return sorted(kind for kind, spec in engine.agent.tasks.items() if spec.guard == "majority")
 
 
 def _waiting(engine: Engine) -> int:
-    """Open tasks that need a majority and do not run here."""
+    """Count the open tasks that need a majority, are not asleep, and do not run here."""
     sleepers = engine.claims.sleepers
     guarded = _guarded(engine)
     running = sum(sleepers.awake.get(task) in guarded for task in engine.executor.running)
@@ -179,21 +231,38 @@ def roster_facts(engine: Engine) -> RosterStatus:
 
 
 def indispensable(engine: Engine) -> list[str]:
-    """Return the voters of a bare majority, and each replica that is the only one to run some kind of task."""
-    membership = engine.membership
+    """Return the replicas that cannot stop without holding up work.
+
+    These are each replica that is the only one to run some kind of task, and the voters of a bare majority.
+    """
     electorate = engine.electorate
-    kinds = {engine.me.name: membership.kinds}
-    for peer in membership.member_peers():
+    kinds_by_replica = _kinds_by_replica(engine)
+    replicas_per_kind = Counter(kind for kinds in kinds_by_replica.values() for kind in kinds)
+    needed = {name for name, kinds in kinds_by_replica.items() if any(replicas_per_kind[kind] == 1 for kind in kinds)}
+    # A witness runs no tasks itself, so it judges by the kinds that the others run.
+    witnessed_kinds = replicas_per_kind.keys() - engine.witness.unguarded if engine.witness is not None else set()
+    needs_votes = bool(_guarded(engine) or witnessed_kinds)
+    if needs_votes and electorate.version is not None:
+        live_voters = [
+            name
+            for name, journal in electorate.version.voters
+            if electorate.hears((name, journal)) and name in kinds_by_replica
+        ]
+        has_no_vote_to_spare = len(live_voters) <= electorate.version.majority
+        if has_no_vote_to_spare or not electorate.is_stable:
+            needed.update(live_voters or kinds_by_replica)
+    if not replicas_per_kind:  # no live replica runs any task
+        return sorted(kinds_by_replica)
+    return sorted(needed)
+
+
+def _kinds_by_replica(engine: Engine) -> dict[str, Collection[str]]:
+    """Return the task kinds that this replica runs, and those of each linked member that is not leaving."""
+    kinds: dict[str, Collection[str]] = {engine.me.name: engine.membership.kinds}
+    for peer in engine.membership.member_peers():
         if peer.metadata is not None and peer.linked and not peer.leaving:
             kinds[peer.member.name] = peer.metadata.kinds
-    runners = Counter(kind for handled in kinds.values() for kind in handled)
-    found = {name for name, handled in kinds.items() if any(runners[kind] == 1 for kind in handled)}
-    needs_votes = _guarded(engine) or (engine.witness is not None and runners.keys() - engine.witness.unguarded)
-    if needs_votes and electorate.version is not None:
-        voters = [voter[0] for voter in electorate.version.voters if electorate.hears(voter) and voter[0] in kinds]
-        if len(voters) <= electorate.version.majority or not electorate.is_stable:
-            found.update(voters or kinds)
-    return sorted(found if runners else kinds)
+    return kinds
 
 
 def _voters(engine: Engine) -> RosterStatus:
@@ -213,12 +282,12 @@ def _voters(engine: Engine) -> RosterStatus:
     can_tell = not engine.follow
     rows: list[VoterRow] = [
         {
-            "name": voter[0],
-            "in_reach": voter in reach if can_tell else None,
-            "journal": voter[1][:8],
-            "self": voter == electorate.me,
+            "name": name,
+            "in_reach": (name, journal) in reach if can_tell else None,
+            "journal": journal[:8],
+            "self": (name, journal) == electorate.me,
         }
-        for voter in version.voters
+        for name, journal in version.voters
     ]
     return {
         "version": version.number,
@@ -240,14 +309,14 @@ def waits(engine: Engine, state: TaskState) -> str | None:
     """The wait reason of an open task that lacks a majority; None for any other task."""
     if not undecided(engine, state):
         return None
-    lacks = "no majority has granted it yet. It starts once one has. See the votes in `actonce explain`."
+    fallback = "no majority has granted it yet. It starts once one has. See the votes in `actonce explain`."
     if engine.electorate.version is None:
-        lacks = "no roster is known here yet. It cannot start without one. Check `actonce roster`."
+        fallback = "no roster is known here yet. It cannot start without one. Check `actonce roster`."
     if engine.electorate.has_majority:
-        return lacks
-    if side := minority(engine):  # not `degraded`, which would count all waiting tasks for each of them
-        return f"{side[0]}. It cannot start here. {RESTORE}"
-    return next(iter(degraded(engine)), lacks)
+        return fallback
+    if minority_lines := minority(engine):  # `degraded` would count all waiting tasks again for each task
+        return f"{minority_lines[0]}. It cannot start here. {RESTORE}"
+    return next(iter(degraded(engine)), fallback)
 
 
 def guard_facts(engine: Engine, task: str, state: TaskState) -> list[str]:
@@ -259,11 +328,12 @@ def guard_facts(engine: Engine, task: str, state: TaskState) -> list[str]:
     if version is None or not asked:
         return []
     decided = engine.majority.decided(state)
-    epoch, name, incarnation = asked[0]
+    epoch, name, incarnation = asked[0]  # the votes are shown for the highest claim
     claimant = Member(name, incarnation)
     lines = [f"majority {version.majority} of {', '.join(version.names)} (roster {version.number})"]
     if decided is not None:
-        lines.append(f"held by  {decided[0].name}, epoch {decided[1]}")
+        winner, winning_epoch = decided
+        lines.append(f"held by  {winner.name}, epoch {winning_epoch}")
     granted = {grant.voter: grant for grant in state.grants}
     for voter in version.voters:
         why = _vote(engine, task, granted.get(voter), voter, epoch, claimant)

@@ -10,7 +10,7 @@ from actonce_transports.security import ReportsSecurity
 
 
 def status(transport: Transport) -> EncryptionStatus:
-    """Of the direct links. A relayed link travels on two of those."""
+    """Describe the direct links. A relayed link travels on two of those."""
     if not isinstance(transport, ReportsSecurity):
         return {"required": False, "secrets": 0, "encrypted": [], "unencrypted": [], "lacking_secret": []}
     security = transport.security()
@@ -25,7 +25,7 @@ def status(transport: Transport) -> EncryptionStatus:
 
 
 def warnings(transport: Transport) -> Iterator[str]:
-    """Without a secret there are none: no link leaves the host then."""
+    """Warn of unencrypted links and of peers that lack a secret. Without any secret, no link leaves the host."""
     facts = status(transport)
     if not facts["secrets"]:
         return

@@ -1,4 +1,8 @@
-"""Status of followers, as seen by a member or by a follower itself. Read-only."""
+"""Reports on followers, as seen by a member or by a follower itself. Read-only.
+
+A follower is a read-only replica, started with --follow. It takes no part in the members' heartbeats, so it does not
+know which of them are live. It gets its entries over the *overlay*: links to a few neighbours, which pass entries on.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +52,10 @@ def _out_of_touch(dissemination: Dissemination, now: float) -> list[str]:
 
 
 def begin(engine: Engine) -> str:
-    """How to start a mesh when there is no replica to sync with. --new alone is not enough on a journal with other
-    replicas' entries: those may be alive but unreachable, and a stray --new would repeat their work.
+    """Advise how to start a mesh when there is no replica to sync with.
+
+    --new alone is not enough on a journal with other replicas' entries: those replicas may be alive but unreachable,
+    and a stray --new would repeat their work. `engine.begins` says that no replica has acted on this journal.
     """
     if engine.cell.founding.is_founder:
         return "It first needs the directory."
@@ -71,7 +77,7 @@ def waits(state: TaskState) -> str | None:
 
 
 def facts(engine: Engine) -> OverlayStatus:
-    """The links with a follower on at least one side. Ages in seconds."""
+    """Describe the overlay: the links with a follower on at least one side. Ages are in seconds."""
     views = engine.dissemination.views
     now = engine.world.now()
     age_s = views.age_s(now)

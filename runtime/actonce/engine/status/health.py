@@ -1,7 +1,7 @@
-"""Health warnings that need an operator, such as a partition, a duplicate name or a wrong clock.
+"""Finds the health warnings that need an operator, such as a partition, a duplicate name or a wrong clock. Read-only.
 
-Each warning gives the fact, the consequence and the action. docs/operations/runbook.md has those that need more.
-Read-only.
+`troubles` collects them. Each other generator checks one subject, and yields nothing while all is well. A warning gives
+the fact, the consequence and the action. docs/operations/runbook.md has those that need more.
 """
 
 from __future__ import annotations
@@ -86,15 +86,20 @@ def troubles(engine: Engine) -> Iterator[str]:
 
 
 def minority(membership: Membership, views: Views) -> Iterator[str]:
-    """At least half of the replicas that were ever live together are gone. Replicas that left on purpose, are
-    briefly silent, or were replaced under any name do not count.
+    """Warn if at least half of the replicas that were ever live together are gone, as in a partition.
+
+    Replicas that left on purpose, are briefly silent, or were replaced under any name do not count as gone.
     """
-    live, silent = ({member.name for member in side} for side in (membership.view.members, membership.view.lingering))
-    absent = [peer for name, peer in membership.peers.items() if name not in live | silent and not peer.leaving]
-    missing = max(0, views.most - len(live | silent))
-    gone = sorted(peer.member.name for peer in sorted(absent, key=lambda peer: -peer.gone_at)[:missing])
-    known = len(live | silent) + len(gone)
-    if gone and 2 * len(live) <= known:
+    live = {member.name for member in membership.view.members}
+    present = live | {member.name for member in membership.view.lingering}
+    absent = [peer for name, peer in membership.peers.items() if name not in present and not peer.leaving]
+    # Only as many count as are missing from the largest view so far. The ones that went earlier have been replaced.
+    missing = max(0, views.most - len(present))
+    latest_first = sorted(absent, key=lambda peer: -peer.gone_at)
+    gone = sorted(peer.member.name for peer in latest_first[:missing])
+    known = len(present) + len(gone)
+    has_majority = 2 * len(live) > known
+    if gone and not has_majority:
         verb = "is" if len(gone) == 1 else "are"
         yield (
             f"{len(gone)} of {known} replicas {verb} unreachable: {', '.join(gone)}. If they are still up, "
@@ -103,7 +108,7 @@ def minority(membership: Membership, views: Views) -> Iterator[str]:
 
 
 def journals(engine: Engine) -> Iterator[str]:
-    """This replica's journal was damaged, or is an older copy of itself, which only peers can reveal."""
+    """Warn if this replica's journal was damaged, or is an older copy of itself, which only peers can reveal."""
     if engine.damage:
         yield (
             f"{engine.damage}. This replica acts only once it has synced with a replica that has the lost "
@@ -128,8 +133,9 @@ def disk(engine: Engine) -> Iterator[str]:
 
 
 def late(state: State) -> Iterator[str]:
-    """Tasks from a replica that was absent for longer than outcomes are retained. An operator decides whether they
-    run.
+    """Warn of tasks from a replica that was absent for longer than outcomes are retained.
+
+    They may have run already, so an operator decides whether they run.
     """
     tasks = state.late
     if tasks:
@@ -142,7 +148,7 @@ def late(state: State) -> Iterator[str]:
 
 
 def held_floor(ledger: Ledger) -> Iterator[str]:
-    """The compaction watermark cannot list all old waiting tasks, and so does not rise."""
+    """Warn if the compaction watermark does not rise, because it cannot list all the old tasks that still wait."""
     if ledger.dormant.holds_floor:
         yield (
             f"more than {KEPT_MAX:,} tasks have waited for longer than forget_after_s. Finished tasks are kept beyond "
@@ -151,7 +157,7 @@ def held_floor(ledger: Ledger) -> Iterator[str]:
 
 
 def ids(ledger: Ledger) -> Iterator[str]:
-    """Every process that ever wrote keeps a client id in the document, and compaction removes none."""
+    """Warn before the client ids run out. Every process that ever wrote keeps one, and compaction removes none."""
     document = ledger.document
     known = document.client_count
     most = document.limits.known_clients_max
@@ -163,7 +169,7 @@ def ids(ledger: Ledger) -> Iterator[str]:
 
 
 def memory(state: State, service: Memory) -> Iterator[str]:
-    """Resources that `ctx.memory` uses up for good: removing values does not free them."""
+    """Warn before `ctx.memory` runs out of places or of text edits. Removing values frees neither."""
     texts = service.texts.document
     places = len(state.cells) + len(state.tallies)
     if not service.is_archived and places >= NEARLY * PLACES_MAX:
@@ -179,7 +185,7 @@ def memory(state: State, service: Memory) -> Iterator[str]:
 
 
 def size(ledger: Ledger) -> Iterator[str]:
-    """A document too large for one update could neither be sent to a joining replica nor be read back."""
+    """Warn before the document outgrows one update. It could then neither go to a joining replica nor be read back."""
     most = ledger.document.limits.update_bytes_max
     if ledger.snapshot_bytes >= BYTES_SHARE * most:
         action = "Finish or cancel open tasks, shorten `retention=` and --forget-after, or complete `actonce upgrade`."
@@ -217,7 +223,7 @@ def _refusal(address: str, reason: str) -> str:
 
 
 def names(views: Views, now: float) -> Iterator[str]:
-    """Another live replica has this replica's name, or the name of one of its peers."""
+    """Warn if another live replica has this replica's name, or the name of one of its peers."""
     for address, reason in denials(views, now):
         if reason.startswith("name taken"):
             yield (
@@ -227,7 +233,10 @@ def names(views: Views, now: float) -> Iterator[str]:
 
 
 def doubts(tracker: Doubts, *, may_pause: bool) -> Iterator[str]:
-    """Warn of effects in doubt. An agent that pauses also lists those that it is still settling by itself."""
+    """Warn of in-doubt effects that wait for a decision.
+
+    An agent with `on_doubt="pause"` also lists those that it is still trying to resolve by itself.
+    """
     undecided = [doubt.key for doubt in tracker.open() if doubt.waits == "person"]
     if undecided:
         more = f", and {len(undecided) - 1} more" if len(undecided) > 1 else ""
@@ -242,7 +251,7 @@ def doubts(tracker: Doubts, *, may_pause: bool) -> Iterator[str]:
 
 
 def skipped(ledger: Ledger) -> Iterator[str]:
-    """In-doubt effects that a policy gave up. Their tasks may have succeeded, so nothing else points to them."""
+    """Warn of in-doubt effects that a policy gave up. Their tasks may have succeeded, so nothing else shows them."""
     count = counts.skipped(ledger)
     if count:
         yield (
@@ -253,14 +262,16 @@ def skipped(ledger: Ledger) -> Iterator[str]:
 
 
 def clocks(engine: Engine) -> Iterator[str]:
-    """Stamps from the future: one of two clocks is wrong. Safety does not depend on clocks.
+    """Warn of stamps from the future, which show that one of two clocks is wrong. Safety does not depend on clocks.
 
-    A clock that is outvoted shows only in the stamps of heartbeats.
+    A replica whose clock the others have outvoted stamps its entries with their time (`mesh/clock_vote.py`). Its wrong
+    clock then shows only in its heartbeats.
     """
     world = engine.world
     latest_s = {author: stamp_wall_s(stamp) for author, stamp in engine.ledger.drifted.items()}
     for name, peer in engine.membership.peers.items():
-        if peer.linked and (peer.has_wrong_clock or world.wall_base is not None):
+        is_own_clock_outvoted = world.wall_base is not None
+        if peer.linked and (peer.has_wrong_clock or is_own_clock_outvoted):
             latest_s[name] = max(latest_s.get(name, 0.0), peer.wall_s)
     for author, time_s in sorted(latest_s.items()):
         ahead_s = time_s - world.host_wall()
@@ -281,11 +292,15 @@ def clocks(engine: Engine) -> Iterator[str]:
 
 
 def schedules(engine: Engine) -> Iterator[str]:
-    """A schedule whose mark is in the future, because a clock was ahead. The mark cannot be moved back: otherwise a
-    slow clock would restart occurrences that were done and forgotten.
+    """Warn of a schedule whose mark, the time up to which its occurrences are handled, is in the future.
+
+    That happens when a clock was ahead. The mark cannot be moved back: otherwise a slow clock would restart occurrences
+    that were done and forgotten.
     """
     wall = mesh_wall(engine.world, engine.membership)
-    for name in sorted(engine.agent.schedules) if not engine.follow else ():
+    if engine.follow:
+        return
+    for name in sorted(engine.agent.schedules):
         mark = engine.ledger.state.marks.get(name)
         if mark is not None and mark.slot > wall + MISSED_AFTER_S:
             yield (
@@ -296,7 +311,7 @@ def schedules(engine: Engine) -> Iterator[str]:
 
 
 def placements(agent: Agent, membership: Membership) -> Iterator[str]:
-    """A region without a replica, or a kind whose placement differs between replicas."""
+    """Warn of a kind whose region has no replica, or whose placement differs between replicas."""
     members = membership.in_play()
     for kind, spec in sorted(agent.tasks.items()):
         found = declared(membership, kind)
@@ -315,17 +330,21 @@ def placements(agent: Agent, membership: Membership) -> Iterator[str]:
 
 
 def handlers(engine: Engine) -> Iterator[str]:
-    """Open tasks and schedules of a kind that no live replica handles, for example after a rollback."""
+    """Warn of open tasks and schedules of a kind that no live replica handles, for example after a rollback."""
     if engine.follow:
         return
     members = engine.membership.in_play()
+
+    def has_live_handler(kind: str) -> bool:
+        return any(map(engine.membership.able(kind), members))
+
     for kind, count in sorted(engine.ledger.tasks.counts().items()):
-        if not kind.startswith(POLLER) and not any(map(engine.membership.able(kind), members)):
+        if not kind.startswith(POLLER) and not has_live_handler(kind):
             yield (
                 f"no live replica has a handler for kind {kind!r}. {count} tasks wait for one. Start a replica "
                 "that has it, or cancel them."
             )
-    for kind in engine.due_schedules.kinds_without(lambda kind: any(map(engine.membership.able(kind), members))):
+    for kind in engine.due_schedules.kinds_without(has_live_handler):
         yield (
             f"no live replica has a handler for kind {kind!r}, so its schedules do not fire. Start a replica that has "
             "it, or delete them: see `actonce schedules list`."
@@ -333,7 +352,7 @@ def handlers(engine: Engine) -> Iterator[str]:
 
 
 def held(engine: Engine) -> Iterator[str]:
-    """Tasks that do not fit the deployed code, and wait for other code."""
+    """Warn of tasks whose records do not fit the deployed code, and which wait for another deploy."""
     if tasks := engine.waits.holds.held():
         count = "1 task is" if len(tasks) == 1 else f"{len(tasks):,} tasks are"
         yield (
@@ -343,7 +362,7 @@ def held(engine: Engine) -> Iterator[str]:
 
 
 def deadlocks(engine: Engine) -> Iterator[str]:
-    """Cycles of waits in which no gather is refused, because a handler might still end one itself."""
+    """Warn of tasks that wait for each other, where no gather is refused because a handler might still give up."""
     if cycles := engine.deadlocks.cycles(OVERDUE_S):
         yield (
             f"tasks wait for each other: {min(cycles)}. None goes on, unless a handler gives up its gather. Cancel "

@@ -1,7 +1,11 @@
-"""The due tasks that have not started for `OVERDUE_S`, by kind and cause. Read-only.
+"""Finds the tasks that are due but have not started for `OVERDUE_S`, and counts them by kind and cause. Read-only.
 
-Time alone makes a task overdue, so one that nothing explains is still listed. Causes are found in a sample of each
-set of similar tasks, which keeps the cost the same with any backlog.
+Time alone makes a task *overdue*, so one that nothing explains is still listed. `wait_reasons.py` finds the cause of
+one task. To keep the cost the same with any backlog, it is asked only about a sample of each set of similar tasks. Of
+3,200 similar tasks, for example, every hundredth is examined, and its cause is counted a hundred times.
+
+The tasks come from three places: the overdue groups of the census (`engine/census.py`), the resident tasks that fit
+none of its groups, and the dormant tasks, which are only on disk.
 """
 
 from __future__ import annotations
@@ -9,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Sequence
 from itertools import chain, islice
+from typing import NamedTuple
 
 from actonce.core.ownership import Member
 from actonce.engine.census import OVERDUE_S, Category, queued_since_s
@@ -24,55 +29,84 @@ from actonce.tasks.readiness import waits
 from actonce_crdt import TaskState
 
 SAMPLES = 32
-"""In a larger set, each sampled task stands for its neighbours."""
+"""At most this many tasks of a set are examined. In a larger set, each of them stands for its neighbours."""
 DORMANT_MAX = 1_000
-"""Dormant tasks of one kind that are counted."""
+"""At most this many dormant tasks of one kind are counted."""
 BEHIND_OTHERS = (Cause.CONCURRENCY, Cause.EARLIER_TURN, Cause.DEPENDENCY)
+"""The causes for which a task waits for other tasks, which may be deadlocked."""
+
+
+class _Sample(NamedTuple):
+    """A task to examine, and the number of similar tasks that are counted under its cause."""
+
+    task: str
+    stands_for: int
 
 
 def overdue(engine: Engine) -> Steps[list[OverdueRow]]:
-    """The longest wait first. A follower lists none, since it does not know who is live."""
+    """Return a row for each kind and cause, the longest wait first.
+
+    A follower lists none, since it does not know which replicas are live.
+    """
     if engine.follow:
         return []
     yield from engine.census.catch_up()
     survey = _Survey(engine)
-    samples: list[tuple[str, int]] = []
-    others = []
-    for group, members in engine.census.groups().items():
-        if group.is_overdue:
-            samples += [(members[index][1], count) for index, count in _sample(members)]
-        elif group.category is Category.OTHER:
-            others.append(engine.census.tasks_of(group))
-    similar: dict[Hashable, list[str]] = {}
-    for some in slices(chain(*others), counts.TASKS_PER_STEP):
-        for state in map(engine.ledger.task, some):
-            if state.task is not None and survey.overdue_s(state):
-                similar.setdefault(survey.traits(state), []).append(state.task.key)
-        yield
-    for tasks in similar.values():
-        samples += [(tasks[index], count) for index, count in _sample(tasks)]
-    for task, count in samples:
-        survey.examine(task, count)
+    samples = yield from _choose_samples(engine, survey)
+    for sample in samples:
+        survey.examine(sample.task, sample.stands_for)
         yield
     for kind in engine.ledger.dormant.kinds():
         yield from survey.count_dormant(kind)
     for row in survey.rows.values():
-        if row["cause"] in BEHIND_OTHERS and (cycle := engine.deadlocks.ahead_of(row["task"])):
-            row["reason"] = f"it waits for a deadlock: {cycle}. Cancel one of these tasks."
-        preview = turn_preview(engine.ledger, engine.ledger.task(row["task"]))
-        row["conversation"], row["message"] = preview["conversation"], preview["message"]
+        _add_details(engine, row)
         yield
     return sorted(survey.rows.values(), key=lambda row: -row["waited_s"])
 
 
-def _sample(tasks: Sequence[object]) -> list[tuple[int, int]]:
-    """Evenly spaced indexes from the first on, each with the number of tasks that it stands for."""
+def _choose_samples(engine: Engine, survey: _Survey) -> Steps[list[_Sample]]:
+    """Choose the resident tasks whose cause is looked up."""
+    samples: list[_Sample] = []
+    ungrouped = []
+    for group, members in engine.census.groups().items():
+        if group.is_overdue:
+            for index, count in _spread(members):
+                _, task = members[index]
+                samples.append(_Sample(task, count))
+        elif group.category is Category.OTHER:
+            ungrouped.append(engine.census.tasks_of(group))
+    # The census does not tell which of these are overdue or similar, so each one is looked at.
+    by_traits: dict[Hashable, list[str]] = {}
+    for batch in slices(chain(*ungrouped), counts.TASKS_PER_STEP):
+        for state in map(engine.ledger.task, batch):
+            if state.task is not None and survey.overdue_s(state):
+                by_traits.setdefault(survey.traits(state), []).append(state.task.key)
+        yield
+    for tasks in by_traits.values():
+        samples += [_Sample(tasks[index], count) for index, count in _spread(tasks)]
+    return samples
+
+
+def _add_details(engine: Engine, row: OverdueRow) -> None:
+    """Add the conversation and the message of the row's task, and name a deadlock that it waits behind."""
+    if row["cause"] in BEHIND_OTHERS and (cycle := engine.deadlocks.ahead_of(row["task"])):
+        row["reason"] = f"it waits for a deadlock: {cycle}. Cancel one of these tasks."
+    preview = turn_preview(engine.ledger, engine.ledger.task(row["task"]))
+    row["conversation"] = preview["conversation"]
+    row["message"] = preview["message"]
+
+
+def _spread(tasks: Sequence[object]) -> list[tuple[int, int]]:
+    """Return evenly spaced indexes from the first on, each with the number of tasks that it stands for."""
     stride = math.ceil(len(tasks) / SAMPLES)
     return [(index, min(stride, len(tasks) - index)) for index in range(0, len(tasks), stride)]
 
 
 def _reachable_others(engine: Engine) -> frozenset[Member]:
-    """The replicas that report on their own claims. Until this one has caught up, its view is that of its last run."""
+    """Return the other live replicas, which report on the tasks that they have claimed.
+
+    Until this replica has caught up, its view is that of its last run, so its links decide instead.
+    """
     membership = engine.membership
     if membership.settled is None:
         return frozenset(peer.member for peer in membership.peers.values() if peer.linked)
@@ -80,7 +114,7 @@ def _reachable_others(engine: Engine) -> frozenset[Member]:
 
 
 class _Survey:
-    """One report in the making."""
+    """Collects the rows of one report. All waits are measured up to the time at which it was created."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -96,6 +130,7 @@ class _Survey:
         return waited_s if waited_s >= OVERDUE_S else 0.0
 
     def _waited_s(self, state: TaskState) -> float:
+        """Return how long a task has waited to start; 0 or less if it is not known to wait."""
         engine = self._engine
         task = state.task
         if task is None or state.done is not None or engine.claims.sleepers.is_asleep(task.key, state):
@@ -103,11 +138,20 @@ class _Survey:
         run = engine.executor.committing.get(task.key) or engine.executor.running.get(task.key)
         if run is not None and not run.revoked:
             has_begun = run.has_begun and task.key not in self._lacking_values
-            return self._now - (run.awaits_worker_since if has_begun else run.claimed_at)
-        claim = state.standing
-        if engine.claims.holders(state) & self._others and not elections.undecided(engine, state):
+            if has_begun:
+                return self._now - run.awaits_worker_since  # which is infinite unless it waits for a worker process
+            return self._now - run.claimed_at
+        is_claimed_elsewhere = bool(engine.claims.holders(state) & self._others)
+        if is_claimed_elsewhere and not elections.undecided(engine, state):
             return 0.0  # only that replica knows whether it runs
-        if claim is not None and claim.holder:  # a task that is handed to and fro gets a new claim each time
+        return self._waited_without_run_s(state)
+
+    def _waited_without_run_s(self, state: TaskState) -> float:
+        """Return how long a task has waited that runs neither here nor, as far as is known, on another replica."""
+        engine = self._engine
+        claim = state.standing
+        if claim is not None and claim.holder:
+            # A task that is delegated to and fro gets a new claim each time, so the claim's age says nothing.
             since_s = due_since_s(engine.ledger, state)
         else:
             since_s = queued_since_s(engine.ledger, state, self._wall_s * 1000)
@@ -119,27 +163,27 @@ class _Survey:
         return min(self._wall_s - since_s, self._absent_s(Member(*claim.claimant)))
 
     def _absent_s(self, claimant: Member) -> float:
-        """How long ago it may still have run its tasks, if that is known."""
+        """Return how long ago an absent claimant may still have run its tasks; infinity if it is live or unknown."""
         membership = self._engine.membership
         peer = membership.peers.get(claimant.name)
         if peer is None or claimant in membership.view.members:
             return math.inf
-        return self._now - (peer.contact if claimant in membership.view.lingering else peer.gone_at)
+        if claimant in membership.view.lingering:
+            return self._now - peer.contact
+        return self._now - peer.gone_at
 
     def traits(self, state: TaskState) -> Hashable:
         """Overdue tasks that differ in these are sampled apart, so that many of one sort do not hide another."""
         engine = self._engine
         assert state.task is not None
-        return (
-            state.task.kind,
-            state.standing.claimant if state.standing is not None else None,
-            waits(state, engine.ledger.task, self._wall_s * 1000) is None,
-            engine.turns.blocker(state.task.key) is None,
-            engine.ledger.is_blocked(state.task.key),
-        )
+        claimant = state.standing.claimant if state.standing is not None else None
+        is_ready = waits(state, engine.ledger.task, self._wall_s * 1000) is None
+        has_no_turn_ahead = engine.turns.blocker(state.task.key) is None
+        is_blocked = engine.ledger.is_blocked(state.task.key)
+        return state.task.kind, claimant, is_ready, has_no_turn_ahead, is_blocked
 
     def examine(self, task: str, count: int) -> None:
-        """Count so many tasks under the cause of this one, unless it has started meanwhile."""
+        """Add `count` tasks under the cause of this one, unless it has started meanwhile."""
         state = self._engine.ledger.task(task)
         if state.task is not None and (waited_s := self.overdue_s(state)):
             self._add(state.task.kind, wait_reasons.of_overdue(self._engine, state), task, waited_s, count)
@@ -147,12 +191,14 @@ class _Survey:
     def count_dormant(self, kind: str) -> Steps[None]:
         """Count the overdue tasks that are still only on disk."""
         due = self._engine.dormancy.due_before(kind, (self._wall_s - OVERDUE_S) * 1000)
-        for some in slices(islice(due, DORMANT_MAX)):
+        for batch in slices(islice(due, DORMANT_MAX)):
             reason = wait_reasons.of_dormant(self._engine, kind)
-            self._add(kind, reason, some[0].task, self._wall_s - some[0].due_ms / 1000, len(some))
+            first = batch[0]
+            self._add(kind, reason, first.task, self._wall_s - first.due_ms / 1000, len(batch))
             yield
 
     def _add(self, kind: str, reason: Reason, task: str, waited_s: float, count: int) -> None:
+        """Add `count` tasks to the row of their kind and cause. The row names the task that has waited longest."""
         if reason.cause is Cause.NO_HANDLER and kind.startswith(POLLER):  # its source was removed from the agent
             return
         label = self._engine.telemetry.meters.kind_label(kind)
@@ -167,6 +213,6 @@ class _Survey:
             message=None,
         )
         if (known := self.rows.get((label, reason.cause))) is not None:
-            row = max(known, row, key=lambda one: one["waited_s"])
+            row = max(known, row, key=lambda candidate: candidate["waited_s"])
             row["count"] = known["count"] + count
         self.rows[label, reason.cause] = row

@@ -1,4 +1,15 @@
-"""Status and health warnings of quotas. Read-only."""
+"""Reports on quotas, the rate limits and budgets that all replicas share, and warns of their troubles. Read-only.
+
+A quota has one or more limits, such as requests per minute. Each limit is divided into *permits*, which replicas hold,
+spend and pass to each other. A *holder* is written "name/journal id". Only the *founder* creates and destroys permits.
+`features/quotas/escrow.py` explains the states of a permit.
+
+Reports count in the *units* of the limit. One unit costs `price` permits. That is 1, unless the agent is split into
+cells, which divide a limit by paying more permits for each unit (`features/quotas/division.py`).
+
+In `engine.quotas`, `slots` maps the key of each limit to its state. `awaits_slots` is about hash slots instead: it says
+that this mesh is a new cell, which has no permits yet.
+"""
 
 from __future__ import annotations
 
@@ -31,11 +42,16 @@ def quotas(engine: Engine) -> QuotaReport:
     }
     return {
         "replica": engine.me.name,
-        "founders": [holder.partition("/")[0] for holder in service.founders],
+        "founders": [_name_of(holder) for holder in service.founders],
         "quotas": pools,
         "limits": [_limit(engine, resource_state) for _, resource_state in sorted(service.slots.items())],
         "warnings": list(warnings(engine)),
     }
+
+
+def _name_of(holder: str) -> str:
+    """Return the name of the replica in a holder's id."""
+    return holder.partition("/")[0]
 
 
 def _limit(engine: Engine, resource_state: ResourceState) -> LimitRow:
@@ -48,11 +64,11 @@ def _limit(engine: Engine, resource_state: ResourceState) -> LimitRow:
     needs[engine.me.name] = resource_state.needs
     price = engine.quotas.price.now
     holders = {name: state.held(holder) // price for holder, name in sorted(present.items())}
-    by_name = Counter[str]()
+    stranded_permits = Counter[str]()
     for holder, count in engine.quotas.gone(resource_state).items():
-        by_name[holder.partition("/")[0]] += count
-    gone = {name: -(-count // price) for name, count in by_name.items()}
-    if engine.follow:  # it cannot tell who is gone
+        stranded_permits[_name_of(holder)] += count
+    gone = {name: -(-count // price) for name, count in stranded_permits.items()}  # rounded up
+    if engine.follow:  # a follower cannot tell who is present, so all holders seem gone to it
         holders = gone
         needs = {}
         gone = {}
@@ -76,22 +92,24 @@ def _limit(engine: Engine, resource_state: ResourceState) -> LimitRow:
 
 
 def overview(engine: Engine) -> dict[str, dict[str, int]]:
-    """The figures of each limit for `status`, in its units."""
+    """Return the figures of each limit for `status`, in its units."""
     price = engine.quotas.price.now
-    return {
-        key: {
-            "units": _share_of(engine, one.account.resource.limit),
-            "declared": one.account.resource.limit,
-            "held": one.account.held // price,
-            "in_use": (one.permits.in_use + one.permits.busy_total) // price,
-            "waiting": one.permits.queued // price,
-            "taken": one.permits.taken // price,
-            "largest": one.permits.largest,
-            "transfers": one.account.transfers,
-            "overshoot": one.permits.overshoot // price,
+    figures = {}
+    for key, resource_state in sorted(engine.quotas.slots.items()):
+        account = resource_state.account
+        permits = resource_state.permits
+        figures[key] = {
+            "units": _share_of(engine, account.resource.limit),
+            "declared": account.resource.limit,
+            "held": account.held // price,
+            "in_use": (permits.in_use + permits.busy_total) // price,
+            "waiting": permits.queued // price,
+            "taken": permits.taken // price,
+            "largest": permits.largest,
+            "transfers": account.transfers,
+            "overshoot": permits.overshoot // price,
         }
-        for key, one in sorted(engine.quotas.slots.items())
-    }
+    return figures
 
 
 def _share_of(engine: Engine, limit: int) -> int:
@@ -115,43 +133,66 @@ def warnings(engine: Engine) -> Iterator[str]:
                 "network."
             )
     if not service.awaits_slots:
-        yield from (f"{text}. Calls that need it fail." for text in indivisible(service.divided, service.price.lasting))
-    for key, resource_state in sorted(service.slots.items()) if not service.awaits_slots else ():
-        state = resource_state.account.state()
-        resource = resource_state.account.resource
-        if not state.founded:
-            if service.founders and (engine.follow or engine.membership.settled is not None):  # else they may be unread
-                yield f"{key}: no permits exist yet. Calls wait. {_founder_action(engine)}"
-        elif state.founded - state.destroyed != resource.limit and service.founders:
-            made = state.founded - state.destroyed
-            yield (
-                f"{key}: {made} permits exist for a limit of {resource.limit}. The new limit is not fully in "
-                f"effect. {_founder_action(engine)}"
-            )
-        for holder, count in service.gone(resource_state).items() if not engine.follow else ():
-            name = holder.partition("/")[0]
-            action = _stranded_action(engine, resource_state, holder)
-            yield (
-                f"{count} of {resource.limit} permits of {key} are held by {name}, which is gone. No other "
-                f"replica can use them. {action}"
-            )
-        reached = resource_state.reached
-        wall = service.calm_wall.read()
-        if reached:
-            ends = datetime.fromtimestamp(resource.period_ends(wall), UTC).strftime("%Y-%m-%d %H:%M")
-            consequence = "Calls will wait once it is spent."
-            if reached >= ALARMS[-1]:
-                consequence = f"Calls that need more wait until {ends} UTC."
-            yield f"{resource_state.alarm_text(reached)}. {consequence} Reduce usage or raise the budget."
-        if resource_state.permits.overshoot:
-            yield (
-                f"{key}: {resource_state.permits.overshoot // service.price.now} more units were used here than "
-                "estimated. The provider's limit may be exceeded. Raise the estimates."
-            )
+        for text in indivisible(service.divided, service.price.lasting):
+            yield f"{text}. Calls that need it fail."
+        for key, resource_state in sorted(service.slots.items()):
+            yield from _wrong_number_of_permits(engine, key, resource_state)
+            yield from _stranded_permits(engine, key, resource_state)
+            yield from _high_usage(engine, key, resource_state)
     if service.calm_wall.jumped_s:
         yield (
             f"the wall clock is off by {service.calm_wall.jumped_s:.0f} s after a jump. Calendar budgets keep "
             "following the time before the jump. Check the clock (NTP)."
+        )
+
+
+def _wrong_number_of_permits(engine: Engine, key: str, resource_state: ResourceState) -> Iterator[str]:
+    """Warn if the founder has not yet created the permits of a limit, or not adjusted them to a changed limit."""
+    state = resource_state.account.state()
+    limit = resource_state.account.resource.limit
+    if not engine.quotas.founders:
+        return
+    existing = state.founded - state.destroyed
+    if not state.founded:
+        may_be_unread = not engine.follow and engine.membership.settled is None
+        if not may_be_unread:
+            yield f"{key}: no permits exist yet. Calls wait. {_founder_action(engine)}"
+    elif existing != limit:
+        yield (
+            f"{key}: {existing} permits exist for a limit of {limit}. The new limit is not fully in "
+            f"effect. {_founder_action(engine)}"
+        )
+
+
+def _stranded_permits(engine: Engine, key: str, resource_state: ResourceState) -> Iterator[str]:
+    """Warn of permits whose holder is gone. A follower cannot tell who is."""
+    if engine.follow:
+        return
+    limit = resource_state.account.resource.limit
+    for holder, count in engine.quotas.gone(resource_state).items():
+        action = _stranded_action(engine, resource_state, holder)
+        yield (
+            f"{count} of {limit} permits of {key} are held by {_name_of(holder)}, which is gone. No other "
+            f"replica can use them. {action}"
+        )
+
+
+def _high_usage(engine: Engine, key: str, resource_state: ResourceState) -> Iterator[str]:
+    """Warn of a budget that has reached one of `ALARMS`, and of calls that used more than they had estimated."""
+    service = engine.quotas
+    reached = resource_state.reached
+    wall = service.calm_wall.read()
+    if reached:
+        period_ends = resource_state.account.resource.period_ends(wall)
+        ends = datetime.fromtimestamp(period_ends, UTC).strftime("%Y-%m-%d %H:%M")
+        consequence = "Calls will wait once it is spent."
+        if reached >= ALARMS[-1]:
+            consequence = f"Calls that need more wait until {ends} UTC."
+        yield f"{resource_state.alarm_text(reached)}. {consequence} Reduce usage or raise the budget."
+    if resource_state.permits.overshoot:
+        yield (
+            f"{key}: {resource_state.permits.overshoot // service.price.now} more units were used here than "
+            "estimated. The provider's limit may be exceeded. Raise the estimates."
         )
 
 
@@ -169,7 +210,7 @@ def _stranded_action(engine: Engine, resource_state: ResourceState, holder: str)
     restart = f"Restart {name} on its data folder. If that is lost,"
     if engine.electorate.version is not None and not engine.electorate.can_decide:
         return f"{restart} restore a majority of the voters, and then retire it."
-    if not is_upgraded and set(engine.versions.holdouts()) - {name}:
+    if not is_upgraded and set(engine.versions.holdouts()) - {name}:  # other replicas hold the upgrade back
         return f"{restart} complete `actonce upgrade`, and then retire it."
     return f"{restart} run `actonce retire {name}`."
 
@@ -177,7 +218,7 @@ def _stranded_action(engine: Engine, resource_state: ResourceState, holder: str)
 def _founder_action(engine: Engine) -> str:
     """The action for a wrong number of permits: only the founder creates and destroys them."""
     founders = engine.quotas.founders
-    who = ", ".join(holder.partition("/")[0] for holder in founders[:1])
+    who = _name_of(founders[0]) if founders else ""  # where meshes have merged, only the first founder acts
     if not engine.follow and engine.quotas.succession.awaits_lender():
         return (
             f"The founder has just left, so {who} raises a limit only after a while. If the founder will not return, "
@@ -195,8 +236,8 @@ def waits(engine: Engine, task: str) -> list[tuple[float, str]]:
     """(unix time, note) for each call of the task on this replica that waits or waited for a quota."""
     now = engine.world.wall()
     waiting = [
-        (wait.wall, f"{task} has waited {now - wait.wall:.2f} s for quota {wait.quota}: {why()}")
-        for wait, why in engine.quotas.waiting.values()
+        (wait.wall, f"{task} has waited {now - wait.wall:.2f} s for quota {wait.quota}: {current_reason()}")
+        for wait, current_reason in engine.quotas.waiting.values()
         if wait.task == task
     ]
     return waiting + [

@@ -1,4 +1,4 @@
-"""How far this replica and each member in play are apart. Read-only."""
+"""Measures the replication lag between this replica and each other member, in both directions. Read-only."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ class Lag:
 
 
 def lags(engine: Engine) -> dict[str, Lag]:
-    """By name, for the members and for those that are silent but keep their tasks."""
+    """Return the lags by name, for the live members and for those that are silent but keep their tasks."""
     ledger = engine.ledger
     now = engine.world.now()
     in_play = engine.membership.in_play()
     found = {}
     for name, peer in sorted(engine.membership.peers.items()):
         if peer.member in in_play:
-            # A new view voids the contact until the next heartbeat.
+            # A peer's new view resets `contact` until its next heartbeat. Meanwhile the last heartbeat that it has
+            # answered counts, unless we have been behind it for longer.
             synced_at = peer.contact if peer.contact > -math.inf else min(peer.echoed, peer.behind_since)
             found[name] = Lag(
                 unread_entries=max(0, ledger.durable_clock - peer.read.get(ledger.client_id, 0)),

@@ -1,4 +1,14 @@
-"""Why an open task waits. For `explain` also the views of the members, and notes on the replicas that claimed it."""
+"""Explains why an open task does not run, as far as this replica can tell. Read-only.
+
+A *wait reason* is a sentence for an operator, such as "all 8 worker slots are taken here". `actonce explain` shows it
+(`waits`), and the report of overdue tasks also counts by its `Cause` (`of_overdue`, `of_dormant`). Several obstacles
+may apply at once. Each function checks them in a fixed order, and gives the first.
+
+The *owner* of a task is the live replica that ranks first for it. Its *holders* have claimed it, or have asked its
+guard for a claim. A member is *in play* while it is live, or *lingering*: silent, but not yet declared dead.
+
+For `explain`, the module also describes the members' views, and picks the engine's notes that may concern a task.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +48,9 @@ NOTED = (
     " is a member ",
     " is excluded ",
 )
-"""Words of the notes on other replicas; they begin with a name."""
+"""In the engine's notes about another replica, one of these follows that replica's name."""
 OURS = ("settled: ", "slept for ")
+"""The engine's notes about this replica itself begin with one of these."""
 
 
 class Cause(StrEnum):
@@ -111,7 +122,7 @@ def of_overdue(engine: Engine, state: TaskState) -> Reason:
         return _not_begun(engine, run)
     if blocked := _blocked(engine, task):
         return blocked
-    wait = readiness.waits(state, engine.ledger.task, math.inf)
+    wait = readiness.waits(state, engine.ledger.task, math.inf)  # at an infinite time, only dependencies are left
     if wait is not None:
         return Reason(Cause.DEPENDENCY, held_by_task(engine, wait.on))
     if state.turn is not None and (damaged := engine.ledger.dormant.damaged_turns(state.turn.conversation)):
@@ -121,7 +132,7 @@ def of_overdue(engine: Engine, state: TaskState) -> Reason:
     if text := held_by_turn(engine, state):
         head = engine.ledger.task(engine.turns.blocker(task) or "")
         its_wait = outages.reason(engine, head) or wait_report.reason(engine, head)
-        return Reason(Cause.EARLIER_TURN, ", which ".join(filter(None, (text, its_wait))))
+        return Reason(Cause.EARLIER_TURN, f"{text}, which {its_wait}" if its_wait else text)
     if engine.controls.held(kind):
         return _paused(engine, kind)
     if text := held_by_control(engine, state):
@@ -135,14 +146,15 @@ def of_dormant(engine: Engine, kind: str) -> Reason:
     """Why due tasks of a kind are not loaded from disk."""
     if engine.controls.held(kind):
         return _paused(engine, kind)
-    if engine.membership.settled is not None and not any(
-        map(engine.membership.able(kind), engine.membership.in_play())
-    ):
-        return NO_HANDLER
+    if engine.membership.settled is not None:
+        can_run_kind = engine.membership.able(kind)
+        if not any(map(can_run_kind, engine.membership.in_play())):
+            return NO_HANDLER
     return Reason(Cause.DORMANT, "it is on disk, and is loaded once the earlier due tasks of its kind have started.")
 
 
 def _paused(engine: Engine, kind: str) -> Reason:
+    """Explain why a whole kind is held back: by a control command, or else for lack of disk space."""
     if not engine.controls.held_by_command(kind):
         return Reason(Cause.DISK, f"does not start: {engine.controls.disk_pause}. Free space there.")
     commands = "; ".join(map(describe, engine.controls.for_kind(kind)))
@@ -187,14 +199,15 @@ def held_by_control(engine: Engine, state: TaskState) -> str | None:
     if engine.executor.is_at_work(task):
         return None
     if holders and engine.me not in holders:
-        cut = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)
-        return control.held(engine.controls, state, min(holders).name) if cut else None
-    first = engine.me if holders else _owner(engine, state)
-    return control.held(engine.controls, state, (first or engine.me).name)
+        # The task may be running on its holder, unless a command has cancelled what ran of its kind.
+        is_cancelled = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)
+        return control.held(engine.controls, state, min(holders).name) if is_cancelled else None
+    would_start_it = engine.me if holders else _owner(engine, state)
+    return control.held(engine.controls, state, (would_start_it or engine.me).name)
 
 
 def _not_begun(engine: Engine, run: Run) -> Reason:
-    """For a task whose attempt has been started here."""
+    """Explain why a handler has not begun, although this replica has claimed its task and made a `Run` for it."""
     if text := blobs.wait_reason(engine, run.task):
         return Reason(Cause.STORAGE, text)
     if run.awaits_worker_since < math.inf:
@@ -202,7 +215,7 @@ def _not_begun(engine: Engine, run: Run) -> Reason:
             "all worker processes are busy here. It starts when one is free. Raise --process-workers, or add a replica."
         )
         return Reason(Cause.WORKER_PROCESSES, text)
-    if run.job is not None:
+    if run.job is not None:  # it was handed to the handler loop
         return LOOP_BLOCKED
     return _cannot_act(engine) or Reason(
         Cause.REPLICATION, "its claim is not yet on the disk here and read by every member. Check disks and links."
@@ -210,6 +223,7 @@ def _not_begun(engine: Engine, run: Run) -> Reason:
 
 
 def _blocked(engine: Engine, task: str) -> Reason | None:
+    """Explain why the task's stored entries cannot be used here, if that is so."""
     if task in engine.ledger.unreadable.blocked:
         text = "it has an entry that this replica cannot read: upgrade Actonce here, or cancel the task"
         return Reason(Cause.UNREADABLE, text)
@@ -221,7 +235,7 @@ def _blocked(engine: Engine, task: str) -> Reason | None:
 
 
 def _unstarted(engine: Engine, state: TaskState, owner: Member | None) -> Reason | None:
-    """For an open task that does not run here. None if another replica has it, or nothing is in its way."""
+    """Explain an open task that does not run here. Return None if another replica has it, or nothing is in its way."""
     assert state.task is not None
     task = state.task.key
     if active := engine.claims.groups.blockers(task):
@@ -230,9 +244,10 @@ def _unstarted(engine: Engine, state: TaskState, owner: Member | None) -> Reason
     if held := engine.stall_holds.reason(task, state):
         return Reason(Cause.STALL_SUSPECT, held)
     holders = engine.claims.holders(state) & engine.membership.in_play()
-    guard = engine.fenced.waiting(task) or elections.waits(engine, state)
-    if guard and (holders or not engine.guards.of(state.task.kind).may_ask()):
-        return Reason(Cause.GUARD, guard)
+    guard_wait = engine.fenced.waiting(task) or elections.waits(engine, state)
+    # An unclaimed task waits for its guard only if no claim could be granted now. Otherwise other causes come first.
+    if guard_wait and (holders or not engine.guards.of(state.task.kind).may_ask()):
+        return Reason(Cause.GUARD, guard_wait)
     for member in sorted(holders):
         if member in engine.membership.view.lingering:
             return Reason(
@@ -246,12 +261,18 @@ def _unstarted(engine: Engine, state: TaskState, owner: Member | None) -> Reason
         return NO_HANDLER if engine.membership.settled is not None else _cannot_act(engine)
     if owner != engine.me and not holders:
         return _at_owner(engine, owner)
-    reason = _cannot_act(engine) or (None if holders else _deferral(engine, state)) or _no_room(engine, state)
-    return reason or (Reason(Cause.GUARD, guard) if guard else None)
+    # From here on, it is for this replica to start the task.
+    if reason := _cannot_act(engine):
+        return reason
+    if not holders and (reason := _deferral(engine, state)):
+        return reason
+    if reason := _no_room(engine, state):
+        return reason
+    return Reason(Cause.GUARD, guard_wait) if guard_wait else None
 
 
 def _at_owner(engine: Engine, owner: Member) -> Reason:
-    """What its heartbeats tell."""
+    """Explain an unclaimed task that another replica owns, as far as that replica's heartbeats tell."""
     peer = engine.membership.peers.get(owner.name)
     cause = Cause.OTHER_REPLICA
     fact = ""
@@ -316,12 +337,12 @@ def person(engine: Engine, task: str) -> str | None:
 def sink(engine: Engine, task: str) -> str | None:
     """The wait reason of a task whose handler waits here for a sink that is backing off, or None."""
     run = engine.executor.running.get(task)
-    left_s = run.backoff_until - engine.world.now() if run is not None else 0.0
-    return (
-        f"its sink is backing off for {left_s:.0f} s more. The post is retried then. If this recurs, check the sink."
-        if left_s > 0
-        else None
-    )
+    if run is None:
+        return None
+    left_s = run.backoff_until - engine.world.now()
+    if left_s <= 0:
+        return None
+    return f"its sink is backing off for {left_s:.0f} s more. The post is retried then. If this recurs, check the sink."
 
 
 def _deferral(engine: Engine, state: TaskState) -> Reason | None:
@@ -375,17 +396,21 @@ def _missing(engine: Engine) -> Iterator[str]:
 
 
 def _promise(engine: Engine, peer: Peer | None, member: Member) -> str:
-    """What is wrong with this member's promise; "" if nothing."""
+    """Say what is wrong with the promise that this replica needs from a member to act, or return "" if nothing is.
+
+    A member promises by answering a recent heartbeat with a view that lists this replica: see `core/ownership.py`.
+    """
     if peer is None or peer.member != member or not peer.linked:
         return "is not linked"
     if not peer.promises(engine.me):
         return "does not list this replica as live"
     age_s = engine.world.now() - peer.contact
-    if age_s >= engine.settings.contact_window_s:
-        return (
-            f"has not answered for {age_s:.1f} s" if age_s < 1e6 else "has announced entries that are not read here yet"
-        )
-    return ""
+    if age_s < engine.settings.contact_window_s:
+        return ""
+    if age_s < 1e6:
+        return f"has not answered for {age_s:.1f} s"
+    # The age is infinite: an answer counts as contact only once this replica has read all that the peer had read.
+    return "has announced entries that are not read here yet"
 
 
 def views(engine: Engine) -> list[str]:
@@ -394,13 +419,15 @@ def views(engine: Engine) -> list[str]:
     lines = [f"{engine.me.name}: {_view(membership.view)}"]
     for member in sorted(membership.in_play() - {engine.me}):
         peer = membership.peers.get(member.name)
-        known = peer is not None and peer.member == member and peer.view is not None
-        announced = (
-            _view(peer.view) if peer is not None and known and peer.view is not None else "none announced so far"
-        )
-        silent = "; silent, keeps its tasks for the grace period" if member in membership.view.lingering else ""
-        problem = "" if silent else _promise(engine, peer, member)
-        lines.append(f"{member.name}: {announced}{silent}{f'; {problem}' if problem else ''}")
+        announced = "none announced so far"
+        if peer is not None and peer.member == member and peer.view is not None:
+            announced = _view(peer.view)
+        line = f"{member.name}: {announced}"
+        if member in membership.view.lingering:
+            line += "; silent, keeps its tasks for the grace period"
+        elif problem := _promise(engine, peer, member):
+            line += f"; {problem}"
+        lines.append(line)
     return lines
 
 
@@ -411,7 +438,10 @@ def _view(view: View) -> str:
 
 
 def noted(engine: Engine, state: TaskState, records: Iterable[Record]) -> list[tuple[float, str]]:
-    """(unix time, note) about this replica and the task's claimants, from the time when the task was open."""
+    """Return the engine's notes about this replica and the task's claimants, from the time when the task was open.
+
+    Each is a pair of a unix time and a text.
+    """
     claims = [record for record in records if isinstance(record, Claim)]
     names = {record.author for record in claims} | {record.claimant[0] for record in claims}
     if state.task is None:
@@ -426,5 +456,6 @@ def noted(engine: Engine, state: TaskState, records: Iterable[Record]) -> list[t
 
 
 def _of_others(text: str, names: set[str]) -> bool:
+    """Whether a note says that one of these replicas has joined, left or fallen silent."""
     name, _, rest = text.partition(" ")
     return name in names and f" {rest}".startswith(NOTED)
