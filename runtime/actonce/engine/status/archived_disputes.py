@@ -1,6 +1,7 @@
-"""Adds the archived tasks to the partition report. Read-only.
+"""Extends the partition report (`partition_report.py`) from the resident tasks to the archived ones. Read-only.
 
-Only rows flagged as disputed can have anything to report. The rows, and their order, are the same on all replicas with
+The archive flags a row as *disputed* if more than one claim recorded something for its task, or one of its effects was
+in doubt. Only those rows can have anything to report. The rows, and their order, are the same on all replicas with
 equal archives, so the report is too.
 """
 
@@ -33,12 +34,14 @@ def report(ledger: Ledger, memory: Memory, *, limit: int | None = None) -> Steps
     """
     limit = ROWS_MAX if limit is None else min(limit, ROWS_MAX)
     state = ledger.state
-    intents = (state.effects[key].intent for key in counts.unsettled_effects(state))
-    resident = ledger.residency.rows.disputed.union(state.disputes.disputed, (one.task for one in intents if one))
-    total = ledger.archive.head.disputed - len(ledger.residency.rows.disputed)
+    unsettled_intents = (state.effects[key].intent for key in counts.unsettled_effects(state))
+    unsettled_tasks = (intent.task for intent in unsettled_intents if intent)
+    # These tasks are noted before the first yield, so their rows are skipped even if they are archived meanwhile.
+    resident = ledger.residency.rows.disputed.union(state.disputes.disputed, unsettled_tasks)
+    disputed_rows = ledger.archive.head.disputed - len(ledger.residency.rows.disputed)
     on_resident = yield from partition_report.read_report(state, memory.store, view_of=partial(_view_of, ledger))
     on_resident["memory"] += partition_report.text_clashes(memory.texts)
-    found: dict[str, list[partition_report.Row]] = defaultdict(list)
+    on_archived: dict[str, list[partition_report.Row]] = defaultdict(list)
     examined = 0
     left_out = 0
     for row in ledger.archive.flagged(RowFlag.DISPUTED, reverse=True):
@@ -46,14 +49,16 @@ def report(ledger: Ledger, memory: Memory, *, limit: int | None = None) -> Steps
         if subject(row.key) in resident:
             continue
         if examined == limit:
-            left_out = max(1, total - examined)
+            left_out = max(1, disputed_rows - examined)  # at least this row is left out
             break
         examined += 1
         view = read_contents(row.data).view()
         keys = sorted({*view.disputes.disputed, *view.disputes.unanswered})
         for name in SORT_KEYS:
-            found[name] += partition_report.SECTIONS[name](view, keys)
-    sections = {name: sorted(on_resident[name] + found[name], key=itemgetter(key)) for name, key in SORT_KEYS.items()}
+            on_archived[name] += partition_report.SECTIONS[name](view, keys)
+    sections = {}
+    for name, sort_key in SORT_KEYS.items():
+        sections[name] = sorted(on_resident[name] + on_archived[name], key=itemgetter(sort_key))
     return {**on_resident, **sections, "not_looked_at": on_resident["not_looked_at"] + left_out}
 
 

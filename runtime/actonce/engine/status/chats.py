@@ -1,4 +1,18 @@
-"""The turns of a chat, resident or archived, with the questions that they wait for. Read-only."""
+"""Reads the turns of a chat as its user sees them: what was said, how far each turn is, and what it asks. Read-only.
+
+A *turn* is a task of a conversation. It usually begins with a message of the user, but there are other cases:
+
+- A *reminder* is a turn that a schedule has started. It may run while an earlier turn waits, and is then said to
+  *pass* that turn. It is *foreign* if its task kind is not that of the chat.
+- A message need not run as a turn of its own. An earlier turn, its *host*, may *take* it with `ctx.take_messages` or
+  *consume* it with `ctx.next_message`.
+
+A turn that waits for its user has a *question*. That is an *approval*, which a signal answers, or a request for the
+next message. Questions and replies are stored as *notes*: `Step` entries that hold no step's result.
+
+Everything here is derived from the stored entries of resident and archived tasks. A parameter named `view` is a `State`
+that holds the entries of the task in question.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +60,7 @@ Outage = Literal["", "waiting", "retrying"]
 Cause = Literal["", "step", "action", "doubt", "operator"]
 """What delays a turn: an outage for a step or an action, an action in doubt, or an approval that an operator gives."""
 _STOPPED = ("cancelled", "interrupted", "erased", "skipped")
+"""The values of `Done.how` for which a turn is shown as "stopped"."""
 _APPROVES = pack_value(True)
 
 
@@ -63,36 +78,40 @@ class ChatTurn:
     merged_into: str | None
     """The turn that has taken this message, and answers it."""
     follows: int
-    """The number of questions which that turn had asked before this message."""
+    """The number of questions which the turn `merged_into` had asked before this message."""
     pending: list[Question]
     said: bytes | None = None
     """What a reminder has returned. It may still have to commit its writes, and then lacks `done`."""
     is_foreign: bool = False
     """It is a reminder of another kind, of which a user sees only `said`."""
     outage: Outage = ""
-    """How far an outage or a paused action holds it up. A turn that is queued behind such a turn is "waiting" too."""
+    """Whether the delayed turn waits or is being retried. A turn that is queued behind one is "waiting" too."""
     delayed_by: Cause = ""
     failed_attempts: int = 0
     steps: Sequence[Step] = field(default=(), repr=False)
-    """With the notes that only a reader of the whole chat needs."""
+    """These include the notes that only a reader of the whole chat needs."""
     signals: Sequence[Signal] = field(default=(), repr=False)
     effects: Sequence[EffectState] = field(default=(), repr=False)
-    """Only of a turn that has failed or was stopped."""
+    """Empty unless the turn has failed or was stopped."""
 
     @cached_property
     def fates(self) -> dict[str, Fate]:
         """Tell by id what has become of each tool call, if the turn has failed or was stopped."""
-        found: dict[str, Fate] = {}
-        for call in read_calls(self.steps, self.effects) if self.state in ("failed", "stopped") else ():
-            is_ambiguous = found.get(call.noted.id, call.fate) is not call.fate  # some models repeat their ids
-            found[call.noted.id] = Fate.UNKNOWN if is_ambiguous else call.fate
-        return found
+        if self.state not in ("failed", "stopped"):
+            return {}
+        fates: dict[str, Fate] = {}
+        for call in read_calls(self.steps, self.effects):
+            is_ambiguous = fates.get(call.noted.id, call.fate) is not call.fate  # some models repeat their ids
+            fates[call.noted.id] = Fate.UNKNOWN if is_ambiguous else call.fate
+        return fates
 
     @property
     def holds_approved_call(self) -> bool:
-        """Whether its framework keeps an approved call back until the other questions of that batch are answered."""
+        """Whether the framework keeps an approved call back until the other questions of its batch are answered."""
         approved = {question.signal for question in self.asked if self.decisions.get(question.key)}
-        return self.done is None and bool(approved) and not approved.isdisjoint(held_signals(self.steps))
+        if self.done is not None or not approved:
+            return False
+        return not approved.isdisjoint(held_signals(self.steps))
 
     @cached_property
     def asked(self) -> list[Question]:
@@ -107,28 +126,37 @@ class ChatTurn:
     @property
     def signal_keys(self) -> set[str]:
         """The keys that the senders of its signals have given."""
-        return {signal.id[1:] for signal in self.signals if signal.keyed}
+        return {_key_of(signal) for signal in self.signals if signal.keyed}
 
     @cached_property
     def decisions(self) -> dict[str, bool]:
-        """Whether each answered approval was granted, by its key.
+        """Whether each answered approval was granted, by the key of its question.
 
-        A program answers without that key. Of two answers that cross, the one that the wait has taken counts.
+        If two answers cross, the one that the handler's wait has received counts.
         """
         if not self.signals:
             return {}
-        results = {step.result for step in self.steps}
-        taken = [signal for signal in self.signals if pack_value([signal.key]) in results]
-        keys = {question.key for question in self.asked}
-        found: dict[str, bool] = {}
-        for signal in taken if self.done is not None else [*taken, *self.signals]:
-            key = signal.id[1:]
-            if key not in keys:
-                earlier = notes_in((step for step in self.steps if step.stamp < signal.stamp), Question)
-                key = next((one.key for _, one in reversed(earlier) if one.signal == signal.name), "")
+        step_results = {step.result for step in self.steps}
+        received = [signal for signal in self.signals if pack_value([signal.key]) in step_results]
+        # An open turn may yet receive the other signals. They come last, since the first answer to a question counts.
+        answers = received if self.done is not None else [*received, *self.signals]
+        question_keys = {question.key for question in self.asked}
+        decisions: dict[str, bool] = {}
+        for signal in answers:
+            key = _key_of(signal)
+            if key not in question_keys:  # a program, unlike the chat's page, answers without the question's key
+                key = self._latest_question_key(signal)
             if key:
-                found.setdefault(key, signal.value == _APPROVES)
-        return found
+                decisions.setdefault(key, signal.value == _APPROVES)
+        return decisions
+
+    def _latest_question_key(self, signal: Signal) -> str:
+        """Return the key of the last question before this signal that waited for its name, or "" if there is none."""
+        earlier_steps = (step for step in self.steps if step.stamp < signal.stamp)
+        for _, question in reversed(notes_in(earlier_steps, Question)):
+            if question.signal == signal.name:
+                return question.key
+        return ""
 
     @property
     def approvals(self) -> list[Question]:
@@ -137,7 +165,7 @@ class ChatTurn:
 
 
 def find_turn(engine: Engine, task: str) -> ChatTurn | None:
-    """None if the task is unknown, or no turn of a chat.
+    """Return the turn with this id, or None if the task is unknown or no turn of a chat.
 
     Raises:
         ArchiveDamaged: its row is damaged.
@@ -155,13 +183,14 @@ def has_answered(engine: Engine, conversation: str, task: str) -> bool:
         ArchiveDamaged: its row is damaged.
     """
     state = engine.ledger.task_if_intact(task)
-    if state.turn is None or state.conversation != conversation or state.task is None or _is_foreign(state):
+    is_in_chat = state.turn is not None and state.conversation == conversation
+    if not is_in_chat or state.task is None or _is_foreign(state):
         return False
     return state.claim is not None and state.cancel is None and _state(state) == "done"
 
 
 def find_reminder(engine: Engine, task: str) -> ChatTurn | None:
-    """None unless the task is a reminder that the transcript of a chat lists."""
+    """Return the reminder with this id, or None unless the transcript of a chat lists it."""
     state = engine.ledger.task(task)
     if not is_reminder(state) or state.turn is None or _chat_kind(state) not in engine.agent.chats:
         return None
@@ -170,12 +199,16 @@ def find_reminder(engine: Engine, task: str) -> ChatTurn | None:
 
 
 def current_turn(engine: Engine, conversation: str) -> ChatTurn | None:
-    """The turn that runs, waits or runs next. While reminders pass it, the one that has asked last."""
+    """Return the turn that runs, waits or runs next.
+
+    While reminders pass a waiting turn, several turns have begun. The one that has asked last is then the current one.
+    """
     engine.turns.load(conversation)
-    party = engine.turns.party(conversation)
-    begun = (find_turn(engine, task) for task, state in party.items() if not _is_foreign(state))
-    if turns := [turn for turn in begun if turn is not None and turn.said is None]:
-        return max(turns, key=lambda turn: asked_at(party[turn.task]) if turn.pending else 0)
+    begun = engine.turns.party(conversation)  # empty unless reminders can pass
+    own_turns = (find_turn(engine, task) for task, state in begun.items() if not _is_foreign(state))
+    candidates = [turn for turn in own_turns if turn is not None and turn.said is None]
+    if candidates:
+        return max(candidates, key=lambda turn: asked_at(begun[turn.task]) if turn.pending else 0)
     head = engine.turns.head(conversation)
     return find_turn(engine, head) if head is not None else None
 
@@ -183,16 +216,15 @@ def current_turn(engine: Engine, conversation: str) -> ChatTurn | None:
 def list_turns(
     engine: Engine, conversation: str, *, limit: int, cursor: Cursor | None, with_foreign: bool = False
 ) -> Steps[Page[ChatTurn]]:
-    """Newest first, without erased turns, hooks, and reminders that have not begun."""
-    selection = Selection(
-        limit=limit, cursor=cursor, kind=None if with_foreign else split_conversation(conversation)[0]
-    )
-
-    eraser, scope = engine.ledger.eraser, scope_of(conversation)
+    """Read a page of turns, newest first, without erased turns, failure hooks, and reminders that have not begun."""
+    kind = None if with_foreign else split_conversation(conversation)[0]
+    selection = Selection(limit=limit, cursor=cursor, kind=kind)
+    eraser = engine.ledger.eraser
+    scope = scope_of(conversation)
 
     def matches(view: State, task: str) -> Iterator[Match[ChatTurn]]:
         if scope in eraser.dirty and eraser.covers(task):
-            return  # the sweep has not reached it yet
+            return  # the turn is erased, but the eraser has not removed its entries yet
         state = view.tasks.get(task)
         if state is not None and state.conversation == conversation and _is_listed(engine, view, state):
             yield Match(partial(_turn, engine, view, task))
@@ -205,6 +237,11 @@ def list_turns(
     return read_page(engine.ledger, selection, source, matches)
 
 
+def _key_of(signal: Signal) -> str:
+    """Return the key that the sender gave. The id of a keyed signal is "=" followed by that key."""
+    return signal.id[1:]
+
+
 def _chat_kind(state: TaskState) -> str:
     return split_conversation(state.conversation)[0]
 
@@ -214,27 +251,35 @@ def _is_foreign(state: TaskState) -> bool:
 
 
 def _is_listed(engine: Engine, view: State, state: TaskState) -> bool:
+    """Whether the chat's transcript shows this task."""
     if state.task is None or state.turn is None or is_erased(state):
         return False
     spec = engine.agent.tasks.get(state.task.kind)
     if spec is not None and spec.send_result == "never":
         return False
-    return _has_text(_said(view, state)) if _is_foreign(state) else was_said(state) or state.claim is not None
+    if _is_foreign(state):
+        return _has_text(_said(view, state))
+    has_begun = state.claim is not None
+    return was_said(state) or has_begun
 
 
 def _said(view: State, state: TaskState) -> bytes | None:
-    """The first result counts, since the user may have read it."""
+    """Return what a reminder has returned, or None. Its first result counts, since the user may have read it."""
     if state.task is None or not is_reminder(state):
         return None
     if notes := [step for step in view.steps_of(state.task.key) if read_note(step)[0] is Note.SAID]:
         return min(notes, key=lambda step: (step.base_epoch, step.stamp)).result
-    return state.done.result if state.done is not None and _state(state) == "done" else None
+    if state.done is not None and _state(state) == "done":
+        return state.done.result
+    return None
 
 
 def _has_text(stored: bytes | None) -> bool:
-    """A blob cannot be read here, and counts as text."""
-    if stored is None or parse_ref(stored) is not None:
-        return stored is not None
+    """Whether a result has any text to show. A blob cannot be read on the engine thread, and counts as text."""
+    if stored is None:
+        return False
+    if parse_ref(stored) is not None:
+        return True
     match unpack_value(stored):
         case str(text) | {"text": str(text)}:
             return bool(text)
@@ -242,21 +287,33 @@ def _has_text(stored: bytes | None) -> bool:
 
 
 def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
+    """Build the `ChatTurn` of a task from its entries."""
     state = view.tasks[task]
     assert state.task is not None
     steps = view.steps_of(task)
+
     waits = _open_waits(engine, view, state)
     pending = list(_questions(task, waits, dict(notes_in(steps, Question)))) if waits else []
     said = _said(view, state)
     if said is not None and _is_foreign(state):
         pending = []
-    elif not engine.agent.chats[state.task.kind].approvals:
+    elif not engine.agent.chats[state.task.kind].approvals:  # this chat does not let its users approve
         pending = [question for question in pending if not question.signal]
+
     taker = taker_of(engine.ledger, task, state)
     host = taker or _asker_of(state)
-    earlier = _asked_before(engine.ledger.view_of(host), host, state) if host else []
-    progress = _state(state if taker is None else engine.ledger.task(taker)) if said is None else "done"
-    outage, cause = _delay(engine, task, state) if said is None and state.done is None else ("", "")
+    asked_by_host = _asked_before(engine.ledger.view_of(host), host, state) if host else []
+
+    progress: TurnState
+    if said is not None:
+        progress = "done"
+    elif taker is not None:  # a taken message gets the outcome of the turn that took it
+        progress = _state(engine.ledger.task(taker))
+    else:
+        progress = _state(state)
+
+    is_unfinished = said is None and state.done is None
+    outage, cause = _delay(engine, task, state) if is_unfinished else ("", "")
     return ChatTurn(
         task=task,
         stamp=state.task.stamp,
@@ -265,7 +322,7 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         payload=state.task.payload if was_said(state) else None,
         done=state.done,
         merged_into=host,
-        follows=max((question.number for question in earlier), default=0),
+        follows=max((question.number for question in asked_by_host), default=0),
         pending=pending,
         said=said,
         is_foreign=_is_foreign(state),
@@ -279,19 +336,24 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
 
 
 def _delay(engine: Engine, task: str, state: TaskState) -> tuple[Outage, Cause]:
+    """Return `ChatTurn.outage` and `ChatTurn.delayed_by`. A queued turn inherits the cause of a turn ahead of it."""
     if cause := _cause(engine, state):
         needs_person = cause in ("doubt", "operator")
-        return "waiting" if needs_person or state.suspended is not None else "retrying", cause
-    if state.claim is not None or (head := engine.turns.blocker(task)) is None:
+        if needs_person or state.suspended is not None:
+            return "waiting", cause
+        return "retrying", cause
+    head = engine.turns.blocker(task) if state.claim is None else None
+    if head is None:
         return "", ""
-    ahead = engine.turns.party(state.conversation) or {head: engine.ledger.task(head)}
-    for earlier in ahead.values():
+    turns_ahead = engine.turns.party(state.conversation) or {head: engine.ledger.task(head)}
+    for earlier in turns_ahead.values():
         if cause := _cause(engine, earlier):
             return "waiting", cause
     return "", ""
 
 
 def _cause(engine: Engine, state: TaskState) -> Cause:
+    """Return what delays this turn itself, or "" if nothing does."""
     if state.task is None or state.cancel is not None:
         return ""
     spec = engine.agent.tasks.get(state.task.kind)
@@ -311,20 +373,22 @@ def _asks_operator(engine: Engine, task: str, state: TaskState) -> bool:
 
 
 def _asked_before(view: State, host: str, message: TaskState) -> list[Question]:
-    """The questions that a turn had asked before a message that it has taken or consumed.
+    """Return the questions that the turn `host` had asked before a message that it has taken or consumed.
 
-    The sender's clock may be wrong, so the step that returned the message decides wherever it can.
+    The sender's clock may be wrong, so wherever possible the host's step that returned the message decides.
     """
     assert message.turn is not None
     steps = view.steps_of(host)
-    notes = (step for step in steps if read_note(step)[0] is Note.TOOK)
-    taken_at = [note.stamp for note in notes if message.turn.key in unpack_value(note.result)]
+    took_notes = (step for step in steps if read_note(step)[0] is Note.TOOK)
+    taken_at = [note.stamp for note in took_notes if message.turn.key in unpack_value(note.result)]
     if taken_at or message.done is None:
-        earlier = [step for step in steps if step.stamp < min([message.turn.stamp, *taken_at])]
-    else:  # its outcome was written right after that step
+        arrived_at = min([message.turn.stamp, *taken_at])
+        earlier = [step for step in steps if step.stamp < arrived_at]
+    else:
+        # The message was consumed. Its outcome was written right after the step that returned it, by the same replica.
         done = message.done
-        moments = (moment_of(step) for step in steps if step.author == done.author and step.stamp < done.stamp)
-        consumed_at = max(moments, default=(0, 0))
+        before_outcome = (step for step in steps if step.author == done.author and step.stamp < done.stamp)
+        consumed_at = max(map(moment_of, before_outcome), default=(0, 0))
         earlier = [step for step in steps if moment_of(step) <= consumed_at]
     return [question for _, question in notes_in(earlier, Question)]
 
@@ -338,28 +402,43 @@ def _state(state: TaskState) -> TurnState:
 
 
 def _asker_of(state: TaskState) -> str | None:
-    """The turn whose `ctx.next_message` has consumed this one, which is how a turn succeeds without a claim."""
-    if state.turn is None or state.done is None or not state.done.ok or state.claim is not None:
+    """Return the turn whose `ctx.next_message` has consumed this message, or None.
+
+    A consumed message is recognized by having succeeded although no replica has claimed it.
+    """
+    has_succeeded = state.done is not None and state.done.ok
+    if state.turn is None or not has_succeeded or state.claim is not None:
         return None
     return state.turn.during or None
 
 
 def _open_waits(engine: Engine, view: State, state: TaskState) -> list[Condition]:
-    """The waits that nothing has ended yet. They stay open while a new owner replays the turn up to them."""
+    """Return the turn's waits for a signal or a message that have neither timed out nor been answered."""
     waiting = state.waiting
     if waiting is None or state.done is not None or state.cancel is not None:
         return []
     if state.current_wait is None:
-        is_void = state.reopen is not None and waiting.epoch <= state.reopen.epoch
-        if is_void or any(step.epoch > waiting.epoch for step in view.steps_of(waiting.key)):
+        # A new claim supersedes the entry, but the waits stay open while the new owner replays the turn up to them.
+        was_retried = state.reopen is not None and waiting.epoch <= state.reopen.epoch
+        if was_retried:
+            return []
+        has_moved_on = any(step.epoch > waiting.epoch for step in view.steps_of(waiting.key))
+        if has_moved_on:
             return []
     now_ms = engine.world.wall() * 1000
-    waits = (one for one in waiting.waits if one.source in (SIGNAL, MESSAGE) and not 0 < one.until_ms <= now_ms)
-    return [one for one in waits if not engine.waits.is_ready(waiting.key, one)]
+    open_waits = []
+    for wait in waiting.waits:
+        has_timed_out = 0 < wait.until_ms <= now_ms
+        if wait.source in (SIGNAL, MESSAGE) and not has_timed_out and not engine.waits.is_ready(waiting.key, wait):
+            open_waits.append(wait)
+    return open_waits
 
 
 def _questions(task: str, waits: list[Condition], asked: dict[str, Question]) -> Iterator[Question]:
-    """A signal goes to the first wait of its name, so only that one is asked."""
+    """Yield the question of each wait. `asked` has the stored questions, by `wait_subject`.
+
+    A signal goes to the first wait of its name, so further waits of that name ask nothing.
+    """
     names = set()
     for wait in waits:
         if wait.name in names:
@@ -367,5 +446,5 @@ def _questions(task: str, waits: list[Condition], asked: dict[str, Question]) ->
         names.add(wait.name)
         if (question := asked.get(wait_subject(wait.name, wait.since_ms))) is not None:
             yield question
-        elif wait.source == MESSAGE or is_approval(wait.name):  # it began before the kind was a chat
+        elif wait.source == MESSAGE or is_approval(wait.name):  # no note: the wait began before the kind was a chat
             yield Question(key=question_key(task, *wait), signal=wait.name)

@@ -1,11 +1,17 @@
-"""Reads a task's diagnostic notes, and finds the entry of its history that each one explains. Read-only."""
+"""Reads a task's diagnostic notes, and finds the entry of its history that each one explains. Read-only.
+
+A *diagnostic note* is a `Step` entry that is written for an operator. It says that a call began (with its input), that
+a call ended (with its duration, tokens and error), or it holds the traceback of a failed attempt. The notes are written
+before the entry that they explain. For example, a step leaves `CALL_BEGAN`, `CALL_ENDED` and then its result. This
+module joins the two notes into one `Diagnosis`, which the timeline shows at that result.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeGuard
 
 from actonce.features.replay.recorded import FAILED_CALL
 from actonce_crdt import Claim, Done, Note, Record, Step, Try, ValueInvalid, is_diagnostic, read_note, unpack_value
@@ -28,16 +34,16 @@ class Diagnosis:
 
 
 class Diagnoses:
-    """Those of one task. Add its entries oldest first."""
+    """Collects the diagnoses of one task. Add its entries oldest first."""
 
     def __init__(self) -> None:
         self._all: list[Diagnosis] = []
         self._open: dict[tuple[str, int], Diagnosis] = {}
-        """By author and number."""
+        """The calls that have begun and not ended, by author and number."""
         self._steps: dict[tuple[str, int, str], Diagnosis] = {}
         """The latest call of a step's function, by author, epoch and label."""
         self._failures: dict[tuple[str, int], Diagnosis] = {}
-        """By author and epoch."""
+        """The tracebacks that still lack the entry of their failure, by author and epoch."""
 
     def add(self, record: Record) -> None:
         """Take the next entry."""
@@ -47,11 +53,11 @@ class Diagnoses:
                 self._add_note(record)
         elif isinstance(record, Step):
             explained = self._steps.pop((record.author, record.epoch, record.name), None)
-        elif isinstance(record, Try) or (isinstance(record, Done) and not record.ok and not record.how):
+        elif _is_handler_failure(record):
             explained = self._failures.pop((record.author, record.epoch), None)
         if explained is not None:
             explained.record = record
-        if isinstance(record, Claim | Try | Done):
+        if isinstance(record, Claim | Try | Done):  # the run that made the open calls is over
             for call in self._open.values():
                 call.is_interrupted = True
 
@@ -64,7 +70,8 @@ class Diagnoses:
                 self._all.append(self._failures[writer])
             case Note.CALL_BEGAN:
                 number, label, is_step, packed, *_ = content
-                call = self._open[record.author, number] = Diagnosis(record=record, input=packed)
+                call = Diagnosis(record=record, input=packed)
+                self._open[record.author, number] = call
                 self._all.append(call)
                 if is_step:
                     self._steps[*writer, label] = call
@@ -76,21 +83,41 @@ class Diagnoses:
                     ended.duration_s, ended.usage, ended.error, ended.traceback, ended.is_interrupted, *_ = fields
 
     def by_record(self) -> dict[Record, Diagnosis]:
-        """A step without arguments stands for the first call in it, as those of the adapters do. Tokens count once."""
+        """Return the diagnoses by the entry at which each is shown.
+
+        A step without arguments, such as those of the adapters, is merged with the first call inside it, and shows that
+        call's input. Tokens are shown only once: at the inner calls, or at the step that stands for one.
+        """
         merged = set()
         for call in self._all:
             if any(inner.usage for inner in call.inner):
                 call.usage = None
-            if call.inner and not call.input and (call.error or not call.inner[0].error):
-                call.input = call.inner[0].input
-                call.usage = call.usage or call.inner[0].usage
-                merged.add(call.inner[0])
-        return {one.record: one for one in self._all if one not in merged}
+            if not call.inner or call.input:
+                continue
+            first = call.inner[0]
+            would_hide_error = first.error and not call.error
+            if not would_hide_error:
+                call.input = first.input
+                call.usage = call.usage or first.usage
+                merged.add(first)
+        return {diagnosis.record: diagnosis for diagnosis in self._all if diagnosis not in merged}
+
+
+def _is_handler_failure(record: Record) -> TypeGuard[Try | Done]:
+    """Whether the entry says that the handler has failed, in one attempt or for good."""
+    if isinstance(record, Done):
+        return not record.ok and not record.how
+    return isinstance(record, Try)
 
 
 def without_diagnostics(records: Iterable[Record]) -> list[Record]:
-    """The other entries, and the errors of the calls of effects' functions."""
-    return [one for one in records if not (isinstance(one, Step) and is_diagnostic(one)) or _is_failed_call(one)]
+    """Return the entries without the diagnostic notes, but keep the errors of the calls of effects' functions."""
+    kept = []
+    for record in records:
+        is_left_out = isinstance(record, Step) and is_diagnostic(record) and not _is_failed_call(record)
+        if not is_left_out:
+            kept.append(record)
+    return kept
 
 
 def _is_failed_call(step: Step) -> bool:

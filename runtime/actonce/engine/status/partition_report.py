@@ -15,6 +15,9 @@ the passages that a text has in several versions, whose authors are not known.
 
 So for each effect, the sink saw at least `sends` requests, and at most `unknown` more.
 
+A *process* here is a replica working under one claim: a pair of its name and the claim's epoch. The report examines
+only the *disputed* tasks and effects, on which more than one claim wrote, and the effects that lack a receipt.
+
 This module covers the tasks of one `State`; `archived_disputes` adds those in the archive.
 
 Not promised: anything about entries that compaction has discarded. "After" compares stamps, and may be wrong either
@@ -70,19 +73,20 @@ def ran_twice(state: State, keys: list[str]) -> Iterator[Row]:
     """The tasks among `keys` on which two processes worked without knowing of each other."""
     for key in keys:
         task = state.tasks.get(key)
-        if task is not None:
-            history = state.history(key)
-            why = _why_twice(state, key, history)
-            if why:
-                yield {
-                    "task": key,
-                    "kind": task.task.kind if task.task is not None else None,
-                    "evidence": why,
-                    "claims": [_claim(one) for one in history if isinstance(one, Claim)],
-                    "outcomes": [_outcome(one) for one in history if isinstance(one, Done)],
-                    "outcome_that_counts": _outcome(task.done) if task.done is not None else None,
-                    **_not_undone(history),
-                }
+        if task is None:
+            continue
+        history = state.history(key)
+        evidence = _why_twice(state, key, history)
+        if evidence:
+            yield {
+                "task": key,
+                "kind": task.task.kind if task.task is not None else None,
+                "evidence": evidence,
+                "claims": [_claim(record) for record in history if isinstance(record, Claim)],
+                "outcomes": [_outcome(record) for record in history if isinstance(record, Done)],
+                "outcome_that_counts": _outcome(task.done) if task.done is not None else None,
+                **_not_undone(history),
+            }
 
 
 def doubled(state: State, keys: list[str]) -> Iterator[Row]:
@@ -96,27 +100,24 @@ def doubts(state: State, keys: list[str]) -> Iterator[Row]:
 
 
 def _leaves_doubt(resolution: Row) -> bool:
-    return resolution["settled"] not in (
-        "refused",
-        "sending",
-    )  # what was sent after a refusal is unknown, or has a receipt
+    """A refusal is certain. A resend after it shows elsewhere in the row: as unknown, or by its receipt."""
+    return resolution["settled"] not in ("refused", "sending")
 
 
 def memory(state: State, keys: list[str], store: MemoryStore | None = None) -> Iterator[Row]:
     """Places in memory with concurrent values that nobody has replaced. `store` adds the archive."""
     for key, cells in (store or MemoryStore(state)).conflicts(LOOK_MAX):
-        found = parse_place(key)
-        live = cells.counted()
-        if found is not None and not is_index(found[1]) and len(distinct_cells(live)) > 1:
-            values = [{**_who(one), "value": show_value(one.value) if one.value else None} for one in live]
-            turns = {"turns": [one.task for one in live]} if is_scoped(found[1]) else {}
-            yield {
-                "shape": SHAPES[found[0]],
-                "name": local_name(found[1]),
-                "member": found[2],
-                "values": values,
-                **turns,
-            }
+        place = parse_place(key)
+        writes = cells.counted()
+        if place is None:
+            continue
+        letter, name, member = place
+        # The runtime resolves the conflicts in its own indexes, and equal values are no conflict.
+        if is_index(name) or len(distinct_cells(writes)) <= 1:
+            continue
+        values = [{**_who(write), "value": show_value(write.value) if write.value else None} for write in writes]
+        turns = {"turns": [write.task for write in writes]} if is_scoped(name) else {}
+        yield {"shape": SHAPES[letter], "name": local_name(name), "member": member, "values": values, **turns}
 
 
 def text_clashes(texts: Texts) -> Iterator[Row]:
@@ -130,9 +131,9 @@ def text_clashes(texts: Texts) -> Iterator[Row]:
 
 def _not_undone(history: list[Record]) -> Row:
     """The memory writes of a task's losing outcomes that stay in effect, if there are any."""
-    what = {"t": "text edit", "l": "pop", "x": "deletion", "y": "trim"}
+    words_by_first_letter = {"t": "text edit", "l": "pop", "x": "deletion", "y": "trim"}
     rows = [
-        {**_who(written), "what": what.get(key[0], "write"), "name": local_name(key_name(key))}
+        {**_who(written), "what": words_by_first_letter.get(key[0], "write"), "name": local_name(key_name(key))}
         for written in losing_writes(history)
         for key, _ in written.final
     ]
@@ -156,24 +157,26 @@ def report(state: State, store: MemoryStore | None = None) -> dict[str, Any]:
 
 
 def read_report(state: State, store: MemoryStore | None, *, view_of: Callable[[str], State]) -> Steps[dict[str, Any]]:
-    """The same in steps, on the keys that are disputed at the first.
+    """Read the whole report in steps. It covers the keys that are disputed at the first step.
 
     Args:
         view_of: gives a state that holds a task or an effect, which may have left `state` since.
     """
-    newest: list[tuple[int, str]] = []
+    newest: list[tuple[int, str]] = []  # a heap of (stamp, key), from which the oldest key is dropped
     left_out = 0
-    for some in slices({*state.disputes.disputed, *state.disputes.unanswered}):
-        for key in some:
+    for batch in slices({*state.disputes.disputed, *state.disputes.unanswered}):
+        for key in batch:
             heapq.heappush(newest, (_last_stamp(view_of(key), key), key))
             if len(newest) > LOOK_MAX:
-                left_out += heapq.heappop(newest)[0] > 0
+                dropped_stamp, _ = heapq.heappop(newest)
+                if dropped_stamp > 0:  # else there was nothing to examine under that key
+                    left_out += 1
         yield
     found: dict[str, Any] = {name: [] for name in SECTIONS}
     for key in sorted(key for _, key in newest):
         view = view_of(key)
         for name, section in SECTIONS.items():
-            if section is not memory:
+            if section is not memory:  # that section does not go by keys, and is read once below
                 found[name] += section(view, [key])
         yield
     found["memory"] = list(memory(state, [], store))
@@ -204,37 +207,51 @@ def summary(found: dict[str, Any]) -> str | None:
 
 
 def _why_twice(state: State, task: str, history: list[Record]) -> list[str]:
-    reopened = [one.epoch for one in history if isinstance(one, Reopen)]
-    ended = dict[int, set[Process]]()
-    for one in history:
-        if isinstance(one, Done) and not one.how:  # one that somebody had tried again is no second one
-            ended.setdefault(sum(one.epoch > epoch for epoch in reopened), set()).add(_process(one))
-    why = [f"outcomes of {_names(several)}" for _, several in sorted(ended.items()) if len(several) > 1]
+    """Return the evidence that two processes worked on a task without knowing of each other, as phrases."""
+    evidence = _rival_outcomes(history)
     for key in state.effects_of(task):
-        sent = {(row["by"], row["epoch"]) for row in _effect(state, key)["sends"]}
-        if len(sent) > 1:
-            why.append(f"effect {key} sent by {_names(sent)}")
-    why += _late_work(history)
-    return why
+        senders = {(send["by"], send["epoch"]) for send in _effect(state, key)["sends"]}
+        if len(senders) > 1:
+            evidence.append(f"effect {key} sent by {_names(senders)}")
+    return evidence + _late_work(history)
+
+
+def _rival_outcomes(history: list[Record]) -> list[str]:
+    """Describe the outcomes that several handlers reached. Two outcomes with a retry between them are no rivals."""
+    retry_epochs = [record.epoch for record in history if isinstance(record, Reopen)]
+    finishers_by_retries: dict[int, set[Process]] = {}
+    for record in history:
+        if isinstance(record, Done) and not record.how:  # with a `how`, it was not the handler that ended the task
+            retries_before = sum(record.epoch > epoch for epoch in retry_epochs)
+            finishers_by_retries.setdefault(retries_before, set()).add(_process(record))
+    return [
+        f"outcomes of {_names(finishers)}"
+        for _, finishers in sorted(finishers_by_retries.items())
+        if len(finishers) > 1
+    ]
 
 
 def _late_work(history: list[Record]) -> list[str]:
-    """Work under a claim after another process made a higher one, which the worker had not yet read."""
-    claims = [one for one in history if isinstance(one, Claim)]
-    late: dict[Process, Process] = {}
+    """Describe work under a claim after another process made a higher one, which the worker had not yet read."""
+    claims = [record for record in history if isinstance(record, Claim)]
+    superseded_by: dict[Process, Process] = {}
     for record in history:
-        if not isinstance(record, Done | Intent | Receipt | Step | Try) or (isinstance(record, Done) and record.how):
+        if not isinstance(record, Done | Intent | Receipt | Step | Try):
             continue
-        mine = [one for one in claims if one.epoch == record.epoch and one.claimant[0] == record.author]
-        if not mine:
+        if isinstance(record, Done) and record.how:  # not the work of a handler
             continue
+        own_claims = [claim for claim in claims if _claimed_for(claim) == _process(record)]
+        if not own_claims:
+            continue
+        own_order = max(map(claim_order, own_claims))
+        own_claimants = [claim.claimant for claim in own_claims]
         for other in claims:
-            higher = claim_order(other) > max(map(claim_order, mine)) and other.stamp < record.stamp
-            if higher and other.claimant not in [one.claimant for one in mine]:
-                late.setdefault(_process(record), (other.claimant[0], other.epoch))
+            was_superseded = claim_order(other) > own_order and other.stamp < record.stamp
+            if was_superseded and other.claimant not in own_claimants:
+                superseded_by.setdefault(_process(record), _claimed_for(other))
     return [
         f"{name} worked on in epoch {epoch} after {other} had claimed epoch {higher}"
-        for (name, epoch), (other, higher) in sorted(late.items())
+        for (name, epoch), (other, higher) in sorted(superseded_by.items())
     ]
 
 
@@ -243,34 +260,44 @@ def _effects(state: State, keys: list[str]) -> Iterator[Row]:
 
 
 def _effect(state: State, key: str) -> Row:
+    """Describe one effect: which processes sent it, which only looked it up, and whose attempt has an unknown fate."""
     history = state.history_of_effect(key)
-    intents = [one for one in history if isinstance(one, Intent)]
-    receipts = [one for one in history if isinstance(one, Receipt)]
-    settled = [one for one in history if isinstance(one, Doubt)]
-    looked_up = {_process(one) for one in settled if one.settled == "found"}
-    answered = {_process(one) for one in receipts}
-    last = {_process(one): one.settled for one in settled}
-    answered |= {process for process, resolution in last.items() if resolution not in ("sending", "open")}
-    intent = state.effects[key].intent
+    intents = [record for record in history if isinstance(record, Intent)]
+    receipts = [record for record in history if isinstance(record, Receipt)]
+    resolutions = [record for record in history if isinstance(record, Doubt)]
+    # A process that found the effect at the sink has a receipt, but has not sent it.
+    looked_up = {_process(doubt) for doubt in resolutions if doubt.settled == "found"}
+    last_resolution = {_process(doubt): doubt.settled for doubt in resolutions}
+    resolved = {process for process, resolution in last_resolution.items() if resolution not in ("sending", "open")}
+    answered = resolved | {_process(receipt) for receipt in receipts}
+    current = state.effects[key].intent
     return {
         "effect": key,
-        "task": intent.task if intent is not None else None,
-        "sink": intent.sink if intent is not None else None,
-        "sends": [_receipt(one) for one in receipts if _process(one) not in looked_up],
-        "looked_up": [_receipt(one) for one in receipts if _process(one) in looked_up],
-        "unknown": [_who(one) for one in intents if _is_unknown(one, answered, settled, state)],
-        "doubts": [{**_who(one), "settled": one.settled} for one in settled],
+        "task": current.task if current is not None else None,
+        "sink": current.sink if current is not None else None,
+        "sends": [_receipt(receipt) for receipt in receipts if _process(receipt) not in looked_up],
+        "looked_up": [_receipt(receipt) for receipt in receipts if _process(receipt) in looked_up],
+        "unknown": [_who(intent) for intent in intents if _is_unknown(intent, answered, resolutions, state)],
+        "doubts": [{**_who(doubt), "settled": doubt.settled} for doubt in resolutions],
     }
 
 
-def _is_unknown(intent: Intent, answered: set[Process], settled: list[Doubt], state: State) -> bool:
-    """Whether the fate of this intent is unknown: it has no receipt, and no later claimant resolved it."""
-    if _process(intent) in answered or any(doubt.epoch > intent.epoch for doubt in settled):
+def _is_unknown(intent: Intent, answered: set[Process], resolutions: list[Doubt], state: State) -> bool:
+    """Whether an intent has no answer, was not resolved by a later claimant, and is no longer in flight."""
+    if _process(intent) in answered or any(doubt.epoch > intent.epoch for doubt in resolutions):
         return False
     task = state.tasks.get(intent.task)
-    claim = task.standing if task is not None else None
-    is_under_way = task is not None and task.done is None and claim is not None
-    return not (is_under_way and claim is not None and (claim.claimant[0], claim.epoch) == _process(intent))
+    if task is None or task.done is not None:
+        return True
+    claim = task.standing
+    is_in_flight = claim is not None and _claimed_for(claim) == _process(intent)
+    return not is_in_flight
+
+
+def _claimed_for(claim: Claim) -> Process:
+    """Return the process that got the task. If the task was delegated, that is not the claim's author."""
+    name, _ = claim.claimant
+    return name, claim.epoch
 
 
 def _process(record: Claim | Done | Doubt | Intent | Receipt | Step | Try) -> Process:
@@ -304,8 +331,9 @@ def _last_stamp(state: State, key: str) -> int:
     """The newest stamp of a task or an effect; 0 if there is none."""
     task = state.tasks.get(key)
     effect = state.effects.get(key)
-    records = [task.claim, task.done] if task is not None else []
-    found = [one.stamp for one in records if one is not None]
+    records: list[Record | None] = []
+    if task is not None:
+        records += [task.claim, task.done]
     if effect is not None:
-        found += [one.stamp for one in (effect.intent, effect.receipt, effect.doubt) if one is not None]
-    return max(found, default=0)
+        records += [effect.intent, effect.receipt, effect.doubt]
+    return max((record.stamp for record in records if record is not None), default=0)

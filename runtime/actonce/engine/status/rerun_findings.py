@@ -1,7 +1,11 @@
-"""The sections `left_out` and `reused` of the report: what successful reruns have left out or drawn again. Read-only.
+"""Finds where a successful replay differed from an earlier run, for two sections of `actonce report`. Read-only.
 
-The archive has no index of them, because every release must derive the same flags from a row. So the newest successful
-and the newest disputed rows are searched for the name of the note, and only those that hold it are decoded.
+`left_out` lists effects and children of an earlier run that the replay has left out. `reused` lists names in memory
+from which the replay has drawn a value that another task has too. For each, the runtime has written a note of the type
+`Note.DIFFERENCE` among the task's steps.
+
+The archive has no index of these notes, because every release must derive the same flags from a row. So the newest
+successful and the newest disputed rows are searched for the note's name, and only those that hold it are decoded.
 """
 
 from __future__ import annotations
@@ -22,7 +26,9 @@ LEFT_OUT = "left_out"
 REUSED = "reused"
 
 _SUBJECTS = {LEFT_OUT: "action", REUSED: "name"}
+"""The key under which a row of each section holds its subject."""
 _SUFFIX, _ = note_fields(Note.DIFFERENCE, "", "")
+"""The name of the `Step` entry of such a note ends with this."""
 
 
 class Finding(NamedTuple):
@@ -40,8 +46,10 @@ def finding_in(entry: Record) -> Finding | None:
     if not (isinstance(entry, Step) and entry.name.endswith(_SUFFIX) and entry.result):
         return None
     about = unpack_value(entry.result)
-    section, subject = (LEFT_OUT, about) if isinstance(about, str) else (REUSED, about["name"])
-    return Finding(section, entry.task, subject, read_note(entry)[1])
+    _, text, _ = read_note(entry)
+    if isinstance(about, str):
+        return Finding(LEFT_OUT, entry.task, about, text)
+    return Finding(REUSED, entry.task, about["name"], text)
 
 
 def read_findings(ledger: Ledger) -> Steps[dict[str, list[dict[str, str]]]]:

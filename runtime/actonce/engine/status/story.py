@@ -1,7 +1,13 @@
-"""The history of a task in its handler's terms: steps, waits, actions, failures, retries and failovers. Read-only.
+"""Tells a task's history in its handler's terms: steps, waits, effects, failures, retries and failovers. Read-only.
 
-Compaction keeps every step, but may keep only the latest of a task's retries, suspensions and failed attempts.
-So waits are read from their steps, and the story of an old task may lack some of its retries.
+The stored entries are too fine-grained to read. An intent and its receipt, for example, become the one line "posted to
+'mail'". The entries are read twice: `_Evidence` first collects what only later entries reveal, and `_Narrator` then
+writes the lines. A line that may recur often has a `Routine`, by which `story_lines.py` shortens a long story.
+
+A `Step` entry holds either the result of a step, under its *label*, or a *note* of the runtime about some *subject*.
+
+Compaction keeps every step, but may keep only the latest of a task's retries, suspensions and failed attempts. So waits
+are read from their steps, and the story of an old task may lack some of its retries.
 """
 
 from __future__ import annotations
@@ -104,8 +110,8 @@ def story(engine: Engine, task: str) -> Steps[list[StoryLine]]:
     """What has happened to a task, oldest first. Long repetitions are counted instead of listed."""
     records = engine.ledger.view_of(task).history(task)
     evidence = _Evidence()
-    for some in slices(records):
-        for record in some:
+    for batch in slices(records):
+        for record in batch:
             evidence.add(record)
         yield
     narrator = _Narrator(engine, evidence)
@@ -125,13 +131,14 @@ def story(engine: Engine, task: str) -> Steps[list[StoryLine]]:
 
 
 class _Evidence:
-    """What the meaning of an entry depends on, and may stand in a later one."""
+    """The facts on which the meaning of an entry depends, and which may stand in a later entry."""
 
     def __init__(self) -> None:
         self.diagnoses = Diagnoses()
         self.waiting_epochs: set[int] = set()
+        """The epochs of the claims whose `Waiting` entries are still stored."""
         self.overruling_epochs: set[str] = set()
-        """Of the retries that void a failure on the other side of a partition."""
+        """The epochs, as text, of the retries that void a failure on the other side of a partition."""
         self.queuing_stamps: set[int] = set()
         """A retry with one of these only moves the task into a conversation or a concurrency group."""
         self.error_stamps: set[int] = set()
@@ -216,6 +223,7 @@ class _Narrator:
                 self._add_retry(record)
 
     def _say(self, record: Record, text: str, routine: Routine | None = None, value: bytes = b"") -> Line:
+        """Add a line at the time of this entry. The caller may keep the line, to reword it when more is known."""
         line = Line(
             at_unix_s=stamp_wall_s(record.stamp), replica=record.author, text=text, value=value, routine=routine
         )
@@ -231,12 +239,16 @@ class _Narrator:
         if previous is not None and previous.claimant == claim.claimant:
             return
         name = claim.claimant[0]
-        if previous is None or not is_takeover or (self._open_waits and self._evidence.may_lack_suspension(previous)):
+        if previous is None or not is_takeover or self._may_have_been_suspended(previous):
             self._say(claim, f"the task went to replica {name}", Routine("move", "to another replica"))
         elif previous.claimant[0] == name:
             self._say(claim, f"failover: replica {name} took the task up again after its restart")
         else:
             self._say(claim, f"failover: replica {name} took over from replica {previous.claimant[0]}")
+
+    def _may_have_been_suspended(self, claim: Claim) -> bool:
+        """Whether the task may have given up this claim to wait, so that the next only looks like a failover."""
+        return bool(self._open_waits) and self._evidence.may_lack_suspension(claim)
 
     def _add_outcome(self, done: Done) -> None:
         self._outcome = done
@@ -250,7 +262,7 @@ class _Narrator:
             self._say(done, f"the task ended as {state}")
 
     def _add_retry(self, retry: Reopen) -> None:
-        """The runtime writes such entries too, and those must not be put down to an operator."""
+        """Tell of a retry. The runtime writes `Reopen` entries too, and those must not be put down to an operator."""
         was_merged = self._outcome is not None and self._outcome.how == "merged"
         if was_merged or retry.stamp in self._evidence.queuing_stamps:
             self._say(retry, "the task was queued again")
@@ -261,7 +273,7 @@ class _Narrator:
 
     def _add_step(self, step: Step) -> None:
         note, label, _ = read_note(step)
-        if (step.epoch, step.author) in self._rewinds:
+        if (step.epoch, step.author) in self._rewinds:  # a copy of a note that has been told already
             return
         if packed := packed_record(step):
             self._add_operation(step, operations.Record.unpack(label, packed, BEGINNING))
@@ -279,6 +291,7 @@ class _Narrator:
             self._add_result(step, label)
 
     def _forget_beginning(self, label: str) -> None:
+        """Drop the line that says that this step began, because the caller adds a line that replaces it."""
         if (began := self._under_way.pop(label, None)) is not None:
             began.text = ""
 
@@ -332,7 +345,9 @@ class _Narrator:
     def _add_note(self, step: Step, note: Note, subject: str) -> None:
         match note:
             case Note.RAISED if subject not in self._effect_labels:
-                if step.result != RELEASED or read_note(step)[2] == CANCELLED:
+                _, _, fingerprint = read_note(step)
+                has_stored_error = step.result != RELEASED
+                if has_stored_error or fingerprint == CANCELLED:
                     self._forget_beginning(subject)
                     self._say(step, f"the handler {describe_step(step)}", _ERROR)
             case Note.EFFECT_RAISED if step.result:
@@ -344,7 +359,8 @@ class _Narrator:
             case Note.DOUBTED if subject in self._intents and step.result != self._call_errors.get(subject):
                 self._say(step, f"{self._action(subject)} has no outcome: {_error_text(step.result)}", _ERROR)
             case Note.SUPPLIED:
-                self._say(step, f"{self._action(subject.partition(' ')[2])} was given the result", value=step.result)
+                _, _, key = subject.partition(" ")  # the subject is "ROUND KEY"
+                self._say(step, f"{self._action(key)} was given the result", value=step.result)
             case Note.TRACEBACK if step in self._diagnosed:  # compaction has removed the attempt's own entry
                 self._under_way.clear()
                 last_line = self._diagnosed[step].traceback.rstrip().rpartition("\n")[2]
@@ -356,6 +372,7 @@ class _Narrator:
                 self._say(step, f"the handler {describe_step(step)}")
 
     def _add_operation(self, step: Step, operation: operations.Record) -> None:
+        """Tell that the handler began an operation, from the record that is stored for its replay."""
         group = operation.group
         if group.type == operations.CHILD:
             self._add_child(step, operation.id, group.target)
@@ -367,10 +384,10 @@ class _Narrator:
             self._forget_beginning(operation.id)
             self._under_way[operation.id] = self._say(step, f"step {operation.id!r} began", _STEP)
 
-    # Actions
+    # Children and effects
 
     def _add_child(self, step: Step, child: str, kind: str) -> None:
-        """The note is written before the child, so it does not prove that there is one."""
+        """Tell of a `ctx.spawn`. Its note is written before the child, so it does not prove that there is one."""
         routine = Routine("child task", f"of kind {kind!r}")
         state = self._engine.ledger.task(child)
         if state.task is None:
@@ -408,6 +425,7 @@ class _Narrator:
         self._under_way[intent.key] = line
 
     def _add_receipt(self, receipt: Receipt) -> None:
+        """Tell that an effect has ended. If nothing came between, reword the line of its beginning to tell both."""
         key = receipt.key
         intent = self._intents.get(key)
         began = self._under_way.pop(key, None)
@@ -429,6 +447,7 @@ class _Narrator:
 
 
 def _is_function(intent: Intent) -> bool:
+    """Whether the effect is a call of a function with `ctx.effect`, rather than a post to a sink."""
     return intent.sink.startswith(SINK_PREFIX)
 
 

@@ -1,4 +1,9 @@
-"""The chats of one user, by the index of conversations. Read-only."""
+"""Lists the chats of one user, the latest first. Read-only.
+
+The ids of a user's conversations share a prefix, here called `owner`, so they are one range of the index of
+conversations. That index is ordered by id, so each page reads the whole range and sorts it by the time of the last
+activity. In a `Cursor` of this listing, `stamp` holds that time and `task` the chat's id.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +40,7 @@ class UserChats(TypedDict):
 
 
 def user_chats(engine: Engine, owner: str, *, limit: int, cursor: Cursor | None) -> Steps[UserChats]:
-    """A page, without empty chats. It costs one row for each chat of this owner, and none for other people's."""
+    """Read a page, without empty chats. It reads one index entry for each chat of this owner, and no others."""
     store = engine.memory.store
     found = []
     for conversation, state in store.scan("m", CONVERSATION_INDEX, after=owner):
@@ -47,6 +52,7 @@ def user_chats(engine: Engine, owner: str, *, limit: int, cursor: Cursor | None)
                 found.append((*position, conversation))
         yield
     archive = engine.ledger.archive
+    # While archive rows may be missing, a chat may only seem empty, so all chats are listed.
     may_lack_rows = bool(archive.incomplete) or not archive.head.complete or not archive.is_linked
     chats: list[UserChat] = []
     last = None
@@ -73,6 +79,6 @@ def has_content(engine: Engine, conversation: str) -> Steps[bool]:
 
 
 def _ends_with_archived_turn(engine: Engine, conversation: str) -> bool:
-    """Decide the usual case from the index columns, without decoding a row."""
+    """Whether the chat's newest archive row is a turn that is not erased. This usual case needs no row decoded."""
     row = next(engine.ledger.archive.linked(conversation_link(conversation), reverse=True), None)
     return row is not None and row.kind == split_conversation(conversation)[0] and row.state != ERASED
