@@ -1,4 +1,4 @@
-"""Recent throughput, the task kinds, and how much waits for an operator. Read-only."""
+"""Builds the answer of `/activity`: recent throughput, the task kinds, and what waits for an operator. Read-only."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Activity(TypedDict):
 
 
 def activity(engine: Engine) -> Steps[Activity]:
-    """Its cost depends neither on the size of the archive nor on the number of sleeping or queued tasks."""
+    """Read the activity. The cost grows neither with the archive nor with the number of sleeping or queued tasks."""
     signals = yield from _count_signal_waits(engine)
     until_s, intervals = engine.throughput.history()
     return Activity(
@@ -61,9 +61,9 @@ def activity(engine: Engine) -> Steps[Activity]:
         history=History(
             interval_s=INTERVAL_S,
             until_unix_s=until_s,
-            succeeded=[one.succeeded for one in intervals],
-            failed=[one.failed for one in intervals],
-            unfinished=[one.unfinished for one in intervals],
+            succeeded=[interval.succeeded for interval in intervals],
+            failed=[interval.failed for interval in intervals],
+            unfinished=[interval.unfinished for interval in intervals],
         ),
     )
 
@@ -74,13 +74,16 @@ def kinds(engine: Engine) -> list[str]:
 
 
 def _count_signal_waits(engine: Engine) -> Steps[int]:
+    """Count the tasks that wait for a signal: in the groups of the census, on disk, and among those of no group."""
     yield from engine.census.catch_up()
     groups = engine.census.groups()
     count = sum(len(members) for group, members in groups.items() if SIGNAL in group.sources)
     count += engine.ledger.dormant.awaiting(AWAITS_SIGNAL)
-    others = [engine.census.tasks_of(group) for group in groups if group.category is Category.OTHER]
-    for some in slices(chain(*others)):
-        states = (state for task in some if (state := engine.ledger.task(task)).waiting is not None)
-        count += sum(any(one.source == SIGNAL for one in waits.conditions(engine, state)) for state in states)
+    ungrouped = [engine.census.tasks_of(group) for group in groups if group.category is Category.OTHER]
+    for batch in slices(chain(*ungrouped)):
+        for task in batch:
+            state = engine.ledger.task(task)
+            if state.waiting is not None and any(wait.source == SIGNAL for wait in waits.conditions(engine, state)):
+                count += 1
         yield
     return count

@@ -1,6 +1,7 @@
-"""Open tasks, queue age and dead letters by kind, for `/metrics`. Read-only.
+"""Counts open tasks, their queue age and dead letters by kind, for `/metrics`. Read-only.
 
-Resident tasks are counted by the groups of the census, and archived ones by the archive's totals.
+Resident tasks are counted by the groups of the census (`engine/census.py`), and archived ones by the archive's totals.
+Only the tasks that fit no group are looked at one by one.
 """
 
 from __future__ import annotations
@@ -48,14 +49,14 @@ class Backlog:
 
 
 def backlog(engine: Engine) -> Steps[Backlog]:
-    """Count them. Kinds are given as their label values."""
+    """Count the backlog. Each kind is given as the value of its label in the metrics."""
     yield from engine.census.catch_up()
     ledger = engine.ledger
     wall_s = engine.world.wall()
     archived = counts.archived_tasks(ledger)
     dead = counts.dead_letters(engine)
     scan = _Scan(engine, wall_s)
-    others = []
+    ungrouped = []
     for group, members in engine.census.groups().items():
         match group.category:
             case Category.ASLEEP | Category.HELD:
@@ -63,9 +64,9 @@ def backlog(engine: Engine) -> Steps[Backlog]:
             case Category.QUEUED:
                 scan.open[group.kind, Phase.QUEUED] += len(members)
             case Category.OTHER:
-                others.append(engine.census.tasks_of(group))
-    for some in slices(chain(*others), counts.TASKS_PER_STEP):
-        for task in some:
+                ungrouped.append(engine.census.tasks_of(group))
+    for batch in slices(chain(*ungrouped), counts.TASKS_PER_STEP):
+        for task in batch:
             scan.count(ledger.task(task))
         yield
 
@@ -88,6 +89,8 @@ def backlog(engine: Engine) -> Steps[Backlog]:
 
 
 class _Scan:
+    """The counts of the open resident tasks, by kind and phase."""
+
     def __init__(self, engine: Engine, wall_s: float) -> None:
         self._engine = engine
         self._wall_ms = wall_s * 1000
@@ -101,11 +104,24 @@ class _Scan:
         if task is None or state.done is not None:
             return
         is_held = engine.claims.sleepers.is_asleep(task.key, state) or engine.turns.blocker(task.key) is not None
-        if state.standing is not None and (engine.follow or engine.claims.holders(state) & engine.membership.in_play()):
+        if self._has_live_claim(state):
             self.open[task.kind, Phase.CLAIMED] += 1
-        elif is_held or outages.reason(engine, state) or waits(state, engine.ledger.task, self._wall_ms) is not None:
+        elif is_held or self._is_not_due(state):
             self.open[task.kind, Phase.HELD] += 1
         else:
             since_s = queued_since_s(engine.ledger, state, self._wall_ms)
             self.open[task.kind, Phase.QUEUED] += 1
             self.queued_since_s[task.kind] = min(since_s, self.queued_since_s.get(task.kind, math.inf))
+
+    def _has_live_claim(self, state: TaskState) -> bool:
+        """Whether a live replica has claimed the task. A follower cannot tell who is live, and trusts every claim."""
+        engine = self._engine
+        if state.standing is None:
+            return False
+        return engine.follow or bool(engine.claims.holders(state) & engine.membership.in_play())
+
+    def _is_not_due(self, state: TaskState) -> bool:
+        """Whether the task waits for its next attempt in an outage, for its start time or for another task."""
+        if outages.reason(self._engine, state):
+            return True
+        return waits(state, self._engine.ledger.task, self._wall_ms) is not None

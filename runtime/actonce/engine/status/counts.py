@@ -31,26 +31,26 @@ TASKS_PER_STEP = 8
 
 
 def tasks(engine: Engine, state_of: Callable[[str, TaskState], str]) -> Steps[Counter[str]]:
-    """Count by state. `state_of` classifies the tasks for which `group_state` has no answer."""
+    """Count the tasks by state. `state_of` classifies those for which `group_state` has no answer."""
     yield from engine.census.catch_up()
     found = Counter[str]()
     for (_, label), count in archived_tasks(engine.ledger).items():
         if label in ARCHIVED_STATES:
             found[ARCHIVED_STATES[label]] += count
-    others = []
+    ungrouped = []
     for group, members in engine.census.groups().items():
         if (name := group_state(engine, group)) is not None:
             found[name] += len(members)
         else:
-            others.append(engine.census.tasks_of(group))
-    for some in slices(chain(*others), TASKS_PER_STEP):
-        found.update(state_of(task, engine.ledger.task(task)) for task in some if task in engine.ledger.tasks)
+            ungrouped.append(engine.census.tasks_of(group))
+    for batch in slices(chain(*ungrouped), TASKS_PER_STEP):
+        found.update(state_of(task, engine.ledger.task(task)) for task in batch if task in engine.ledger.tasks)
         yield
     return found
 
 
 def group_state(engine: Engine, group: Group) -> str | None:
-    """The one of `TASK_STATES` that all tasks of a group have, or None if they may differ."""
+    """Return the state, from `TASK_STATES`, that all tasks of a group have, or None if they may differ."""
     match group.category:
         case Category.ENDED:
             return ended_state(ok=group.ok, how=group.how)
@@ -64,18 +64,24 @@ def group_state(engine: Engine, group: Group) -> str | None:
 
 
 def dead_letters(engine: Engine) -> Counter[tuple[str, str]]:
-    """By kind and state, as far as the census has caught up."""
+    """Count the dead letters by kind and state, as far as the census has caught up."""
     ended = Counter[tuple[str, str]]()
     for (kind, label), count in archived_tasks(engine.ledger).items():
         ended[kind, ARCHIVED_STATES.get(label, "")] += count
     for group, members in engine.census.groups().items():
         if group.category is Category.ENDED and group.kind:
             ended[group.kind, ended_state(ok=group.ok, how=group.how)] += len(members)
-    return Counter({group: count for group, count in ended.items() if is_dead_letter(*group, engine.agent.chats)})
+    chats = engine.agent.chats
+    return Counter(
+        {(kind, state): count for (kind, state), count in ended.items() if is_dead_letter(kind, state, chats)}
+    )
 
 
 def archived_tasks(ledger: Ledger) -> Counter[tuple[str, str]]:
-    """The tasks that are not resident, by kind and by the state of their row."""
+    """Count the tasks that are not resident, by kind and by the state of their row.
+
+    A task may be resident and have a row too. Such rows are subtracted, since the census counts their tasks.
+    """
     return Counter(ledger.archive.head.rows) - ledger.residency.rows.groups
 
 
@@ -85,13 +91,15 @@ def unsettled_effects(state: State) -> set[str]:
 
 
 def effects(ledger: Ledger, state_of: Callable[[EffectState], str]) -> Counter[str]:
-    """Count by `state_of`, which must return "posted" for an effect with a receipt. All others are under way or were
-    in doubt.
+    """Count the effects by state.
+
+    `state_of` classifies only the `unsettled_effects`. The other resident ones have a receipt, and are counted as
+    "posted". So `state_of` must also return "posted" for an effect with a receipt.
     """
     state = ledger.state
-    others = unsettled_effects(state)
-    found = Counter(state_of(state.effects[key]) for key in others)
-    found["posted"] += len(state.effects) - len(others)
+    unsettled = unsettled_effects(state)
+    found = Counter(state_of(state.effects[key]) for key in unsettled)
+    found["posted"] += len(state.effects) - len(unsettled)
     for label, count in _archived_effects(ledger).items():
         found[archived_effect_state(label)] += count
     return found

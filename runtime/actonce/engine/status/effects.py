@@ -25,7 +25,7 @@ HINTS = {
 
 
 def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") -> DoubtRow:
-    """An in-doubt effect. `waits` is one of `HINTS` while it is open."""
+    """Describe an in-doubt effect. `waits` is a text from `HINTS` while it is open, and empty once it is resolved."""
     intent = effect.intent
     doubt = effect.doubt
     preview = turn_preview(ledger, ledger.task(intent.task) if intent else TaskState())

@@ -1,4 +1,9 @@
-"""The progress of an erasure, and the export of what one would remove. Read-only."""
+"""Reports how far the erasure of a conversation has come, and exports what an erasure would remove. Read-only.
+
+Each replica removes its own copy of an erased conversation, and then confirms that. The erasure is *pending* at every
+replica that has not confirmed it, unless that replica is retired. Other cells may hold copies too, and are then listed
+among the pending replicas.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +29,7 @@ from actonce_crdt import stamp_wall_s
 from actonce_crdt.erasure.state import unfinished
 
 COPIES = "copies in all cells"
+"""Is listed like a pending replica while the erasure has not finished in all cells."""
 
 
 class ErasureStatus(TypedDict):
@@ -47,19 +53,23 @@ class ConversationExport(TypedDict):
 
 
 def status(engine: Engine, conversation: str) -> ErasureStatus | None:
-    """None if no erasure of the conversation is known here."""
+    """Return the progress of the conversation's latest erasure, or None if no erasure of it is known here."""
     scope = scope_of(conversation)
     erasure = engine.ledger.archive.erasure(scope)
     if erasure is None:
         return None
     in_play = {engine.me.name, *(member.name for member in engine.membership.in_play())}
-    waiting = set(unfinished(erasure))
+    unconfirmed = set(unfinished(erasure))
     if scope in engine.ledger.eraser.dirty:
-        waiting.add(engine.me.name)
-    pending = waiting - (retired_names(engine.ledger) - in_play)
+        unconfirmed.add(engine.me.name)
+    gone_for_good = retired_names(engine.ledger) - in_play
+    pending = unconfirmed - gone_for_good
+    # What is pending in other cells is also added to `in_play`, so that it is not reported as absent.
     slots = engine.cell.slots
-    if slots.layout is not None and (move := slots.layout.move) is not None and slot_of(conversation) in move.slots:
-        other_side = f"cell {move.target if slots.cell == move.source else move.source}"  # which may hold a copy
+    move = slots.layout.move if slots.layout is not None else None
+    if move is not None and slot_of(conversation) in move.slots:
+        # The conversation is moving between two cells, so the other one may hold a copy.
+        other_side = f"cell {move.target if slots.cell == move.source else move.source}"
         pending.add(other_side)
         in_play.add(other_side)
     if may_have_copies(engine.ledger, conversation):
@@ -68,14 +78,14 @@ def status(engine: Engine, conversation: str) -> ErasureStatus | None:
     return ErasureStatus(
         conversation=conversation,
         erased_at=moment(stamp_wall_s(erasure.until)),
-        finished=[name for name, _ in erasure.confirmed if name not in waiting],
+        finished=[name for name, _ in erasure.confirmed if name not in unconfirmed],
         pending=sorted(pending),
         absent=[] if engine.follow else sorted(pending - in_play),
     )
 
 
 def export(engine: Engine, conversation: str) -> Steps[ConversationExport | None]:
-    """None if nothing of the conversation is stored here. Large values are placeholders.
+    """Return all that is stored of the conversation here, or None if there is nothing. Large values are placeholders.
 
     Raises:
         NotSettled, ArchiveDamaged: a part might be missing.
@@ -88,9 +98,12 @@ def export(engine: Engine, conversation: str) -> Steps[ConversationExport | None
     tasks = []
     for task in family(ledger.archive, resident, conversation):
         yield
-        if not ledger.eraser.covers(task) and (found := (yield from timeline(engine, task, whole=True))) is not None:
-            tasks.append(found)
-    tasks.sort(key=lambda one: (one["events"][0]["id"], one["task"]))
+        if ledger.eraser.covers(task):
+            continue
+        history = yield from timeline(engine, task, whole=True)
+        if history is not None:
+            tasks.append(history)
+    tasks.sort(key=lambda history: (history["events"][0]["id"], history["task"]))  # an id begins with the stamp
     memory = yield from _memory(engine.memory, scope_of(conversation), int(engine.world.wall() * 1000))
     schedules = conversation_schedules(engine.memory, conversation)
     if not (tasks or memory or schedules):
@@ -99,12 +112,23 @@ def export(engine: Engine, conversation: str) -> Steps[ConversationExport | None
 
 
 def _memory(memory: Memory, scope: str, now_ms: int) -> Steps[dict[str, dict[str, Any]]]:
+    """Read all that handlers have stored in a conversation's memory, by the names that they use."""
     found = {}
-    for row in (yield from memory_report.names(memory, scope, now_ms, sys.maxsize, scope + AFTER_SCOPES)):
-        whole = yield from memory_report.recall(memory, row["name"], now_ms)
-        while whole is not None and "next" in whole:
-            page = yield from memory_report.recall(memory, row["name"], now_ms, after=whole.pop("next"))
-            whole = None if page is None or page["shape"] != whole["shape"] else join_pages(whole, page)
+    rows = yield from memory_report.names(memory, scope, now_ms, sys.maxsize, scope + AFTER_SCOPES)
+    for row in rows:
+        whole = yield from _recall_whole(memory, row["name"], now_ms)
         if whole is not None:
-            found[local_name(row["name"])] = {**whole, "name": local_name(row["name"])}
+            name = local_name(row["name"])
+            found[name] = {**whole, "name": name}
     return found
+
+
+def _recall_whole(memory: Memory, name: str, now_ms: int) -> Steps[dict[str, Any] | None]:
+    """Join all pages of a name. Return None if it holds nothing, or is removed or changes its shape meanwhile."""
+    whole = yield from memory_report.recall(memory, name, now_ms)
+    while whole is not None and "next" in whole:
+        page = yield from memory_report.recall(memory, name, now_ms, after=whole.pop("next"))
+        if page is None or page["shape"] != whole["shape"]:
+            return None
+        whole = join_pages(whole, page)
+    return whole

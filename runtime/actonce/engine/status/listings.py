@@ -1,4 +1,10 @@
-"""The listings of tasks, dead letters, effects and in-doubt effects, a page at a time. Read-only."""
+"""Lists tasks, dead letters, effects and in-doubt effects, a page at a time. Read-only.
+
+`paging.read_page` does the reading. Each listing gives it two things. A `Source` narrows down cheaply which tasks can
+match, by the groups of the census for resident tasks and by the archive's indexes for the others. A function `matches`
+then looks at the entries of one such task, and gives its rows. Here `known` is the `TaskState` of a task, because
+"state" is also the word for a name such as "failed".
+"""
 
 from __future__ import annotations
 
@@ -40,10 +46,11 @@ from actonce_crdt import EffectState, State, TaskState
 
 _Row = TypeVar("_Row")
 Selected = tuple[TaskRow | DeadRow, TaskState]
+"""A row, and the task that it was built from."""
 
 
 def tasks(engine: Engine, selection: Selection) -> Steps[Page[TaskRow]]:
-    """Tasks, newest first; those of a search, by id."""
+    """Read a page of tasks, newest first. The results of a search are ordered by id instead."""
     return _tasks(engine, selection, TASK_STATES, lambda row, known: row)
 
 
@@ -53,7 +60,7 @@ def dead(engine: Engine, selection: Selection) -> Steps[Page[DeadRow]]:
 
 
 def select(engine: Engine, selection: Selection, states: Sequence[str]) -> Steps[Page[Selected]]:
-    """The dead letters if `states` is `DEAD`, or else the tasks in these states. Each row comes with its source."""
+    """Read a page of dead letters if `states` is `DEAD`, or else of the tasks in these states."""
 
     def pair(row: TaskRow | DeadRow, known: TaskState) -> Selected:
         return row, known
@@ -64,32 +71,35 @@ def select(engine: Engine, selection: Selection, states: Sequence[str]) -> Steps
 def _tasks(
     engine: Engine, selection: Selection, states: Sequence[str], wrap: Callable[[TaskRow, TaskState], _Row]
 ) -> Steps[Page[_Row]]:
-    wanted = _wanted(selection, states if selection.waiting_for is None else ("held",))
+    """Read a page of the tasks in these states. `wrap` makes an item of the page from a row and its task."""
+    if selection.waiting_for is not None:
+        states = ("held",)  # the state of every task whose handler waits
+    wanted = _wanted(selection, states)
 
     def has_wanted_wait(known: TaskState) -> bool:
-        return selection.waiting_for in (None, *(one.source for one in waits.conditions(engine, known)))
+        sources = [wait.source for wait in waits.conditions(engine, known)]
+        return selection.waiting_for is None or selection.waiting_for in sources
 
     def matches(view: State, task: str) -> Iterator[Match[_Row]]:
         known = view.tasks.get(task)
-        if (
-            known is not None
-            and known.task is not None
-            and selection.admits(known)
-            and task_state(engine, task, known) in wanted
-            and has_wanted_wait(known)
-        ):
+        if known is None or known.task is None or not selection.admits(known):
+            return
+        if task_state(engine, task, known) in wanted and has_wanted_wait(known):
             build = partial(task_row, engine, known.task, known)
             yield Match(lambda: wrap(build(), known))
 
     def may_match(group: Group) -> bool:
-        if selection.waiting_for not in (None, *group.sources) and group.category is not Category.OTHER:
+        has_known_waits = group.category is not Category.OTHER
+        if has_known_waits and selection.waiting_for not in (None, *group.sources):
             return False
         state = counts.group_state(engine, group)
-        return state in wanted if state is not None else not wanted.isdisjoint(OPEN_STATES)
+        if state is None:  # its tasks may be in any open state
+            return not wanted.isdisjoint(OPEN_STATES)
+        return state in wanted
 
     read = search_page if selection.search else read_page
     source = _tasks_in(wanted, engine, selection, may_match)
-    if selection.waiting_for == DEPLOY:  # which is never dormant
+    if selection.waiting_for == DEPLOY:  # such a task stays in RAM, so no archive row can match
         source = replace(source, states=lambda kind, label: False)
     elif selection.waiting_for == AWAITS_SIGNAL and wanted:
         source = replace(source, awaiting_signal=True)
@@ -97,6 +107,7 @@ def _tasks(
 
 
 def _dead(engine: Engine, selection: Selection, wrap: Callable[[DeadRow, TaskState], _Row]) -> Steps[Page[_Row]]:
+    """Read a page of dead letters. `wrap` makes an item of the page from a row and its task."""
     wanted = _wanted(selection, DEAD)
 
     def is_wanted(kind: str, state: str | None) -> bool:
@@ -126,7 +137,7 @@ def posts(ledger: Ledger, selection: Selection) -> Steps[Page[PostRow]]:
             states=lambda kind, label: label in ARCHIVED_STATES or label == PARTIAL,
             needs_effects=True,
         )
-    else:  # archived only with a resolution, which flags the row
+    else:  # an effect that is not posted is archived only with a resolution, which flags its row as disputed
         source = _disputed(ledger, selection)
 
     def is_wanted(key: str, effect: EffectState) -> bool:
@@ -136,7 +147,10 @@ def posts(ledger: Ledger, selection: Selection) -> Steps[Page[PostRow]]:
 
 
 def doubts(tracker: Doubts, ledger: Ledger, selection: Selection, *, resolved: bool) -> Steps[Page[DoubtRow]]:
-    """Open in-doubt effects, on the first page only; with `resolved`, followed by the resolved ones, as in `posts`."""
+    """Read a page of in-doubt effects. The open ones are all on the first page, as far as they fit.
+
+    With `resolved`, the resolved ones follow them, in the order of `posts`.
+    """
     unresolved = {doubt.key: doubt for doubt in tracker.open()}
     listed = list(unresolved.values())[: selection.limit] if selection.cursor is None else []
     rows = [doubt_row(ledger, doubt.key, doubt.effect, HINTS[doubt.waits]) for doubt in listed]
@@ -160,12 +174,14 @@ def skipped(ledger: Ledger, selection: Selection) -> Steps[Page[DoubtRow]]:
 
 
 def _wanted(selection: Selection, states: Sequence[str]) -> frozenset[str]:
+    """Return those of `states` that the selection's filter by state allows."""
     return frozenset(state for state in states if selection.state in (None, state))
 
 
 def _tasks_in(
     states: frozenset[str], engine: Engine, selection: Selection, may_match: Callable[[Group], bool]
 ) -> Source:
+    """Return the source of the tasks in these states. `may_match` selects the groups of the census to look into."""
     census = engine.census
 
     def resident() -> Steps[Resident]:
@@ -179,7 +195,7 @@ def _tasks_in(
     link = "" if selection.conversation is None else conversation_link(selection.conversation)
     terms: tuple[bytes, ...] = ()
     if selection.where is not None:
-        # Until then handlers store no attributes, so an empty answer would mislead.
+        # Below this mesh version handlers store no attributes, so an empty answer would mislead.
         engine.ledger.require_version(ATTRIBUTES_VERSION, "a search by attributes")
         terms = search_terms(selection.where)
     return Source(
@@ -191,6 +207,8 @@ def _tasks_in(
 
 
 def _disputed(ledger: Ledger, selection: Selection) -> Source:
+    """Return the source of the tasks that have an effect which lacks a receipt or was in doubt."""
+
     def resident() -> Steps[Resident]:
         state = ledger.state
         return _tasks_of(ledger, [state.effects[key] for key in counts.unsettled_effects(state)], selection)
@@ -199,7 +217,8 @@ def _disputed(ledger: Ledger, selection: Selection) -> Source:
 
 
 def _tasks_of(ledger: Ledger, effects: Iterable[EffectState], selection: Selection) -> Steps[Resident]:
-    return resident_among(ledger, (one.intent.task for one in effects if one.intent is not None), selection)
+    """Put the tasks of these resident effects in the order of a listing."""
+    return resident_among(ledger, (effect.intent.task for effect in effects if effect.intent is not None), selection)
 
 
 def _effects(

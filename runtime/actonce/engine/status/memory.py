@@ -1,4 +1,12 @@
-"""Reports on memory, as JSON-like values. Names and collections are read a page at a time, in small steps."""
+"""Reports on `ctx.memory` as JSON-like values: its names, what a name holds, and its history. Read-only.
+
+A name has a *shape*, which is stored as a letter (`SHAPES`): "r" for a register, "s" a set, "m" a map, "l" a list, "c"
+a counter and "t" a text. A *place* is where one value is stored: a register, or one *member* of a collection. A `Cell`
+is a write to a place, and a `Tally` holds one replica's totals for a counter. A place has a *conflict* if concurrent
+writes have left different values in it. The first of those is the one that handlers read.
+
+There may be very many names and members, so both are read a page at a time, in small steps.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +23,12 @@ from actonce.features.memory.store import MemoryStore
 from actonce_crdt import SHAPES, Cell, CellState, Tally, parse_place, place, stamp_wall_s, value_size
 
 COUNTED_MAX = 1_000
-"""Values of one collection that a listing of names counts."""
+"""A listing of names counts at most this many values of one collection."""
 PAGE_MEMBERS = 100_000
 PAGE_BYTES = 8 * 1024 * 1024
 """With `PAGE_MEMBERS`, the most that one page of a collection holds."""
 HISTORY_PLACES = 500
-"""Archived places of one shape that a history includes: the last ones."""
+"""A history includes this many archived places of each shape: the last ones."""
 
 
 def names(memory: Memory, prefix: str, now_ms: int, limit: int, after: str = "") -> Steps[list[dict[str, Any]]]:
@@ -29,13 +37,15 @@ def names(memory: Memory, prefix: str, now_ms: int, limit: int, after: str = "")
     Each row has the name, its shape, and the numbers of values and of conflicts. `more` says that counting stopped at
     `COUNTED_MAX`, and `damaged` that the name waits for a repair.
     """
+    # Both sources give sorted pairs of a name and a shape. The first `groupby` drops a pair that both have.
     texts = [(name, "t") for name in memory.texts.names if name.startswith(prefix) and name > after]
-    pairs = (pair for pair, _ in groupby(heapq.merge(texts, memory.store.names(prefix, after))))
+    merged = heapq.merge(texts, memory.store.names(prefix, after))
+    distinct_pairs = (pair for pair, _ in groupby(merged))
     rows: list[dict[str, Any]] = []
-    for name, shapes in groupby(pairs, key=lambda pair: pair[0]):
+    for name, pairs_of_name in groupby(distinct_pairs, key=lambda pair: pair[0]):
         if len(rows) >= limit:
             break
-        for _, shape in shapes:
+        for _, shape in pairs_of_name:
             yield
             row: dict[str, Any] = {"name": name, "shape": SHAPES[shape], "values": 0, "conflicts": 0}
             try:
@@ -48,6 +58,7 @@ def names(memory: Memory, prefix: str, now_ms: int, limit: int, after: str = "")
 
 
 def _count(memory: Memory, name: str, shape: str, now_ms: int) -> Steps[dict[str, Any]]:
+    """Count the values and the conflicts of a name in one shape. A text or a counter is one value, or none."""
     if shape == "t":
         return {"values": int(bool(memory.texts.read(name).text))}
     if shape == "c":
@@ -64,7 +75,10 @@ def _count(memory: Memory, name: str, shape: str, now_ms: int) -> Steps[dict[str
 
 
 def _places(store: MemoryStore, shape: str, name: str, after: str = "") -> Iterable[tuple[str, CellState]]:
-    return [("", store.cell(place(shape, name)))] if shape == "r" else store.scan(shape, name, after=after)
+    """Return the members behind `after`, each with its state. A register has one member, the empty string."""
+    if shape == "r":
+        return [("", store.cell(place(shape, name)))]
+    return store.scan(shape, name, after=after)
 
 
 def recall(
@@ -84,27 +98,36 @@ def recall(
             text = memory.texts.read(name).text
             return {"name": name, "shape": "text", "value": text, "sources": newest, "conflicts": []}
         page = yield from _page(_places(store, shape, name, after), now_ms, limit)
-        read = page["value"]
-        if read or after:
-            page["value"] = {"r": read.get(""), "s": list(read), "m": read, "l": list(read.values())}[shape]
+        members = page["value"]
+        if members or after:
+            page["value"] = _in_shape(shape, members)
             if shape == "r":
                 page["source"] = page.pop("sources").get("")
             return {"name": name, "shape": SHAPES[shape], **page}
     return None
 
 
+def _in_shape(shape: str, members: dict[str, Any]) -> Any:
+    """Turn the values by member into the value of a register, a set, a map or a list."""
+    by_shape = {"r": members.get(""), "s": list(members), "m": members, "l": list(members.values())}
+    return by_shape[shape]
+
+
 def _page(places: Iterable[tuple[str, CellState]], now_ms: int, limit: int) -> Steps[dict[str, Any]]:
-    read: dict[str, Any] = {}
-    page: dict[str, Any] = {"value": read, "sources": {}, "conflicts": []}
+    """Read the values, sources and conflicts of the places that fit on one page. It holds at least one value."""
+    members: dict[str, Any] = {}
+    page: dict[str, Any] = {"value": members, "sources": {}, "conflicts": []}
     size = 0
     for member, state in places:
         yield
         values = state.different(now_ms)
         if not values:
             continue
-        if read and (len(read) >= limit or size >= PAGE_BYTES):
-            return {**page, "next": next(reversed(read))}
-        read[member] = show_value(values[0].value)
+        is_full = len(members) >= limit or size >= PAGE_BYTES
+        if members and is_full:
+            last_member = next(reversed(members))
+            return {**page, "next": last_member}
+        members[member] = show_value(values[0].value)
         page["sources"][member] = _source(values[0])
         if len(values) > 1:
             page["conflicts"].append(_conflict(member, values))
@@ -113,24 +136,36 @@ def _page(places: Iterable[tuple[str, CellState]], now_ms: int, limit: int) -> S
 
 
 def history(memory: Memory, name: str) -> list[dict[str, Any]]:
-    """The writes to a name in the document and the last ones in the archive, oldest first, and whether each counts."""
+    """Return the writes to a name, oldest first: those in the document, and the last ones in the archive.
+
+    `counts` says of each write whether it is still in effect.
+    """
     store = memory.store
-    writes = dict.fromkeys(one for one in store.state.writes(name) if isinstance(one, Cell | Tally))
+    # This is an ordered set, since the sources below may give the same write.
+    writes = dict.fromkeys(entry for entry in store.state.writes(name) if isinstance(entry, Cell | Tally))
     tallies = store.tally(name).words
     writes.update(dict.fromkeys(tallies))
-    for shape in "lmrst":
+    for shape in "lmrst":  # every shape but the counter
         for _, state in islice(store.scan(shape, name, reverse=True), HISTORY_PLACES):
             writes.update(dict.fromkeys(state.live))
-    states = {key: store.cell(key) for key in {one.key for one in writes if isinstance(one, Cell)}}
-    deleted = store.clears("c", name)
-    counting = {one for one in tallies if not deleted.covers(one)}.union(*map(CellState.counted, states.values()))
-    ordered = sorted(writes, key=lambda one: (one.stamp, one.author, one.key))
-    return [_write(one, counts=one in counting) for one in ordered]
+
+    written_places = {write.key for write in writes if isinstance(write, Cell)}
+    place_states = [store.cell(key) for key in written_places]
+    deletions = store.clears("c", name)
+    in_effect: set[Cell | Tally] = {tally for tally in tallies if not deletions.covers(tally)}
+    for state in place_states:
+        in_effect.update(state.counted())
+
+    oldest_first = sorted(writes, key=lambda write: (write.stamp, write.author, write.key))
+    return [_write(write, counts=write in in_effect) for write in oldest_first]
 
 
 def _write(record: Cell | Tally, *, counts: bool) -> dict[str, Any]:
     parsed = parse_place(record.key)
-    shape, member = (SHAPES[parsed[0]], parsed[2]) if parsed is not None else ("?", "")
+    shape, member = "?", ""
+    if parsed is not None:
+        letter, _, member = parsed
+        shape = SHAPES[letter]
     row: dict[str, Any] = {"shape": shape, "member": member, **_source(record)}
     if isinstance(record, Tally):
         return {**row, "added": record.plus, "taken_off": record.minus, "counts": counts}
@@ -144,4 +179,4 @@ def _source(record: Cell | Tally) -> dict[str, Any]:
 
 
 def _conflict(member: str, values: list[Cell]) -> dict[str, Any]:
-    return {"member": member, "values": [{"value": show_value(one.value), **_source(one)} for one in values]}
+    return {"member": member, "values": [{"value": show_value(cell.value), **_source(cell)} for cell in values]}

@@ -1,7 +1,12 @@
-"""One page of a listing over the resident and the archived tasks, newest submission first. Read-only.
+"""Reads one page of a listing over the resident and the archived tasks, newest submission first. Read-only.
 
-The resident tasks are noted at the start, and their archive rows are skipped. So a task that is archived while the page
-is read appears exactly once. Its place depends only on its submission, so the same holds from page to page.
+The resident tasks and the archive's indexes each give sorted streams of *candidates*, which are merged. The caller's
+function `matches` turns a candidate into rows of the listing, such as one for each of the task's effects. (An
+`ArchiveRow` is something else: the stored form of one archived task.)
+
+The read takes many steps, and a task may be archived between them. So the resident tasks are noted at the start, and
+their archive rows are skipped. Thus such a task appears exactly once. Its place depends only on its submission, so the
+same holds from page to page.
 
 Not promised: a task that is submitted or retried while the listing is read may be missing from it.
 """
@@ -68,7 +73,7 @@ class Source:
     effect_label: str = ""
     """Selects rows that have this in `ArchiveRow.effects`."""
     link: str = ""
-    """Selects the rows with this link, in place of `states`."""
+    """Selects the rows of one conversation by its `conversation_link`, in place of `states`."""
     search_terms: tuple[bytes, ...] = ()
     """Without a link, selects the rows that have all these."""
     awaiting_signal: bool = False
@@ -92,19 +97,19 @@ def read_page(
     if selection.limit <= 0:
         return Page(rows)
     candidates = yield from _candidates(ledger, selection, source)
-    for stamp, task, row in candidates:
+    for stamp, task, archive_row in candidates:
         yield
-        listed = len(rows)
-        if row is None or _may_match(row, selection, source):
-            for match in matches(task_view(ledger, task, row), task):
+        rows_before = len(rows)
+        if archive_row is None or _may_match(archive_row, selection, source):
+            for match in matches(task_view(ledger, task, archive_row), task):
                 place = Cursor(stamp, task, match.effect_stamp, match.effect)
-                if last is not None and place >= last:
+                if last is not None and place >= last:  # an earlier page has listed it
                     continue
                 if len(rows) == selection.limit:
                     return Page(rows, last)
                 rows.append(match.build())
                 last = place
-        if row is not None and len(rows) == listed:
+        if archive_row is not None and len(rows) == rows_before:
             unmatched += 1
             if unmatched > UNMATCHED_MAX:
                 return Page(rows, Cursor(stamp, task))
@@ -112,12 +117,15 @@ def read_page(
 
 
 def _may_match(row: ArchiveRow, selection: Selection, source: Source) -> bool:
-    """Decided from the index columns, without decoding the row."""
+    """Whether an archived task can match, judged by its index columns so that the row need not be decoded."""
     if is_incomplete(row) or selection.kind not in (None, row.kind):
         return False
+    # The index of search terms gives rows in any state.
     if source.search_terms and source.states is not None and not source.states(row.kind, row.state):
         return False
-    return (bool(row.effects) or not source.needs_effects) and source.effect_label in row.effects
+    if source.needs_effects and not row.effects:
+        return False
+    return source.effect_label in row.effects
 
 
 def task_view(ledger: Ledger, task: str, row: ArchiveRow | None) -> State:
@@ -131,26 +139,33 @@ def _candidates(ledger: Ledger, selection: Selection, source: Source) -> Steps[I
     """The tasks in the selected time range, newest first, from the task of the cursor on."""
     below = (selection.until, "")
     if selection.cursor is not None:
+        # The bound is exclusive. The "\0" includes the cursor's own task, which may have further rows.
         below = min(below, (selection.cursor.stamp, selection.cursor.task + "\0"))
+    below_stamp, below_task = below
     resident = yield from source.resident()
     streams: list[Iterable[_Candidate]] = [_newest_first(run, selection.since, below) for run in resident.runs]
-    for rows in _scans(ledger.archive, selection, source, (below[0], task_key(below[1]))):
+    for rows in _scans(ledger.archive, selection, source, (below_stamp, task_key(below_task))):
         yield
         stream = _archived(rows, resident.noted, selection.since)
+        # Each scan is begun in a step of its own. Otherwise `heapq.merge` would begin them all in one.
         if (first := next(stream, None)) is not None:
             streams.append(chain([first], stream))
     return heapq.merge(*streams, key=lambda candidate: (candidate.stamp, candidate.task), reverse=True)
 
 
 def resident_among(ledger: Ledger, tasks: Iterable[str], selection: Selection) -> Steps[Resident]:
-    """Put tasks that were resident in order. `tasks` is read over several turns, and may repeat a task."""
+    """Sort these resident tasks for a listing. `tasks` is read over several steps, and may repeat a task."""
     noted: set[str] = set()
     runs = []
-    for some in slices(tasks):
-        new = set(some) - noted
+    for batch in slices(tasks):
+        new = set(batch) - noted
         noted |= new
-        found = ((task, *_kind_and_stamp(ledger, task)) for task in new)
-        runs.append(sorted((stamp, task) for task, kind, stamp in found if selection.kind in (None, kind)))
+        run = []
+        for task in new:
+            kind, stamp = _kind_and_stamp(ledger, task)
+            if selection.kind in (None, kind):
+                run.append((stamp, task))
+        runs.append(sorted(run))
         yield
     return Resident(runs=runs, noted=noted)
 
@@ -159,18 +174,22 @@ def _kind_and_stamp(ledger: Ledger, task: str) -> tuple[str, int]:
     submission = ledger.task(task).task
     if submission is not None:
         return submission.kind, submission.stamp
-    records = ledger.view_of(task).entries_about(task).values()  # as in an archive row that lacks the submission
+    # An archive row that lacks the submission is placed in the same way, so archiving does not move the task.
+    records = ledger.view_of(task).entries_about(task).values()
     return "", max((record.stamp for record in records), default=0)
 
 
 def _newest_first(run: list[Position], since: int, below: Position) -> Iterator[_Candidate]:
-    for index in reversed(range(bisect_left(run, (since, "")), bisect_left(run, below))):
+    start = bisect_left(run, (since, ""))
+    end = bisect_left(run, below)
+    for index in reversed(range(start, end)):
         stamp, task = run[index]
         yield _Candidate(stamp, task, None)
 
 
 def check_linked(archive: Archive) -> None:
-    """
+    """Check that the archive can find all tasks of a conversation.
+
     Raises:
         NotSettled: the index by conversation is incomplete.
     """
@@ -179,6 +198,7 @@ def check_linked(archive: Archive) -> None:
 
 
 def _scans(archive: Archive, selection: Selection, source: Source, after: Position) -> list[Iterator[ArchiveRow]]:
+    """Choose the archive's index for this source, and return its scans, each newest first from `after` on."""
     if source.link:
         check_linked(archive)
         return [archive.linked(source.link, after, reverse=True)]

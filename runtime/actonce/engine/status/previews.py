@@ -21,22 +21,21 @@ class LargeMessage(Placeholder):
 
 
 def turn_preview(ledger: Ledger, state: TaskState) -> TurnPreview:
-    """Empty for a task that is no turn, and for one that is erased or about to be."""
+    """Return a turn's conversation and message. Both are None for an erased turn, and for a task that is no turn."""
     task = state.task
-    if (
-        task is None
-        or state.turn is None
-        or is_erased(state)
-        or (ledger.eraser.dirty and ledger.eraser.covers(task.key))
-    ):
+    if task is None or state.turn is None or _is_erased_or_about_to_be(ledger, task.key, state):
         return {"conversation": None, "message": None}
     payload = show_value(task.payload)
     message = LargeMessage(payload.ref) if isinstance(payload, Placeholder) else message_start(payload)
     return {"conversation": state.turn.conversation, "message": message}
 
 
+def _is_erased_or_about_to_be(ledger: Ledger, task: str, state: TaskState) -> bool:
+    return is_erased(state) or (bool(ledger.eraser.dirty) and ledger.eraser.covers(task))
+
+
 def message_start(payload: Any) -> str | None:
-    """On one line: a string, the field `text`, or else JSON with the longest strings first."""
+    """Return the start of a payload on one line: a string, its field `text`, or else JSON, longest strings first."""
     match payload:
         case None:
             return None

@@ -74,12 +74,15 @@ def _is_selected(selection: Selection, *, kind: str, stamp: int) -> bool:
 
 
 def _candidates(ledger: Ledger, selection: Selection, source: Source) -> Steps[Iterator[_Candidate]]:
+    """Return the tasks behind the cursor whose id or key starts with the text, ordered by id."""
     text = selection.search
     after = selection.cursor.task if selection.cursor is not None else ""
     resident = yield from source.resident()
     streams: list[Iterable[_Candidate]] = []
-    for some in slices(chain(*resident.runs)):
-        if found := sorted(task for _, task in some if text in task and task > after and _is_found(task, text)):
+    for batch in slices(chain(*resident.runs)):
+        # The cheap test for a substring spares most tasks the call of `_is_found`.
+        found = sorted(task for _, task in batch if text in task and task > after and _is_found(task, text))
+        if found:
             streams.append(_Candidate(task, None) for task in found)
         yield
     for prefix in _prefixes(ledger.archive, selection, source):
@@ -92,28 +95,41 @@ def _candidates(ledger: Ledger, selection: Selection, source: Source) -> Steps[I
 
 
 def _is_found(task: str, text: str) -> bool:
+    """Whether the id, which is usually "kind/key", or its key starts with the text."""
     return task.startswith(text) or task.partition("/")[2].startswith(text)
 
 
 def _prefixes(archive: Archive, selection: Selection, source: Source) -> list[str]:
-    """The starts of the ids to read, of which none includes another. Kinds without a wanted row are left out."""
+    """Return the prefixes of the ids to read. None starts with another, so no row is read twice."""
     text = selection.search
-    kinds = {
-        kind
-        for kind, state in archive.head.rows
-        if kind and selection.kind in (None, kind) and (source.states is None or source.states(kind, state))
-    }
     prefixes = set()
-    for kind in kinds:
-        prefixes.add(f"{kind}/{text}")
-        for start in (f"{kind}/", f"{kind}:"):  # the second for the occurrences of a schedule
-            if start.startswith(text) or text.startswith(start):
-                prefixes.add(max(start, text, key=len))
-    return [one for one in sorted(prefixes) if not any(one != other and one.startswith(other) for other in prefixes)]
+    for kind in _kinds_with_wanted_rows(archive, selection, source):
+        prefixes.add(f"{kind}/{text}")  # the text as the start of a key
+        # The text as the start of an id. The ids of a schedule's occurrences have a colon after the kind.
+        for start in (f"{kind}/", f"{kind}:"):
+            if start.startswith(text):
+                prefixes.add(start)
+            elif text.startswith(start):
+                prefixes.add(text)
+
+    def is_covered(prefix: str) -> bool:
+        return any(prefix != other and prefix.startswith(other) for other in prefixes)
+
+    return [prefix for prefix in sorted(prefixes) if not is_covered(prefix)]
+
+
+def _kinds_with_wanted_rows(archive: Archive, selection: Selection, source: Source) -> set[str]:
+    kinds = set()
+    for kind, state in archive.head.rows:
+        is_selected_kind = bool(kind) and selection.kind in (None, kind)
+        if is_selected_kind and (source.states is None or source.states(kind, state)):
+            kinds.add(kind)
+    return kinds
 
 
 def _rows_with_prefix(archive: Archive, prefix: str, after: str) -> Iterator[ArchiveRow]:
     key = task_key(prefix)
+    # `rows_between` excludes its lower bound, and the prefix may itself be an id.
     if prefix > after and (exact := archive.get(key)) is not None:
         yield exact
     yield from archive.rows_between(max(key, task_key(after)), key + _LAST_CHARACTER)

@@ -1,4 +1,9 @@
-"""Long reads, split so that no turn of the engine's loop does more than a bounded part of one."""
+"""Splits a long read into steps, so that a report on a million tasks does not block the engine thread.
+
+Such a read is a generator. A bare `yield` ends one step, and `return` gives the result. One read calls another with
+`result = yield from other(...)`. The caller runs a few steps in each turn of the engine's loop, so no turn does more
+than a bounded part of the read. These steps have nothing to do with `ctx.step`.
+"""
 
 from __future__ import annotations
 
@@ -47,8 +52,8 @@ def finish(steps: Steps[_Result]) -> _Result:
 def slices(items: Iterable[_Item], size: int = SLICE) -> Iterator[list[_Item]]:
     """The items, a step's share at a time."""
     rest = iter(items)
-    while some := list(islice(rest, size)):
-        yield some
+    while batch := list(islice(rest, size)):
+        yield batch
 
 
 async def paced(steps: Steps[_Result]) -> _Result:
