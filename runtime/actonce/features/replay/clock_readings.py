@@ -1,10 +1,13 @@
-"""Recognizes the rerun of an adapter's call whose input holds the current time. Pure.
+"""Recognizes the replay of an adapter's call whose input holds the current time. Pure.
 
-A *reading* is a time stamp that lies between the start of the code that makes the call, and the call itself. **Two
+A framework's node mails "Waiting since 2030-01-07 09:00:00", and its replay an hour later would mail "Waiting since
+2030-01-07 10:00:00". The inputs differ, but the mail must not go out again.
+
+A *reading* is a timestamp that lies between the start of the code that makes the call, and the call itself. **Two
 inputs are those of one call if they differ only where both hold a reading.** So a deadline, or the time of an event
-that came before the rerun, tells two calls apart as any other data does.
+that came before the replay, tells two calls apart as any other data does.
 
-A rerun cannot know what the present was in the first run. So that run stores a *mark*, which lists its readings. The
+A replay cannot know what the present was in the first run. So that run stores a *mark*, which lists its readings. The
 digests of the whole input stay as they are: a time from `ctx.now` is a reading only in the first run, and must still
 match.
 """
@@ -29,20 +32,24 @@ _FRACTION = re.compile(r"\.(\d+)")
 
 
 class TimedInput:
-    """The input of one call, split at its time stamps."""
+    """The input of one call, split at its timestamps."""
 
     def __init__(self, text: bytes, *, called_s: float) -> None:
         """`called_s` is the Unix time of the call, by the clock that the program reads."""
-        parts = _STAMP.split(text)
+        parts = _STAMP.split(text)  # other text and timestamps, in turns
         self._between = parts[::2]
         self._stamps = parts[1::2]
         self._called_s = called_s
         self.has_stamps = bool(self._stamps)
         self.surroundings = b""
-        """What may vary in a rerun, and only serves to tell calls with equal text apart."""
+        """Further data that the caller may set. It may vary in a replay, and only tells calls with equal text apart."""
 
     def mark(self, *, since_s: float) -> bytes:
-        """Return the mark of a call whose code has begun at this Unix time, or b"" if it holds no reading."""
+        """Return the mark of a call whose code has begun at this Unix time, or b"" if it holds no reading.
+
+        A mark holds a digest of the input without its readings, a digest of the surroundings, and the place and the
+        digest of each reading. A *place* is an index among the timestamps of the input.
+        """
         readings = {place: stamp for place, stamp in enumerate(self._stamps) if self._is_reading(stamp, since_s)}
         if not 0 < len(readings) <= READINGS_MAX:
             return b""
@@ -51,13 +58,17 @@ class TimedInput:
         return mark
 
     def repeats(self, mark: bytes, *, since_s: float) -> bool:
-        """Return whether this is the call that has left the mark, in a rerun that has begun at this Unix time."""
-        rest, _, digests = msgpack.unpackb(mark)
-        readings = dict(digests)
-        if rest != self._digest_without(readings):
+        """Return whether this is the call that has left the mark, in a replay that has begun at this Unix time."""
+        digest_of_rest, _, digests = msgpack.unpackb(mark)
+        old_readings = dict(digests)
+        if digest_of_rest != self._digest_without(old_readings):
             return False
-        changed = (self._stamps[place] for place, old in readings.items() if _digest(self._stamps[place]) != old)
-        return all(self._is_reading(stamp, since_s) for stamp in changed)
+        for place, old_digest in old_readings.items():
+            stamp = self._stamps[place]
+            has_changed = _digest(stamp) != old_digest
+            if has_changed and not self._is_reading(stamp, since_s):
+                return False
+        return True
 
     def has_surroundings_of(self, mark: bytes) -> bool:
         """Return whether the call that has left the mark had equal surroundings."""
@@ -65,10 +76,12 @@ class TimedInput:
         return bool(surroundings == _digest(self.surroundings))
 
     def _digest_without(self, places: Collection[int]) -> bytes:
+        """Return a digest of the input in which the timestamps at these places are blank."""
         stamps = [b"" if place in places else stamp for place, stamp in enumerate(self._stamps)]
         return _digest(msgpack.packb([self._between, stamps]))
 
     def _is_reading(self, stamp: bytes, since_s: float) -> bool:
+        """Whether a timestamp lies between `since_s` and the call."""
         text = stamp.decode()
         fraction = _FRACTION.search(text)
         decimals = len(fraction[1]) if fraction else 0

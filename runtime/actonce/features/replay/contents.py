@@ -1,4 +1,18 @@
-"""Looks into inputs that differ from the recorded ones, to tell another subject from another time of day. Pure."""
+"""Extracts the words and numbers of an input, so that a replay can judge how it differs from the record. Pure.
+
+A digest only says that two inputs differ. "Reminder for Ann at 9:00" and "Reminder for Ann at 9:05" are probably the
+same call, whereas "Reminder for Bob at 9:00" is another one. The functions here tell such cases apart by these parts:
+
+| Part | Meaning | Example |
+|---|---|---|
+| word | A run of letters and digits. An address, a date or a time is one word. | `ann@example.com` |
+| member | A short text or an id in a payload or a step's result, over which a handler may loop | `ann` |
+| number | A word that has a digit, and is no time or date | `order-7` |
+| amount | A number without letters | `40.50` |
+| figure | Any word with a digit, the sign of a number, a currency symbol or a percent sign | `$` |
+
+A record does not hold its input. It holds *word digests*: short hashes of the input's first texts and words.
+"""
 
 from __future__ import annotations
 
@@ -13,26 +27,40 @@ from zlib import crc32
 from actonce_crdt import parse_ref, unpack_value, without_notes
 
 WORDS_MAX = 16
+"""How many hashes the word digests of one input hold."""
 WORD_BYTES = 3
+"""The length of each of those hashes."""
 NAME_CHARS_MAX = 80
 IDS = range(100, 2**64)
-"""A smaller number may be an hour or a count."""
+"""The integers that may be ids.
+
+With `NAME_CHARS_MAX`, this makes the guess `small_number_is_no_id`: a smaller number is taken for an hour or a count,
+and a longer text is taken not to be a name. Neither counts as a member.
+"""
 _WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
 """An address, a date or a time is one word."""
 _TIME = re.compile(r"\d+:\d\d|\d+[-./]\d+[-./]\d+|^\d{10}")
-"""A time of day, a date or a Unix time."""
+"""Finds a time of day, a date or a Unix time.
+
+This makes the guess `three_digit_groups_are_a_date`: any three groups of digits are taken for a date, even "1.250.000".
+"""
 _AMOUNT = re.compile(r"\d+(?:[-./]\d+)*")
-_FIGURE = re.compile(r"(?P<sign>(?<!\w)[-+\N{MINUS SIGN}](?=[^\w\s]?\d))|\w+(?:(?:[-.:/@]|(?<=\d),(?=\d))\w+)*|[^\w\s]")
-"""The sign of a number, a word, or any other character."""
+_FIGURE = re.compile(
+    r"(?P<sign>(?<!\w)[-+\N{MINUS SIGN}](?=[^\w\s]?\d))"  # the sign of a number, as in "-5" and "-$5"
+    r"|\w+(?:(?:[-.:/@]|(?<=\d),(?=\d))\w+)*"  # a word, which may also have a comma between two digits
+    r"|[^\w\s]"  # any other character, which may be a currency symbol
+)
+"""Finds the candidates from which `figures_in` chooses."""
 
 
 def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
-    """The scalars of a stored value. A blob has none."""
+    """Yield the scalars of a stored value, in order. A reference to a blob yields none."""
     pending = [unpack_value(without_notes(stored))] if stored and parse_ref(stored) is None else []
     while pending:
         value = pending.pop()
         if isinstance(value, dict):
-            yield from value if with_keys else ()
+            if with_keys:
+                yield from value
             pending += reversed(value.values())
         elif isinstance(value, list):
             pending += reversed(value)
@@ -41,7 +69,7 @@ def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
 
 
 def word_digests(values: Iterable[object]) -> bytes:
-    """Short hashes of the first texts of an input, and of their first words."""
+    """Return the joined hashes of the first short texts and ids of an input, and of the first words in its texts."""
     texts = [text[:200] for text in _texts(islice(values, WORDS_MAX))]
     names = [text for text in texts if len(text) <= NAME_CHARS_MAX]
     words = dict.fromkeys([*names, *_WORD.findall(" ".join(texts))])
@@ -49,58 +77,69 @@ def word_digests(values: Iterable[object]) -> bytes:
 
 
 def members_of(stored: bytes) -> set[bytes]:
-    """The hashes of the short texts and the ids in a payload or a result, over which a handler may loop."""
+    """Return the hashes of the members of a payload or of a step's result."""
     return {_hash(text) for text in _texts(values_in(stored, with_keys=True)) if len(text) <= NAME_CHARS_MAX}
 
 
 @lru_cache(maxsize=16)
 def hashes_of(constants: frozenset[str]) -> set[bytes]:
-    """As `members_of`, for the texts in a handler's file."""
+    """Return the hashes of the quoted texts in a handler's file that have a letter. They serve as members too."""
     return {_hash(text) for text in constants if any(map(str.isalpha, text))}
 
 
 def names_other(mine: bytes, theirs: bytes, members: set[bytes]) -> bool:
-    """Whether the first of two `word_digests` has one of these that the second lacks."""
+    """Whether the word digests `mine` hold one of these members that the word digests `theirs` lack."""
     return not members.isdisjoint(_split(mine) - _split(theirs))
 
 
 def name_different_members(mine: bytes, theirs: bytes, collections: Iterable[set[bytes]]) -> bool:
-    """Whether each of two `word_digests` has a member of one collection that the other lacks."""
+    """Whether two word digests are about different members of one collection, such as Ann and Bob of a list of users.
+
+    Each of the two must hold a member that the other lacks.
+    """
     only_mine = _split(mine) - _split(theirs)
     only_theirs = _split(theirs) - _split(mine)
-    return bool(only_mine and only_theirs) and any(only_mine & one and only_theirs & one for one in collections)
+    if not (only_mine and only_theirs):
+        return False
+    return any(only_mine & members and only_theirs & members for members in collections)
 
 
 def wording(values: Iterable[object]) -> str:
-    """The words of texts and numbers, with a space around each, so that `in` finds only whole words."""
-    texts = (str(one) for one in values if one is not None and not isinstance(one, bool | bytes))
+    """Return the words of these texts and numbers with a space around each, so that `in` finds only whole words."""
+    texts = (str(value) for value in values if value is not None and not isinstance(value, bool | bytes))
     return f" {' '.join(_WORD.findall(' '.join(texts)))} "
 
 
 def words_without_times(values: Iterable[object]) -> list[str]:
-    """The other words of texts and numbers, in their order."""
+    """Return the words of these texts and numbers in their order, except for times and dates."""
     return [word for word in wording(values).split() if not _TIME.search(word)]
 
 
 def numbers_in(values: Iterable[object]) -> list[str]:
-    """Those of the `words_without_times` that have a digit, such as "40.50" and "order-7"."""
+    """Return the words that have a digit, such as "40.50" and "order-7", except for times and dates."""
     return [word for word in words_without_times(values) if any(map(str.isdigit, word))]
 
 
 def figures_in(values: Iterable[object]) -> list[str]:
-    """The words with a digit, the signs of numbers, and the symbols of currencies and percentages, in their order."""
-    texts = (str(one) for one in values if one is not None and not isinstance(one, bool | bytes))
+    """Return the words with a digit, the signs of numbers, and the currency and percent symbols, in their order.
+
+    This makes the guess `only_figures_change_an_approval`: after a deploy, the default mode compares the question of an
+    approval by its figures, and takes any other difference for a rewording.
+    """
+    texts = (str(value) for value in values if value is not None and not isinstance(value, bool | bytes))
     found = []
     for text in texts:
         for match in _FIGURE.finditer(text):
             word = match[0]
-            if match["sign"] or word == "%" or unicodedata.category(word[0]) == "Sc" or any(map(str.isdigit, word)):
+            is_currency = unicodedata.category(word[0]) == "Sc"
+            is_symbol = match["sign"] or word == "%" or is_currency
+            if is_symbol or any(map(str.isdigit, word)):
                 found.append(word)
     return found
 
 
 def is_amount(figure: str) -> bool:
-    """Whether one of the `figures_in` is a number, and neither an id nor a time."""
+    """Whether a figure is an amount, and so neither an id with letters nor a time."""
     return bool(amounts_in([figure]))
 
 
@@ -111,9 +150,13 @@ def without_scale(figure: str) -> str:
 
 
 def readings_of(figure: str, shifts: Iterable[int] = (0,)) -> set[tuple[str, int]]:
-    """Return the digits of an amount, each time with a place for its decimal point, moved by each of these shifts.
+    """Return the values that a figure may stand for, each as its significant digits and the place of the decimal point.
 
-    "1,250" has two readings. Zero, and a figure that is no amount, have one place.
+    "12.50" is ("125", 2). "1,250" is ("125", 1) or ("125", 4), since a separator before three digits may be a decimal
+    point or may group thousands. Zero, and a figure that is no amount, have one reading.
+
+    Args:
+        shifts: each reading is returned once for each of these, with its decimal point moved by that many places.
     """
     digits = without_scale(figure)
     if not digits.isdigit():
@@ -121,22 +164,24 @@ def readings_of(figure: str, shifts: Iterable[int] = (0,)) -> set[tuple[str, int
     groups = figure.replace(",", ".").split(".")
     length = len("".join(groups).lstrip("0"))
     decimals = len(groups[-1]) if len(groups) > 1 else 0
-    places = {length - decimals, length} if decimals == 3 else {length - decimals}
+    may_group_thousands = decimals == 3
+    places = {length - decimals, length} if may_group_thousands else {length - decimals}
     return {(digits, place + shift) for place in places for shift in shifts}
 
 
 def amounts_in(values: Iterable[object]) -> list[str]:
-    """Those of the `numbers_in` that have no letter."""
+    """Return the numbers in these values that have no letter."""
     return list(filter(_AMOUNT.fullmatch, words_without_times(values)))
 
 
 def digest_of_words(values: Iterable[object]) -> bytes:
-    """Of the `words_without_times`."""
+    """Return a digest of the words in these values that does not depend on their times and dates."""
     return blake2b(" ".join(words_without_times(values)).encode(errors="replace"), digest_size=6).digest()
 
 
 def _texts(values: Iterable[object]) -> Iterator[str]:
-    return (str(one) for one in values if isinstance(one, str) or (isinstance(one, int) and int(one) in IDS))
+    """Yield the texts among these values, and the ids as texts."""
+    return (str(value) for value in values if isinstance(value, str) or (isinstance(value, int) and int(value) in IDS))
 
 
 def _hash(text: str) -> bytes:
@@ -144,4 +189,5 @@ def _hash(text: str) -> bytes:
 
 
 def _split(digests: bytes) -> set[bytes]:
+    """Return the single hashes in some word digests."""
     return {digests[start : start + WORD_BYTES] for start in range(0, len(digests), WORD_BYTES)}
