@@ -1,7 +1,14 @@
 """Hands the outcomes of parallel operations to a handler one at a time, in the order in which they were recorded.
 
-A first run and its replay follow the same rule, so `asyncio.as_completed`, a race or a shared list sees the same in
-both.
+Suppose that a handler races steps A and B, and that B has won. A replay has both results at once, and A, which was
+started first, would win. **A first run and its replay deliver outcomes by the same rule**, so `asyncio.as_completed`,
+a race or a shared list sees the same in both.
+
+An operation whose outcome is decided takes a *ticket*, and waits for its turn. The oldest ticket is delivered once:
+
+- no short call to the engine is under way, which might end in an older ticket (`busy`);
+- the handler has *settled*: its tasks have had time to react to the previous outcome (`settle`); and
+- the ticket is *due*: it waits for no operation that the handler has yet to begin (`earliest_s`).
 """
 
 from __future__ import annotations
@@ -26,13 +33,19 @@ class Ticket:
     """The place of an operation whose outcome is decided."""
 
     moment: Moment
+    """When the outcome was recorded, or `NOW` for a new one."""
     number: int
+    """Orders the tickets with equal moments by their arrival."""
     is_alone: bool = field(compare=False)
     """Nothing runs beside it, so there is no news to pass on."""
     blocks_main_flow: bool = field(compare=False)
+    """The handler's own task awaits the operation, and so can begin no other meanwhile."""
     since_s: float = field(compare=False)
+    """When the ticket was taken, by the loop's clock."""
     ready: asyncio.Future[None] | None = field(default=None, compare=False)
+    """What the operation awaits in `DeliveryOrder.turn`. None until it has to wait there."""
     is_over: bool = field(default=False, compare=False)
+    """It was delivered or given up."""
 
 
 class DeliveryOrder:
@@ -42,14 +55,19 @@ class DeliveryOrder:
         """`earliest_s` says until when an outcome waits for operations that the handler has not begun yet."""
         self._earliest_s = earliest_s
         self._timer: asyncio.TimerHandle | None = None
+        """Fires when the oldest ticket will be due."""
         self._loop = loop
         self.is_remote = False
         """The handler runs in a thread or in a worker process."""
         self._numbers = count()
         self._queue: list[Ticket] = []
+        """A heap, with the oldest ticket first."""
         self._held: list[asyncio.Future[None]] = []
+        """The operations that wait in `after_replays`."""
         self._busy = 0
+        """How many `busy` blocks are open."""
         self._turns_left = 0
+        """How many turns of the event loop remain until the handler has settled."""
 
     @contextmanager
     def busy(self) -> Iterator[None]:
@@ -75,7 +93,8 @@ class DeliveryOrder:
 
     async def turn(self, ticket: Ticket) -> None:
         """Return when the outcome may reach the handler."""
-        if self._head() is ticket and not self._busy and not self._turns_left and self._is_due(ticket):
+        is_quiet = not self._busy and not self._turns_left
+        if self._head() is ticket and is_quiet and self._is_due(ticket):
             self._deliver(ticket)
             return
         ticket.ready = self._loop.create_future()
@@ -83,7 +102,11 @@ class DeliveryOrder:
         await ticket.ready
 
     async def after_replays(self) -> None:
-        """Return when no recorded outcome is due. An operation that lost a race is cancelled before it runs again."""
+        """Return when no recorded outcome is due.
+
+        An operation waits here before it runs. So if it has lost a race, the handler gets the winner's outcome first,
+        and cancels it.
+        """
         if self._busy or self._turns_left or self.has_replays():
             released = self._loop.create_future()
             self._held.append(released)
@@ -114,6 +137,7 @@ class DeliveryOrder:
             self._advance()
 
     def _head(self) -> Ticket | None:
+        """Return the oldest ticket that is not over."""
         while self._queue and self._queue[0].is_over:
             heapq.heappop(self._queue)
         return self._queue[0] if self._queue else None
@@ -124,23 +148,29 @@ class DeliveryOrder:
         return head is not None and head.moment < before
 
     def _deliver(self, ticket: Ticket) -> None:
+        """End a ticket, and let the handler settle if anything else is under way."""
         ticket.is_over = True
         if not ticket.is_alone or self._head() is not None or self._held:
             self.settle()
 
     def _is_due(self, ticket: Ticket) -> bool:
+        """Return whether a ticket is due. If it is not, set the timer to look again."""
         if self._timer is not None:
             self._timer.cancel()
         left_s = self._earliest_s(ticket) - self._loop.time()
-        self._timer = self._loop.call_later(max(left_s, SETTLE_S), self._advance) if left_s > 0 else None
-        return self._timer is None
+        if left_s > 0:
+            self._timer = self._loop.call_later(max(left_s, SETTLE_S), self._advance)
+            return False
+        self._timer = None
+        return True
 
     def advance_soon(self) -> None:
-        """Deliver what has become due."""
+        """Deliver what has become due, in the next turn of the event loop."""
         if self._held or self._head() is not None:
             self._loop.call_soon(self._advance)
 
     def _advance(self) -> None:
+        """Release the held operations if no recorded outcome is left, and deliver the oldest ticket if it is due."""
         if self._busy or self._turns_left:
             return
         if not self.has_replays():
@@ -150,6 +180,8 @@ class DeliveryOrder:
                 if not released.done():
                     released.set_result(None)
         head = self._head()
-        if head is not None and head.ready is not None and not head.ready.done() and self._is_due(head):
+        if head is None or head.ready is None:  # no operation waits for its turn at the front
+            return
+        if not head.ready.done() and self._is_due(head):
             head.ready.set_result(None)
             self._deliver(head)
