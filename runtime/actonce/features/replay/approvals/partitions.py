@@ -1,6 +1,11 @@
 """Finds an approval that two sides of a partition have asked differently, so that a yes could be for either. Pure.
 
-A task goes on with the steps of one side. The other side is known by its claims, whose steps the run does not inherit.
+Without a guard, both sides of a partition may run a task. Suppose that one side asks "Refund 40?" and the other
+"Refund 90?". The partition heals, and a yes arrives. Nobody can tell which question it answers, so the task asks again.
+Where it cannot, it fails with `StepsChanged`, or in the default mode may go on with a warning.
+
+After a partition, a task goes on with the steps of one side, its *lineage*. The *other side* is known by its claims,
+whose steps the run does not inherit. Those steps are *abandoned*.
 """
 
 from __future__ import annotations
@@ -22,12 +27,13 @@ class Posted(NamedTuple):
     id: str
     sink: str
     input: bytes
+    """The digest of the content that this run gives it."""
     is_foreign: bool
     """The record that counts is the other side's, so the run's own content may never have been sent."""
 
 
 class Asked(NamedTuple):
-    """An approval of the run."""
+    """A wait for an approval, with the posts that have led up to it."""
 
     wait: Operation
     posts: list[Posted]
@@ -35,7 +41,7 @@ class Asked(NamedTuple):
 
     @property
     def question(self) -> list[Posted]:
-        """The post directly before the wait, last, and the earlier posts to its sink."""
+        """The post directly before the wait and the earlier posts to its sink, in order. Empty without such a post."""
         if not self.posts or self.posts[-1].id != self.wait.position.after:
             return []
         return [post for post in self.posts if post.sink == self.posts[-1].sink]
@@ -45,25 +51,33 @@ class OtherSide:
     """What a task has done under the claims whose steps were abandoned."""
 
     def __init__(self, steps: Iterable[Step], lineage: Sequence[Step], intents: Iterable[Intent]) -> None:
-        """
+        """Sort the task's entries by the claims that have written them.
+
         Args:
-            steps: all the task's `Step` entries, of which `lineage` are those that the run uses.
-            intents: also those that have lost to another claim's.
+            steps: all the task's `Step` entries.
+            lineage: those of them that the run uses.
+            intents: the intents of its posts, including those that have lost to another claim's.
         """
         self._senders: dict[str, set[ClaimId]] = defaultdict(set)
+        """The claims that have sent each post, by its key without the "+" that each repeat adds."""
         for intent in intents:
             self._senders[intent.key.rstrip("+")].add((intent.epoch, intent.author))
         inherited = {step.key for step in lineage}
-        rewound = max((moment_of(step) for step in lineage if read_note(step)[0] is Note.REWOUND), default=BEGINNING)
+        rewinds = (moment_of(step) for step in lineage if read_note(step)[0] is Note.REWOUND)
+        last_rewind = max(rewinds, default=BEGINNING)
         self._abandoned: dict[ClaimId, list[Step]] = defaultdict(list)
+        """The claims of the other side, each with its abandoned steps, oldest first."""
         self._records: dict[ClaimId, dict[str, Record]] = defaultdict(dict)
+        """The records that each claim of either side has made, by the ids of their operations."""
         self._said: dict[tuple[ClaimId, str], str] = {}
         """(claim, signal) -> what a chat's turn has streamed before its latest question."""
         self._asked_again: Moment = BEGINNING
+        """When a question was last asked again."""
         for step in sorted(steps, key=moment_of):
             note, subject, _ = read_note(step)
-            claim = (step.epoch or step.base_epoch, step.author)
-            if step.epoch != LOOSE_EPOCH and step.key not in inherited and moment_of(step) > rewound:
+            claim = (step.epoch or step.base_epoch, step.author)  # a loose note has its writer's epoch as its base
+            is_left_out = step.epoch != LOOSE_EPOCH and step.key not in inherited
+            if is_left_out and moment_of(step) > last_rewind:
                 self._abandoned[claim].append(step)
             if packed := packed_record(step):
                 self._records[claim][subject] = Record.unpack(subject, packed, moment_of(step))
@@ -74,7 +88,7 @@ class OtherSide:
                 self._asked_again = moment_of(step)
 
     def _open_records(self, subject: str) -> Iterator[tuple[ClaimId, Record]]:
-        """The other side's records of an operation, unless a question was asked again since."""
+        """Yield the other side's records of an operation with their claims, unless a question was asked again since."""
         for claim in self._abandoned:
             record = self._records[claim].get(subject)
             if record is not None and record.began > self._asked_again:
@@ -87,33 +101,41 @@ class OtherSide:
     def has_sent_otherwise(self, post: Posted) -> bool:
         """Whether the other side has sent this post with other content.
 
-        After a plain takeover it may differ by the time alone, but the successor makes no record of its own.
+        Other content alone proves nothing, since after a plain failover the post may differ only by the time. But then
+        the successor makes no record of its own. So two claims must each have recorded and sent the post, or its sender
+        must have had results that this run does not use.
         """
         senders = [claim for claim in self._senders[post.id.rstrip("+")] if post.id in self._records[claim]]
-        return any(
-            claim in senders and (len(senders) > 1 or self._has_own_steps(claim, record))
-            for claim, record in self._open_records(post.id)
-            if record.input != post.input
-        )
+        for claim, record in self._open_records(post.id):
+            has_sent_other_content = record.input != post.input and claim in senders
+            if has_sent_other_content and (len(senders) > 1 or self._has_own_steps(claim, record)):
+                return True
+        return False
 
     def has_asked_otherwise(self, asked: Asked, signal: str) -> bool:
         """Whether the other side has shown other posts, another approval event, or other text in a chat."""
         wait = asked.wait
-        event = wait.event or (wait.record is not None and wait.record.event)
-        said = [text for (claim, name), text in self._said.items() if name == signal and claim not in self._abandoned]
+        our_event = wait.event or (wait.record is not None and wait.record.event)
+        our_texts = [
+            text for (claim, name), text in self._said.items() if name == signal and claim not in self._abandoned
+        ]
         for claim, record in self._open_records(wait.id):
-            is_other_event = bool(event and record.event) and event != record.event
-            is_other_text = bool(said) and self._said.get((claim, signal), said[-1]) != said[-1]
+            is_other_event = bool(our_event and record.event) and our_event != record.event
+            if is_other_event:
+                return True
+            is_other_text = bool(our_texts) and self._said.get((claim, signal), our_texts[-1]) != our_texts[-1]
             follows_other_post = bool(asked.question) and record.position.after != wait.position.after
-            if is_other_event or (self._has_own_steps(claim, record) and (is_other_text or follows_other_post)):
+            if self._has_own_steps(claim, record) and (is_other_text or follows_other_post):
                 return True
         return any(map(self.has_sent_otherwise, asked.question))
 
     def has_acted_on(self, label: str) -> bool:
         """Whether the other side has got an answer, in the step with this label, and has acted since."""
         answered = [moment_of(step) for steps in self._abandoned.values() for step in steps if step.name == label]
+        if not answered:
+            return False
         records = (record for claim in self._abandoned for record in self._records[claim].values())
-        return bool(answered) and any(one.group.type in ACTIONS and one.began > min(answered) for one in records)
+        return any(record.group.type in ACTIONS and record.began > min(answered) for record in records)
 
 
 class Approvals:
@@ -126,21 +148,26 @@ class Approvals:
         self._posts: dict[str, list[Posted]] = defaultdict(list)
         """Branch -> its posts since its last question."""
         self._open: dict[str, Asked] = {}
+        """The approvals that have no answer yet, by the labels of their waits."""
 
     def posted(self, post: Operation) -> None:
-        """The run has come to a post, which has its id."""
+        """Note that the run has come to a post, which has its id already."""
         is_foreign = post.record is not None and post.record.is_of_other_side
         self._posts[post.position.branch].append(Posted(post.id, post.group.target, post.input, is_foreign))
 
     def begins(self, wait: Operation, *, is_for_approval: bool) -> None:
-        """The run has come to a wait for an answer."""
+        """Note that the run has come to a wait for an answer, and assign to it the posts that have led up to it."""
+        # The wait may be in an asyncio task of its own, so look first for the branch of the post that it follows.
         branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)
         posts = self._posts.pop(next(branches, wait.position.branch), [])
         if is_for_approval:
             self._open[wait.id] = Asked(wait, posts)
 
     def take(self, answer: Answer) -> Asked | None:
-        """The approval that this answer ends. None if it ends another wait, or an earlier run has gone on with it."""
+        """Remove and return the approval that this answer ends.
+
+        Return None if it ends another kind of wait, or if an earlier run has already gone on with it.
+        """
         asked = self._open.pop(answer.labels[0], None)
         return None if self._history.has_gone_on_after(answer.labels[-1]) else asked
 
@@ -148,7 +175,7 @@ class Approvals:
         """Return a warning if the yes may be for other content, but counts; otherwise "".
 
         Raises:
-            Divergence: the question is asked again, or the task stops.
+            Divergence: the question is asked again, or the task fails.
         """
         if other_side.has_acted_on(answer.labels[-1]):
             return ""
@@ -156,10 +183,10 @@ class Approvals:
         differing = [post for post in asked.posts if other_side.has_sent_otherwise(post)]
         if other_side.has_asked_otherwise(asked, answer.signal):
             if self._may_ask_again:
-                posts = [post for post in asked.question if post in differing or post is asked.posts[-1]]
-                void = answer._replace(posts=[self._history.current_key(post.id) for post in posts])
+                to_resend = [post for post in asked.question if post in differing or post is asked.posts[-1]]
+                void = answer._replace(posts=[self._history.current_key(post.id) for post in to_resend])
                 raise Divergence(why, voids=void, is_accepted=True)
-        elif differing:
+        elif differing:  # the question itself is equal, but an earlier post is not
             why = f"two sides of a partition have sent {differing[0].id!r} differently, before {asked.wait.id!r}"
         else:
             return ""

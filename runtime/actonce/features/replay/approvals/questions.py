@@ -1,6 +1,21 @@
-"""An answer counts only for what was asked. Checks that, where the rules of matching let a rerun go on. Pure.
+"""Checks that a replay uses an answer only for the question that the person has seen. Pure.
 
-After a deploy, a changed approval is judged when its answer is there: a no stands, and a yes is asked for again.
+A handler posts "Book for 500?" and waits for an approval. A deploy raises the price, so the replay would post "Book for
+950?". The rules of matching may give that post the old record, and send nothing. The yes to 500 would then book for
+950. **An answer counts only for what was asked**, so this module compares what was sent with what this run would show.
+
+A *question* is what leads up to a wait for an answer: posts, an approval event, or the text that a chat has streamed.
+A *label* is the id of a wait. A post is *differing* if it was sent with other content than this run gives it. The
+checks come at three times:
+
+1. At the wait (`Questions.ask`), the run fails if the answer would belong to another question. If only the question of
+   an approval has changed, that is merely noted as a `Change`.
+2. At the answer, such a change is judged. A no or a timeout stands (`Questions.stands`). After a yes, the task asks
+   again if it can (`Questions.answered`).
+3. Before each later effect, post or child (`Questions.check_action`), the run fails or asks again if that relies on a
+   value which the person has not seen. See also `unapproved.py`.
+
+"Answers" in `docs/internals/replay.md` lists the cases.
 """
 
 from __future__ import annotations
@@ -11,7 +26,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 
-from actonce.features.replay.approvals.unapproved import Unapproved, Unseen
+from actonce.features.replay.approvals.unapproved import Unapproved, Unseen, goes_to_same_sink
 from actonce.features.replay.contents import digest_of_words, is_amount, values_in, wording
 from actonce.features.replay.exact import Exactness
 from actonce.features.replay.history import History
@@ -21,8 +36,13 @@ from actonce.features.replay.recorded import IN_BRANCH, is_approval, signal_in
 from actonce.features.replay.records import ACTIONS, POST, STEP, WAIT, Record
 
 VALUE_CHARS_MIN = 3
-"""A shorter value may equal a day or an hour by chance."""
+"""The shortest value of an action that is looked for in a differing post.
+
+This makes the guess `short_value_is_a_coincidence`: a shorter value is taken to occur there by chance, since it may
+equal a day or an hour.
+"""
 SHOWN_CHARS_MAX = 1000
+"""How much of an approval event's text is recorded. A longer one is cut, and ends in a digest of the whole."""
 _WORD = re.compile(r"\w+")
 
 
@@ -32,6 +52,7 @@ class _Difference:
 
     post: Operation
     sent: str
+    """The `wording` of what was sent, and of what the person has seen in later approvals."""
     current: str
 
 
@@ -42,15 +63,20 @@ class Change:
     why: str
     may_ask_again: bool
     post: Operation | None = None
-    """The question, unless that is an event."""
+    """The post that has changed. None if the question is an event."""
     is_by_app: bool = False
-    """Only the app's version tells it from what differs in every run. Once the answer was acted on, the run goes on."""
+    """Only the app's version tells this change from content that differs in every run.
+
+    So it does not fail a run in which the answer has already been acted on.
+    """
     is_firm: bool = True
-    """It stops a run that cannot ask again. Otherwise only an action that holds a new value does."""
+    """It fails a run that cannot ask again. If it is not firm, only an action that holds a new value does."""
 
 
 @dataclass(slots=True)
 class _Approval:
+    """A wait for an approval that the run has come to, and whose answer the handler has not got yet."""
+
     wait: Operation
     question: Operation | None
     """The post that may be sent again."""
@@ -58,19 +84,21 @@ class _Approval:
     compare_event: Callable[[], str]
     """Says how its event has changed; "" if it has not."""
     posts: list[Operation]
+    """The posts of its branch since the previous question."""
     unseen: list[Unseen]
     """What only this run would show in those posts."""
     event_figures: list[str] = field(default_factory=list)
-    """The same for its event."""
+    """The figures that only this run would show in its event, or in a chat's text."""
 
 
 class Questions:
-    """The questions of one rerun."""
+    """The questions of one replay."""
 
     def __init__(self, history: History, matcher: Matcher, exact: Exactness | None, *, may_ask_again: bool) -> None:
         self._history = history
         self._matcher = matcher
         self._exact = exact
+        """None in the default mode."""
         self._may_ask_again = may_ask_again
         self._unapproved = Unapproved()
         self._posts: dict[str, list[Operation]] = defaultdict(list)
@@ -80,8 +108,9 @@ class Questions:
         self._asked: set[str] = set()
         """The keys of the posts that a question has followed directly."""
         self._asked_before: dict[Operation, Record] = {}
-        """The posts whose own record another question has taken."""
+        """The posts whose own record another question has taken, each with that record."""
         self._differences: list[_Difference] = []
+        """The differing posts against which `check_action` checks each action."""
         self._events: dict[str, Sequence[str]] = {}
         """Signal -> the texts of the approval event that no wait has taken yet."""
         self._approvals: dict[str, _Approval] = {}
@@ -91,10 +120,10 @@ class Questions:
         self._unused_answer: tuple[Answer, Operation] | None = None
         """An answer and its question, which a deploy has reworded, until an action or a wait follows them."""
         self.answered_otherwise: list[str] = []
-        """The keys of such posts whose question was answered."""
+        """The keys of the differing posts whose question was answered."""
 
     def posted(self, post: Operation) -> None:
-        """The run has come to a post."""
+        """Note that the run has come to a post."""
         self._posts[post.position.branch].append(post)
         if post.record is None or not post.has_input_of(post.record):
             record = self._matcher.mistaken_for(post)
@@ -104,7 +133,7 @@ class Questions:
             self._note_difference(post)
 
     def announced(self, signal: str, texts: Sequence[str]) -> None:
-        """The run has emitted an approval event that shows these texts. Any thread."""
+        """Note that the run has emitted an approval event that shows these texts. Any thread may call this."""
         self._events[signal] = texts
 
     def is_approval(self, signal: str) -> bool:
@@ -112,7 +141,7 @@ class Questions:
         return is_approval(signal) or signal in self._events
 
     def begins(self, wait: Operation) -> None:
-        """A wait takes its approval event, also in a first run."""
+        """Note that a wait begins, and give it the approval event for its signal. This also runs in a first run."""
         self._unused_answer = None
         if self._events and (texts := self._events.pop(_signal_of(wait), None)) is not None:
             wait.event = digest_of_words(texts)
@@ -120,34 +149,48 @@ class Questions:
             ending = f" {blake2b(text, digest_size=8).hexdigest()}" if len(text) > SHOWN_CHARS_MAX else ""
             wait.shown = text[:SHOWN_CHARS_MAX].decode(errors="ignore") + ending
 
+    # At the wait
+
     def ask(self, wait: Operation) -> bool:
-        """The run has come to a wait for an answer. Returns whether it would have worded the question otherwise.
+        """Check the question of a wait for an answer. Return whether this run would have worded it otherwise.
 
         Raises:
             Divergence: the answer may be to something else than this run has asked.
         """
         posts = self._take_posts(wait)
-        if posts and posts[-1] in self._asked_before:
-            raise self._matcher.mistake(self._asked_before[posts[-1]])
-        self._asked.update(post.id for post in posts[-1:])
-        differing = [one for one in posts if one.record and one.record.has_acted and not one.has_input_of(one.record)]
-        if is_for_approval(wait):  # `partitions.py` judges these
-            differing = [one for one in differing if one.record and not one.record.is_of_other_side]
+        if posts:
+            last_post = posts[-1]
+            if last_post in self._asked_before:
+                raise self._matcher.mistake(self._asked_before[last_post])
+            self._asked.add(last_post.id)
+
+        waits_for_approval = is_for_approval(wait)
+        differing = [post for post in posts if _was_sent_otherwise(post)]
+        if waits_for_approval:  # `partitions.py` judges what the other side of a partition has sent
+            differing = [post for post in differing if post.record and not post.record.is_of_other_side]
         self._differing[wait.id] = differing
-        question = self._question_among(posts, wait) if is_for_approval(wait) else None
+
+        # Only a change of the post that can be sent again may wait for the answer. Any other fails the run now.
+        question = self._question_among(posts, wait) if waits_for_approval else None
         change = None
         for post, why in self._changes(wait, posts, differing):
             if post is None or post is not question:
                 raise Divergence(why)
             self._matcher.excuse(post)
             change = change or Change(why, may_ask_again=True, post=post)
-        if wait.record is None or not wait.record.has_outcome:
-            self._differences = [one for one in self._differences if one.post.position.branch != wait.position.branch]
+
+        is_new_wait = wait.record is None or not wait.record.has_outcome
+        if is_new_wait:
+            branch = wait.position.branch
+            self._differences = [known for known in self._differences if known.post.position.branch != branch]
             self._check_no_open_question(wait)
-        inexact = self._exact.asked(_shown(posts, wait), is_approval=is_for_approval(wait)) if self._exact else []
-        if is_for_approval(wait):
+
+        inexact = self._exact.asked(_shown(posts, wait), is_approval=waits_for_approval) if self._exact else []
+        if waits_for_approval:
             self._unapproved.asked(wait, posts)
-            approval = _Approval(wait, question, change, lambda: self._compare_events(wait), posts, [])
+            approval = _Approval(
+                wait, question, change, compare_event=lambda: self._compare_events(wait), posts=posts, unseen=[]
+            )
             self._approvals[wait.id] = approval
             self._carry_over_change(approval)
             self._compare_figures(approval, differing)
@@ -156,7 +199,10 @@ class Questions:
         return bool(differing)
 
     def _carry_over_change(self, approval: _Approval) -> None:
-        """A loop may wait again without asking again. A yes is then one to the earlier question."""
+        """Give an approval the change of an earlier round that has lost a `ctx.first`.
+
+        A loop may wait again without asking again. A yes is then one to the earlier question.
+        """
         for earlier, change in list(self._outrun):
             if not approval.wait.has_statement_of(earlier.wait):
                 continue
@@ -167,90 +213,138 @@ class Questions:
                 approval.posts = [*approval.posts, *earlier.posts]
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
+        """Remove and return the posts that have led up to a wait."""
+        # The wait may be in an asyncio task of its own, so look first for the branch of the post that it follows.
         branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)
         return self._posts.pop(next(branches, wait.position.branch), [])
 
     def _question_among(self, posts: list[Operation], wait: Operation) -> Operation | None:
-        """The post that may be sent again. In the default mode, it must be the only one since a step or a wait."""
-        if not posts or (self._exact is None and any(one.round == posts[-1].round for one in posts[:-1])):
+        """Return the post that may be sent again to repeat the question, or None.
+
+        That is the post directly before the wait. In the default mode, it must be the only one since a step or a wait.
+        """
+        if not posts:
             return None
-        post = posts[-1]
-        is_last = all(one is None or one.position.after == post.id for one in (wait, wait.record))
+        *earlier_posts, post = posts
+        if self._exact is None and any(earlier.round == post.round for earlier in earlier_posts):
+            return None
+        is_last_now = wait.position.after == post.id
+        was_last_before = wait.record is None or wait.record.position.after == post.id
+        if not (is_last_now and was_last_before):
+            return None
         record = post.record
-        was_asked = record is not None and record.has_acted and (wait.record or post.has_statement_of(record))
-        return post if is_last and was_asked and self._may_renew(record, wait) else None
+        if record is None or not record.has_acted:
+            return None
+        was_asked = wait.record is not None or post.has_statement_of(record)
+        return post if was_asked and self._may_renew(record, wait) else None
 
     def _may_renew(self, record: Record | None, wait: Operation) -> bool:
-        """Whether it may be asked again. Without a deploy that happens once, since it may differ in every run."""
+        """Whether the question with this record may be asked again.
+
+        Without a deploy, only an exact agent asks again, and only once, since the question may differ in every run.
+        """
+        # Asking again releases the outcome of the wait.
         is_first_time = self._is_exact(record) and wait.id not in self._history.recorded.released
         return self._may_ask_again and (is_first_time or self._matcher.is_deployed(record))
 
     def _is_exact(self, record: Record | None) -> bool:
+        """Whether the agent is exact, and this record is not exempt from its checks."""
         return self._exact is not None and record is not None and self._exact.judges(record)
 
     def _changes(
         self, wait: Operation, posts: list[Operation], differing: list[Operation]
     ) -> Iterator[tuple[Operation | None, str]]:
-        """Why an answer cannot count, each time with the post that would have to be sent again."""
+        """Yield each reason why an answer cannot count, after the post that would have to be sent again.
+
+        That post is None if sending one again would not help.
+        """
         matcher = self._matcher
         for post in differing:
             record = post.record
             assert record is not None
-            is_same_run = (record.version, record.attempt) == (post.version, post.attempt)
-            may_be_redone = not is_same_run or record.is_provisional or matcher.is_waived(record)
-            if (may_be_redone or matcher.adapts) and post.newest > record.ran and not record.handles_error:
+            if self._follows_redone_step(post, record):
                 yield post, _other_answer(wait, post, "its content has changed with a step that ran again")
-            if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
-                may_be_added = record in matcher.unconfirmed
-                yield None if may_be_added else post, _other_answer(wait, post, "the handler now asks something else")
-            if post is posts[-1] and matcher.shows_other_data(post, only_amounts=not is_for_approval(wait)):
+            if post is not posts[-1]:
+                continue
+            # A match by order that nothing has confirmed may mean that a deploy has added this post.
+            may_be_added = record in matcher.unconfirmed
+            if may_be_added or matcher.is_other_member(post, record):
+                to_resend = None if may_be_added else post
+                yield to_resend, _other_answer(wait, post, "the handler now asks something else")
+            if matcher.shows_other_data(post, only_amounts=not is_for_approval(wait)):
                 yield post, _other_answer(wait, post, "the edited code would show other data")
         if wait.record is not None and wait.record.has_outcome:
             yield from self._replacements(wait, wait.record, posts)
 
+    def _follows_redone_step(self, post: Operation, record: Record) -> bool:
+        """Whether a post may depend on a step that has run again, or for the first time, since the post was sent."""
+        is_same_run = (record.version, record.attempt) == (post.version, post.attempt)
+        may_be_redone = not is_same_run or record.is_provisional or self._matcher.is_waived(record)
+        has_newer_step = post.newest > record.ran
+        return (may_be_redone or self._matcher.adapts) and has_newer_step and not record.handles_error
+
     def _replacements(
-        self, wait: Operation, own: Record, posts: list[Operation]
+        self, wait: Operation, wait_record: Record, posts: list[Operation]
     ) -> Iterator[tuple[Operation | None, str]]:
-        has_later_post = any(post.record is None or post.record.began > own.began for post in posts)
+        """As `_changes`, for a post or a step that led up to the recorded wait, and that this run has replaced."""
+        has_later_post = any(post.record is None or post.record.began > wait_record.began for post in posts)
         for record in self._matcher.unused:
-            if record.began > own.began:
+            if record.began > wait_record.began:  # they are in the order in which they began
                 return
-            if record.sealed_by is own and record.is_binding:
-                if record.group.type == POST and record.id == own.position.after and has_later_post:
-                    yield None, _other_answer(wait, record, "another post has taken its place")
-                if record.group.type == STEP and not record.has_key and wait.newest > own.ran:
-                    why = f"{wait.id!r} was recorded after step {record.id!r}, which a new step replaces: {ASK_AGAIN}"
-                    yield posts[-1] if posts else None, why
+            has_led_up_to_wait = record.sealed_by is wait_record and record.is_binding
+            if not has_led_up_to_wait:
+                continue
+            was_question = record.group.type == POST and record.id == wait_record.position.after
+            if was_question and has_later_post:
+                yield None, _other_answer(wait, record, "another post has taken its place")
+            is_plain_step = record.group.type == STEP and not record.has_key
+            if is_plain_step and wait.newest > wait_record.ran:
+                why = f"{wait.id!r} was recorded after step {record.id!r}, which a new step replaces: {ASK_AGAIN}"
+                last_post = posts[-1] if posts else None
+                yield last_post, why
 
     def _compare_figures(self, approval: _Approval, differing: list[Operation]) -> None:
-        """After a deploy, compare the posts that the person may have read: those beside the last, or to its sink."""
+        """Note the figures that a deploy has changed in the posts which the person may have read.
+
+        Those are the posts that no step or wait separates from the last one, and the posts to the same sink.
+        """
         wait = approval.wait
         for post in differing:
-            last = approval.posts[-1]
-            is_shown = post.round == last.round or post.group.target == last.group.target
-            is_compared = is_shown and self._matcher.is_deployed(post.record)
-            if is_compared and (figures := self._history.changed_figures(post)) is not None:
-                why = _other_answer(wait, post, "the deployed code would show other numbers")
-                approval.unseen.append(Unseen(wait, post, why, figures))
-                is_firm = wait.position.after == post.id and (not figures or any(map(is_amount, figures)))
-                if is_firm or post is approval.question:
-                    _add_change(approval, post, why, is_firm=is_firm)
+            last_post = approval.posts[-1]
+            may_have_been_read = post.round == last_post.round or post.group.target == last_post.group.target
+            if not (may_have_been_read and self._matcher.is_deployed(post.record)):
+                continue
+            figures = self._history.changed_figures(post)
+            if figures is None:
+                continue
+            why = _other_answer(wait, post, "the deployed code would show other numbers")
+            approval.unseen.append(Unseen(wait, post, why, figures))
+            # Without any new figure, the post has lost one, has them in another order, or was too large to compare.
+            may_change_amount = not figures or any(map(is_amount, figures))
+            is_firm = wait.position.after == post.id and may_change_amount
+            if is_firm or post is approval.question:
+                _add_change(approval, post, why, is_firm=is_firm)
 
     def _check_no_open_question(self, wait: Operation) -> None:
-        """Edited code asks before it has come to an older question, whose answer this wait would take."""
+        """Raise `Divergence` if edited code waits before it has come to an older question, whose answer it may take."""
         for record in self._matcher.unexplained():
-            is_rival = record.group.target.removesuffix(IN_BRANCH) == wait.group.target.removesuffix(IN_BRANCH)
-            is_open = is_rival or (record.group.type == POST and record.sealed_by is None)
-            if is_open and not record.is_legacy and record.version != wait.version and not record.handles_error:
+            has_same_name = record.group.target.removesuffix(IN_BRANCH) == wait.group.target.removesuffix(IN_BRANCH)
+            is_post_without_wait = record.group.type == POST and record.sealed_by is None
+            may_be_question = (has_same_name or is_post_without_wait) and not record.handles_error
+            is_of_other_code = not record.is_legacy and record.version != wait.version
+            if may_be_question and is_of_other_code:
                 cure = (
                     ASK_AGAIN if record.is_question else f"roll back, or use `actonce dead retry --repeat {record.id}`"
                 )
                 raise Divergence(f"{wait.id!r} could take the answer to {record.id!r}, which comes later: {cure}")
 
-    # Approvals after a deploy
+    # While an approval is open
 
     def compare_event_by(self, label: str, compare: Callable[[], str]) -> bool:
-        """A chat records its questions itself. Returns whether this wait's question is to be compared."""
+        """Let a chat, which records its questions itself, say how the question of this wait has changed.
+
+        Return whether that question is to be compared. Only then is `compare` kept.
+        """
         approval = self._approvals.get(label)
         if approval is None or not self._is_compared(approval.wait):
             return False
@@ -258,56 +352,64 @@ class Questions:
         return True
 
     def _is_compared(self, wait: Operation) -> bool:
+        """Whether the event of a wait is compared with the recorded one: after a deploy, and in an exact agent."""
         record = wait.record
-        return (
-            record is not None and record.has_outcome and (self._matcher.is_deployed(record) or self._is_exact(record))
-        )
+        if record is None or not record.has_outcome:
+            return False
+        return self._matcher.is_deployed(record) or self._is_exact(record)
 
     def _compare_events(self, wait: Operation) -> str:
-        """A rerun lacks an event that a finished step has emitted."""
+        """Return a message if a wait's approval event differs from the recorded one, and otherwise an empty text."""
         record = wait.record
+        # A missing event is no change, since a replay lacks the events that finished steps have emitted.
         if record is None or not (record.event and wait.event):
             return ""
         is_other_text = bool(record.shown) and record.shown != wait.shown
         has_other_figures = is_other_text and self._new_figures(wait, record.shown, wait.shown) is not None
-        if record.event != wait.event or has_other_figures or (is_other_text and self._is_exact(record)):
+        has_other_words = record.event != wait.event  # these digests leave out times and dates
+        if has_other_words or has_other_figures or (is_other_text and self._is_exact(record)):
             return f"{wait.id!r} would take an answer to an approval event that this run changes: {ASK_AGAIN}"
         return ""
 
     def says_more(self, label: str, said: str, current: str) -> bool:
         """Whether the text that a chat streams before an approval has a new figure; in an exact agent, a new word.
 
-        A rerun lacks what finished steps have said, so text that is missing does not count.
+        This makes the guess `only_figures_count_in_chat`: the default mode takes other words for a rewording.
+
+        A replay lacks what finished steps have said, so text that is missing does not count.
         """
         wait = self._approvals[label].wait
-        is_new_line = not wait.event and current.rstrip().rpartition("\n")[2] not in said
-        is_reworded = is_new_line or not set(_WORD.findall(current)) <= set(_WORD.findall(said))
+        last_line = current.rstrip().rpartition("\n")[2]
+        has_new_last_line = not wait.event and last_line not in said  # without an event, that line is the question
+        has_new_word = not set(_WORD.findall(current)) <= set(_WORD.findall(said))
+        is_reworded = has_new_last_line or has_new_word
         return bool(self._new_figures(wait, said, current)) or (is_reworded and self._is_exact(wait.record))
 
     def _new_figures(self, wait: Operation, sent: str, current: str) -> list[str] | None:
+        """Return what `Clock.changed_figures` finds in these two texts, and add it to the `event_figures`."""
         assert wait.record is not None
         figures = self._history.clock_since(wait.record.ran).changed_figures([sent], [current])
         self._approvals[wait.id].event_figures += figures or []
         return figures
 
     def open_changes(self) -> Iterator[Change]:
-        """Those of the approvals that the run waits for."""
+        """For a dry run: yield the changes of the open approvals that would make a yes ask again or fail."""
         changes = filter(None, map(self._change_of, list(self._approvals.values())))
-        return (one for one in changes if one.may_ask_again or one.is_firm)
+        return (change for change in changes if change.may_ask_again or change.is_firm)
 
     def unseen(self) -> list[Unseen]:
-        """The changes with which the run goes on, but that may stop a later action."""
-        return [*(one for approval in self._approvals.values() for one in approval.unseen), *self._unapproved]
+        """For a dry run: return the changes with which the run goes on, but on which a later action may fail."""
+        of_open_approvals = [unseen for approval in self._approvals.values() for unseen in approval.unseen]
+        return [*of_open_approvals, *self._unapproved]
 
     def _change_of(self, approval: _Approval) -> Change | None:
+        """Return the change that `ask` has found in an approval's posts, or else that of its event."""
         if approval.change is not None or not self._is_compared(approval.wait):
             return approval.change
         why = approval.compare_event()
-        return (
-            Change(why, may_ask_again=self._may_renew(approval.wait.record, approval.wait), is_by_app=True)
-            if why
-            else None
-        )
+        if not why:
+            return None
+        return Change(why, may_ask_again=self._may_renew(approval.wait.record, approval.wait), is_by_app=True)
 
     def _unseen_of(self, approval: _Approval, change: Change | None) -> list[Unseen]:
         """What this run would show for an approval, and the person has not seen."""
@@ -318,8 +420,13 @@ class Questions:
             unseen.append(Unseen(approval.wait, change.post, change.why, None))
         return unseen
 
+    # At the answer
+
     def stands(self, label: str) -> bool:
-        """The wait with this label has timed out, or has got a no. Returns whether that overrides a change."""
+        """Note that the wait with this label has timed out, or has got a no.
+
+        That outcome stands even if the question has changed. Return whether it has.
+        """
         approval = self._approvals.get(label)
         if approval is None:
             return False
@@ -329,13 +436,13 @@ class Questions:
         return change is not None
 
     def outrun(self, label: str) -> None:
-        """Another part of a `ctx.first` has won against the approval with this label. Call it before `stands`."""
+        """Note that another part of a `ctx.first` has won against this approval. Call it before `stands`."""
         approval = self._approvals.get(label)
         if approval is not None and (change := self._change_of(approval)) is not None:
             self._outrun.append((approval, change))
 
     def answered(self, answer: Answer) -> None:
-        """The handler is about to get this answer.
+        """Check an answer that the handler is about to get.
 
         Raises:
             Divergence: a deploy has changed the question, which is asked again if that is possible.
@@ -347,29 +454,42 @@ class Questions:
             change = self._change_of(approval)
             if change is not None:
                 self._check_change(change, answer)
+            # The person has seen the posts that were sent as this run words them, and an event that has not changed.
             unchanged = (post for post in approval.posts if post not in differing)
-            seen = [value for post in unchanged for value in post.values] + ([] if change else [approval.wait.shown])
+            seen = [value for post in unchanged for value in post.values]
+            if change is None:
+                seen.append(approval.wait.shown)
             self._unapproved.granted(self._unseen_of(approval, change), seen)
-            self._differences = [replace(one, sent=one.sent + wording(seen)) for one in self._differences]
+            self._differences = [replace(known, sent=known.sent + wording(seen)) for known in self._differences]
             del self._approvals[label]
         for post in differing:
             self.answered_otherwise.append(post.id)
-            if self._note_difference(post) and approval is not None and post is approval.question:
+            is_noted = self._note_difference(post)
+            if is_noted and approval is not None and post is approval.question:
                 self._unused_answer = (answer, post)
 
     def _check_change(self, change: Change, answer: Answer) -> None:
-        """Raise `Divergence` to ask again or to stop, unless the run may go on as far as no action relies on it."""
-        done = (one for one in self._records_after(answer) if one.has_acted and one.group.type in ACTIONS)
-        was_acted_on = any(change.post is None or one.group[:2] != change.post.group[:2] for one in done)
+        """Judge a yes to a changed question. Raise `Divergence` to ask again or to fail.
+
+        If this returns, the run goes on until an action relies on the change.
+        """
+        actions = (
+            record for record in self._records_after(answer) if record.has_acted and record.group.type in ACTIONS
+        )
+        was_acted_on = any(change.post is None or not goes_to_same_sink(action, change.post) for action in actions)
         if change.may_ask_again and (asking := self._asking_again(answer, change.post)) is not None:
             raise asking
-        if not change.is_by_app or (change.is_firm and not was_acted_on):
+        may_go_on = change.is_by_app and (was_acted_on or not change.is_firm)
+        if not may_go_on:
             raise Divergence(change.why)
 
     def _note_difference(self, post: Operation) -> bool:
-        """Keep both wordings of a post for `check_action`. False if the sent one is not at hand."""
+        """Keep both wordings of a post for `check_action`. Return False if the sent one is not at hand."""
         intent = self._history.intent_of(post.id)
-        if intent is None or not (sent := wording(values_in(intent.body))).strip():
+        if intent is None:
+            return False
+        sent = wording(values_in(intent.body))
+        if not sent.strip():  # it has no words, or its body is in a blob
             return False
         clock = self._history.clock_since((intent.epoch, intent.stamp))
         current = clock.set_back(values_in(intent.body), values_in(post.body))
@@ -378,33 +498,54 @@ class Questions:
 
     def _records_after(self, answer: Answer) -> list[Record]:
         answered = self._history.end_of(answer.labels[-1])
-        return [one for one in self._history.records.values() if one.began > answered]
+        return [record for record in self._history.records.values() if record.began > answered]
 
     def _asking_again(self, answer: Answer, post: Operation | None) -> Divergence | None:
-        """What starts the handler again without this answer. None if an action or a wait has followed that."""
-        if any(one.has_acted or one.group.type == WAIT for one in self._records_after(answer)):
+        """Return the divergence that voids this answer, and starts the handler again to repeat the question.
+
+        Return None if that is too late, because an action or a wait has followed the answer.
+        """
+        if any(record.has_acted or record.group.type == WAIT for record in self._records_after(answer)):
             return None
         void = answer._replace(posts=[] if post is None else [self._history.current_key(post.id)])
         return Divergence(f"a deploy has changed the question of {answer.labels[0]!r}", voids=void, is_accepted=True)
 
+    # After the answer
+
     def check_action(self, action: Operation) -> None:
-        """
+        """Check an effect, a post or a child that is about to be made.
+
         Raises:
-            Divergence: it holds a value that this run has put into a question, and that the sent one lacks.
+            Divergence: it holds a value that this run has put into a question, and that the sent one lacks. The task
+                asks again if nothing has followed the answer yet, and otherwise fails.
         """
-        unused = self._unused_answer
+        answer, question = self._unused_answer or (None, None)
         self._unused_answer = None
         if action.record is None or not action.record.has_acted:
             self._unapproved.check(action)
-        for one in self._differences:
-            for value in action.values if action.group[:2] != one.post.group[:2] else ():
-                words = wording([value])
-                if len(words.strip()) >= VALUE_CHARS_MIN and words in one.current and words not in one.sent:
-                    asking = self._asking_again(*unused) if unused and unused[1] is one.post else None
-                    raise asking or Divergence(
-                        f"{action.group} has a value that the answered post {one.post.id!r} did not show: compute it "
-                        f"in a step, or with ctx.now; {ASK_AGAIN}"
-                    )
+        for difference in self._differences:
+            post = difference.post
+            if goes_to_same_sink(action, post) or not _holds_unsent_value(action, difference):
+                continue
+            if answer is not None and question is post and (asking := self._asking_again(answer, post)) is not None:
+                raise asking
+            raise Divergence(
+                f"{action.group} has a value that the answered post {post.id!r} did not show: compute it "
+                f"in a step, or with ctx.now; {ASK_AGAIN}"
+            )
+
+
+def _holds_unsent_value(action: Operation, difference: _Difference) -> bool:
+    """Whether a value of the action occurs in the post as this run words it, but not in the post as it was sent."""
+    for value in action.values:
+        words = wording([value])
+        if len(words.strip()) >= VALUE_CHARS_MIN and words in difference.current and words not in difference.sent:
+            return True
+    return False
+
+
+def _was_sent_otherwise(post: Operation) -> bool:
+    return post.record is not None and post.record.has_acted and not post.has_input_of(post.record)
 
 
 def is_for_approval(wait: Operation) -> bool:
@@ -417,14 +558,22 @@ def _signal_of(wait: Record) -> str:
 
 
 def _shown(posts: list[Operation], wait: Operation) -> list[Operation]:
-    """The posts that make up a question: those directly before its wait, or else an approval's last ones."""
-    is_by_posts = is_for_approval(wait) and not wait.event
-    its_round = posts[-1].round if posts and is_by_posts else wait.round
-    return [one for one in posts if one.round == its_round and (one is posts[-1] or not one.may_differ)]
+    """Return the posts that an exact agent compares as the question of a wait.
+
+    Those are the posts directly before the wait. An approval without an event has its last posts instead, even if a
+    step has followed them. `ctx.may_differ()` exempts any post but the last.
+    """
+    is_asked_by_posts = is_for_approval(wait) and not wait.event
+    its_round = posts[-1].round if posts and is_asked_by_posts else wait.round
+    return [post for post in posts if post.round == its_round and (post is posts[-1] or not post.may_differ)]
 
 
 def _add_change(approval: _Approval, post: Operation, why: str, *, is_firm: bool = True) -> None:
-    """A post that cannot be sent again outweighs the question."""
+    """Note that a post of an approval has changed.
+
+    An approval keeps only one change. That of a post which cannot be sent again replaces any other, whereas that of the
+    question itself does not replace a firm one.
+    """
     known = approval.change
     is_question = post is approval.question
     if known is None or not is_question or not known.is_firm:
@@ -433,5 +582,6 @@ def _add_change(approval: _Approval, post: Operation, why: str, *, is_firm: bool
 
 
 def _other_answer(wait: Operation, post: Record, why: str) -> str:
+    """Return the message for an answer that cannot count, with the command that asks again."""
     cure = ASK_AGAIN if wait.record is not None else f"`actonce dead retry --repeat {post.id}` asks again"
     return f"{wait.id!r} would take an answer to {post.id!r} as it was sent, but {why}: {cure}"

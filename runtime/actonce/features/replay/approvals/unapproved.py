@@ -1,6 +1,11 @@
-"""What a rerun would show in a question, and the person has not seen, where it is too late to ask again. Pure.
+"""Keeps a replay from acting on what nobody has approved, where it is too late to ask again. Pure.
 
-The run goes on, and stops before a new action that may rely on it.
+Suppose that a handler posts "Each night costs 500", then posts "Book?", and gets a yes. A deploy has raised the price
+to 950 meanwhile. The first post cannot be sent again, so the figure 950 stays *unseen*: this run would show it, but the
+person has not seen it. The run goes on, since it may never use that price. **It fails with `StepsChanged` before a new
+effect, post or child that may rely on something unseen.**
+
+In the default mode, that is one which holds an unseen number. In an exact agent, it is any.
 """
 
 from __future__ import annotations
@@ -10,6 +15,7 @@ from dataclasses import dataclass
 
 from actonce.features.replay.contents import figures_in, readings_of, without_scale
 from actonce.features.replay.operations import Divergence, Operation
+from actonce.features.replay.records import Record
 
 UNIT_SHIFTS = (0, 2, -2, 3, -3)
 """By how many places another unit moves a decimal point: euros and cents, or kilograms and grams."""
@@ -21,10 +27,10 @@ class Unseen:
 
     wait: Operation
     post: Operation | None
-    """None for an event."""
+    """The post that differs. None if the question is an approval event or a chat's text."""
     why: str
     figures: list[str] | None
-    """The new ones. None in an exact agent, which does not guess what an action relies on."""
+    """The figures that only this run would show. None in an exact agent, where any action may rely on the change."""
 
 
 class Unapproved:
@@ -32,61 +38,87 @@ class Unapproved:
 
     def __init__(self) -> None:
         self._granted: list[Unseen] = []
+        """The differences that a yes has followed. `check` judges by these."""
         self._not_granted: list[Unseen] = []
-        """They count from the next yes on, which may answer their question after a reminder."""
+        """Those of approvals without a yes. They count from the next yes on, which may follow a mere reminder."""
 
     def __iter__(self) -> Iterator[Unseen]:
-        return (one for one in (*self._granted, *self._not_granted) if one.figures != [])
+        """Yield the differences on which an action could still rely."""
+        return (unseen for unseen in (*self._granted, *self._not_granted) if unseen.figures != [])
 
     def asked(self, wait: Operation, posts: list[Operation]) -> None:
-        """The run has come to an approval. The next round of a loop is judged by its own question."""
-        self._granted = [one for one in self._granted if one.figures is not None or not _is_in_loop(one, wait, posts)]
-        self._not_granted = [one for one in self._not_granted if not _is_replaced(one, wait, posts)]
+        """Note that the run has come to an approval, and forget the differences that its question supersedes.
+
+        The next round of a loop is judged by its own question. That concerns only differences without figures, since
+        `granted` drops a figure once the person has seen it.
+        """
+        self._granted = [
+            unseen for unseen in self._granted if unseen.figures is not None or not _is_in_loop(unseen, wait, posts)
+        ]
+        self._not_granted = [unseen for unseen in self._not_granted if not _is_replaced(unseen, wait, posts)]
 
     def not_granted(self, unseen: list[Unseen]) -> None:
-        """An approval has timed out, or has got a no."""
+        """Note that an approval with these differences has timed out, or has got a no."""
         self._not_granted += unseen
 
     def granted(self, unseen: list[Unseen], seen: list[object]) -> None:
-        """An approval has got a yes, from a person who has seen these values."""
+        """Note that an approval with these differences has got a yes, from a person who has seen the values `seen`."""
         self._granted += [*self._not_granted, *unseen]
         self._not_granted = []
-        amounts = set(map(without_scale, _numbers(seen)))
-        self._granted = [_without(one, amounts) for one in self._granted]
+        seen_amounts = set(map(without_scale, _numbers(seen)))
+        self._granted = [_without(difference, seen_amounts) for difference in self._granted]
 
     def check(self, action: Operation) -> None:
         """Raise `Divergence` if this new action may rely on a difference. A post to the question's sink does not."""
-        for one in self._granted:
-            is_elsewhere = one.post is None or action.group[:2] != one.post.group[:2]
-            if is_elsewhere and (one.figures is None or _holds(action, one.figures)):
-                raise Divergence(f"the {action.group} may rely on what nobody has approved. {one.why}")
+        for unseen in self._granted:
+            if unseen.post is not None and goes_to_same_sink(action, unseen.post):
+                continue
+            if unseen.figures is None or _holds(action, unseen.figures):
+                raise Divergence(f"the {action.group} may rely on what nobody has approved. {unseen.why}")
+
+
+def goes_to_same_sink(action: Record, post: Record) -> bool:
+    """Whether an action is a post to the same sink as this post, whether or not either is inside a step."""
+    return (action.group.type, action.group.target) == (post.group.type, post.group.target)
 
 
 def _holds(action: Operation, figures: list[str]) -> bool:
-    """Whether the action has one of these numbers, in any unit."""
-    unseen = {reading for one in _numbers(figures) for reading in readings_of(one, UNIT_SHIFTS)}
-    return any(unseen & readings_of(one) for one in _numbers(action.values))
+    """Whether the input of an action has one of these numbers, in any unit.
+
+    This makes the guess `action_relies_on_its_numbers`: an action is taken to rely on a number only if it holds that
+    number, as it is or moved by one of the `UNIT_SHIFTS`. So a charge of twice the price is not noticed.
+    """
+    unseen = {reading for number in _numbers(figures) for reading in readings_of(number, UNIT_SHIFTS)}
+    return any(unseen & readings_of(number) for number in _numbers(action.values))
 
 
 def _numbers(values: Iterable[object]) -> list[str]:
-    return [one for one in figures_in(values) if any(map(str.isdigit, one))]
+    """Return the figures in these values, without signs and symbols."""
+    return [figure for figure in figures_in(values) if any(map(str.isdigit, figure))]
 
 
-def _without(unseen: Unseen, seen: set[str]) -> Unseen:
-    left = unseen.figures and [one for one in unseen.figures if without_scale(one) not in seen]
-    return Unseen(unseen.wait, unseen.post, unseen.why, left)
+def _without(unseen: Unseen, seen_amounts: set[str]) -> Unseen:
+    """Return a difference without the figures that the person has now seen."""
+    if unseen.figures is None:
+        return unseen
+    still_unseen = [figure for figure in unseen.figures if without_scale(figure) not in seen_amounts]
+    return Unseen(unseen.wait, unseen.post, unseen.why, still_unseen)
 
 
 def _is_in_loop(unseen: Unseen, wait: Operation, posts: list[Operation]) -> bool:
-    """Whether the same statements ask a later question."""
-    post = unseen.post
-    return wait.has_statement_of(unseen.wait) and (post is None or any(one.has_statement_of(post) for one in posts))
+    """Whether this wait and these posts come from the same statements as the question with the difference."""
+    if not wait.has_statement_of(unseen.wait):
+        return False
+    return unseen.post is None or any(post.has_statement_of(unseen.post) for post in posts)
 
 
 def _is_replaced(unseen: Unseen, wait: Operation, posts: list[Operation]) -> bool:
     """Whether a later question repeats an unanswered one, or is about the next item, and so is no mere reminder."""
-    is_repeated = (
-        wait.shown == unseen.wait.shown if unseen.post is None else any(one.has_input_of(unseen.post) for one in posts)
-    )
+    if unseen.figures is not None:
+        return False
+    if unseen.post is None:
+        is_repeated = wait.shown == unseen.wait.shown
+    else:
+        is_repeated = any(post.has_input_of(unseen.post) for post in posts)
     is_next_item = wait.item != unseen.wait.item or wait.group != unseen.wait.group
-    return unseen.figures is None and (is_repeated or (is_next_item and _is_in_loop(unseen, wait, posts)))
+    return is_repeated or (is_next_item and _is_in_loop(unseen, wait, posts))
