@@ -1,6 +1,13 @@
-"""The notes that hold a task's reads of `ctx.memory`: their subjects, and what they add up to. Pure.
+"""Packs a run's reads of `ctx.memory` into notes, and unpacks the notes of earlier runs. Pure.
 
-A note is a list of `[[name, what], value]`. A text has a note to itself, so all tasks that read it share one blob.
+`reads.py` decides what a replay does with them. This module knows only their format. Each note belongs to an operation.
+Its subject names its `Place` and the `tag` of that operation's id. Its content is a list of `[[name, what], value]`.
+
+In the note of a wait, each value is what the handler has read. In any other, it is a list of *versions*, each with the
+number of the first read that got it: `[(0, old), (3, new)]` means that the fourth read was the first to get `new`.
+
+A text has a note to itself, so all tasks that read it share one blob. A task stores each text only once, and its later
+notes hold the tag of that text, as bytes.
 """
 
 from __future__ import annotations
@@ -17,13 +24,16 @@ from actonce_crdt import Step, read_note
 from actonce_crdt.step import READS
 
 TEXT = "t"
+"""In a `Key`: the content of a text."""
 TOTAL = "total"
+"""In a `Key`: the value of a counter, with the totals of its writers."""
 TAKEN = "taken"
-"""The items that the handler has popped, and the single values that it has deleted."""
+"""In a `Key`: the items that the handler has popped, and the single values that it has deleted."""
 
 Key = tuple[str, str]
 """A name in memory, and what is read of it."""
 Noted = dict[Key, Any]
+"""The content of a note."""
 
 
 class Place(StrEnum):
@@ -36,11 +46,11 @@ class Place(StrEnum):
     INSIDE = "inside"
     """The versions that the function of this step has read."""
     RENEWED = "renewed"
-    """The newer versions with which a rerun has come here. They replace those in all earlier notes."""
+    """The newer versions with which a replay has come here. They replace those in all earlier `BEFORE` notes."""
 
 
 def tag(text: str) -> str:
-    """A short stand-in for a name, an operation's id or a text."""
+    """Return a short digest of a name, an operation's id or a text."""
     return blake2b(text.encode(errors="surrogatepass"), digest_size=8).hexdigest()
 
 
@@ -49,60 +59,92 @@ class ReadNotes:
 
     def __init__(self, notes: Sequence[Step], load: Callable[[bytes], bytes]) -> None:
         self._notes = [(*_place_of(note), note) for note in notes]
+        """Each note in its order, after its place and the tag of its operation."""
         self._load = load
         self._texts: dict[bytes, str] = {}
-        """By their tags. A task stores each text once, however often it polls it."""
+        """The texts that the task has stored, by their tags. It stores each once, however often it polls it."""
 
     def has(self, place: Place) -> set[str]:
         """The tags of the operations with such a note."""
         return {operation for its_place, operation, _ in self._notes if its_place == place}
 
     def values(self, *, after_epoch: int) -> dict[str, Noted]:
-        """The `Place.WAIT` notes of later claims, by the tags of their waits."""
-        notes = (one for one in self._notes if one[0] == Place.WAIT and one[2].base_epoch > after_epoch)
-        return {wait: _unpack(note.result) for _, wait, note in notes}
+        """Return the `Place.WAIT` notes that claims after this epoch have written, by the tags of their waits."""
+        return {
+            wait: _unpack(note.result)
+            for place, wait, note in self._notes
+            if place == Place.WAIT and note.base_epoch > after_epoch
+        }
 
     @cached_property
     def versions(self) -> dict[tuple[str, str], Noted]:
-        """The other notes, by place and tag. Raises `BlobNotHere`."""
-        notes = (one for one in self._notes if one[0] != Place.WAIT)
-        loaded = [(place, operation, _unpack(self._load(note.result))) for place, operation, note in notes]
-        texts = (text for *_, noted in loaded for key, runs in noted.items() if key[1] == TEXT for _, text in runs)
-        self._texts |= {tag(text).encode(): text for text in texts if isinstance(text, str)}
-        found: dict[tuple[str, str], Noted] = {}
+        """The `BEFORE` and `INSIDE` notes by place and operation's tag, as the `RENEWED` notes have updated them.
+
+        Raises:
+            BlobNotHere: a note is in a blob that this replica lacks.
+        """
+        loaded = [
+            (place, operation, _unpack(self._load(note.result)))
+            for place, operation, note in self._notes
+            if place != Place.WAIT
+        ]
+        for _, _, noted in loaded:
+            self._learn_texts(noted)
+        merged: dict[tuple[str, str], Noted] = {}
         for place, operation, noted in loaded:
-            for key in [key for key in noted if key[1] == TEXT]:
-                runs = ((number, self._texts.get(text, text)) for number, text in noted[key])
-                noted[key] = tuple(run for run in runs if isinstance(run[1], str))
-            if place != Place.RENEWED:
-                found.setdefault((place, operation), {}).update(noted)
-                continue
-            for earlier in (one for (its_place, _), one in found.items() if its_place == Place.BEFORE):
-                earlier.update({key: noted[key] for key in noted.keys() & earlier.keys()})
-        return found
+            self._restore_texts(noted)
+            if place == Place.RENEWED:
+                _renew(merged, noted)
+            else:
+                merged.setdefault((place, operation), {}).update(noted)
+        return merged
+
+    def _learn_texts(self, noted: Noted) -> None:
+        """Remember the texts that a note holds in full."""
+        for (_, what), versions in noted.items():
+            if what == TEXT:
+                self._texts |= {tag(text).encode(): text for _, text in versions if isinstance(text, str)}
+
+    def _restore_texts(self, noted: Noted) -> None:
+        """Replace each tag in a note by its text. Drop a version whose text no note holds."""
+        for key in [key for key in noted if key[1] == TEXT]:
+            versions = ((number, self._texts.get(text, text)) for number, text in noted[key])
+            noted[key] = tuple((number, text) for number, text in versions if isinstance(text, str))
 
     def pack(self, place: Place, operation: str, noted: Noted) -> Iterator[tuple[str, bytes]]:
         """Yield the subjects and contents of the notes for these reads."""
         subject = f"{READS}{place} {tag(operation)}"
         if others := [(key, value) for key, value in noted.items() if key[1] not in (TEXT, TAKEN)]:
             yield subject, msgpack.packb(others)
-        if taken := [(key, value) for key, value in noted.items() if key[1] == TAKEN]:  # which may be too large
+        # Popped items have a note of their own, since they may be too large.
+        if taken := [(key, value) for key, value in noted.items() if key[1] == TAKEN]:
             yield subject, msgpack.packb(taken)
         for key in [key for key in noted if key[1] == TEXT]:
-            yield subject, msgpack.packb([(key, [(number, self._once(text)) for number, text in noted[key]])])
+            versions = [(number, self._once(text)) for number, text in noted[key]]
+            yield subject, msgpack.packb([(key, versions)])
 
     def _once(self, text: str) -> str | bytes:
+        """Return what a note holds for a text: the text itself the first time, and afterwards its tag."""
         short = tag(text).encode()
         is_stored = short in self._texts
         self._texts[short] = text
         return short if is_stored else text
 
 
+def _renew(notes: dict[tuple[str, str], Noted], renewed: Noted) -> None:
+    """Put the versions of a `RENEWED` note in place of those in these `BEFORE` notes."""
+    for (place, _), noted in notes.items():
+        if place == Place.BEFORE:
+            noted.update({key: renewed[key] for key in renewed.keys() & noted.keys()})
+
+
 def _place_of(note: Step) -> tuple[str, str]:
-    """Below mesh version 6, a note's subject is the id of its wait."""
+    """Return the place of a note, and the tag of its operation."""
     subject = read_note(note)[1]
+    if not subject.startswith(READS):  # below mesh version 6, the subject is the id of a wait
+        return Place.WAIT, tag(subject)
     place, _, operation = subject.removeprefix(READS).partition(" ")
-    return (place, operation) if subject.startswith(READS) else (Place.WAIT, tag(subject))
+    return place, operation
 
 
 def _unpack(packed: bytes) -> Noted:

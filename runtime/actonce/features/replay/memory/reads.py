@@ -1,11 +1,28 @@
-"""A run's reads of `ctx.memory`. Pure.
+"""Records a run's reads of `ctx.memory`, and decides whether a replay gets current or recorded memory. Pure.
 
-**Invariant: a recorded result stays with the memory that it was made from.** A rerun reads current memory. It starts
-again with what an earlier run has read, which is then *pinned*, in two cases:
+A handler pops two notes from a list, has a step sum them up, and waits. A third note arrives. The replay pops three,
+but gets the recorded summary of two, so the third note would be lost.
 
-- Names have changed, and that changes what a finished operation is given (`memory_trials.py`). They keep their recorded
-  *versions*, so the task removes and rewrites only what that operation has handled.
-- The run still leaves its path before a wait. It then gets the *values* that were read, which it may not overwrite.
+**Invariant: a recorded result stays with the memory that it was made from.** A replay reads current memory at first. In
+two cases the handler starts again, and then gets what an earlier run has read:
+
+- Some names have changed, and that changes the input of a finished operation. An *experiment* of up to three runs finds
+  that out (`experiments.py`). Those names are then *kept*: they are read in their recorded *versions*, so the task
+  removes and rewrites only what that operation has handled.
+- The run still leaves its recorded path before a wait. It then gets the *values* that were read before that wait, and
+  may not overwrite newer ones.
+
+A *name* is that of a list, a counter or another structure in memory. A *version* is enough to read that structure as it
+was, such as the latest stamp of each writer. A *pin* is a stored note that makes either decision hold for later runs.
+The handler starts again when this module raises a `Divergence` that is *accepted*.
+
+A handler that fails with kept names may be waiting for newer memory. So its attempt may *switch* a name three times:
+
+1. After the failure, the name is *released*, which means that it is read anew.
+2. If the handler then wants to take something out of that name, it gets the recorded version once more.
+3. If it fails again, the name is released for the rest of the attempt.
+
+"Recorded reads" in `docs/internals/replay.md` has the details, and `read_notes.py` the stored format.
 """
 
 from __future__ import annotations
@@ -29,25 +46,35 @@ from actonce.features.replay.records import EFFECT, MAIN, POST, STEP, WAIT, Reco
 from actonce_crdt import parse_ref
 
 BYTES_MAX = 64 * 1024
-"""For the values before one wait. Further ones are not recorded."""
+"""The room for the values that are read before one wait. Further ones are not recorded."""
 READ_BYTES = 32
+"""What each of those values takes of that room, besides its key and its content."""
 VERSIONS_MAX = 64
-"""For one name between two operations. Further reads count as reads of the last version."""
+"""How many versions of one name are recorded between two operations.
+
+Further reads count as reads of the last version.
+"""
 NAMES_PER_PIN = 12
+"""How many names the subject of one pin lists."""
 RESTARTS_MAX = 3
 """After so many runs in a row have each found more names to pin, the next one keeps all that have changed."""
 
 SKIPPABLE = "\0"
 """In place of a step's label, for code that a framework skips once it has recorded its next step."""
 
+_OUTSIDE_STEPS = ""
+"""In place of a step's label, for the reads of the handler's own code."""
+
 _KEPT = f"{MEMORY} kept"
+"""Begins the subject of a pin that keeps names. Their tags follow."""
 _SWITCHED = f"{MEMORY} switched"
+"""Begins the subject of a pin that switches names. The attempt, the number of earlier switches and the tags follow."""
 _INPUT: Key = ("", "input")
-"""The digest of a step with a key, which its record lacks."""
+"""Under this key, a note holds the digest of the input of a step with a key, which that step's record lacks."""
 
 
 class Reads:
-    """The reads of one run. Any thread."""
+    """The reads of one run. Any thread may use it."""
 
     def __init__(
         self,
@@ -59,7 +86,14 @@ class Reads:
         load: Callable[[bytes], bytes],
         trial: MemoryExperiment | None,
     ) -> None:
-        """`has_versions`: the mesh version allows their notes. `load` reads a note that is a blob."""
+        """Take over the notes and the pins of earlier runs.
+
+        Args:
+            reopened_epoch: the epoch up to which an operator has retried the task; negative if none has.
+            has_versions: the mesh version allows notes of versions.
+            load: reads a note that is a blob.
+            trial: the experiment that the previous run has handed on, if any.
+        """
         self.has_versions = has_versions
         self.is_active = False
         """The run has read a version, or has inherited notes."""
@@ -68,56 +102,71 @@ class Reads:
         self.round = 0
         """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
         self.has_replayed_step = False
-        """Since the last wait."""
+        """The run has replayed a finished step since the last wait."""
         self.renews_values = False
         """`settle` has let the run go on with other values than it has read before its earlier waits."""
         self.draws = Draws(is_reopened=reopened_epoch >= 0)
         self._pins = history.pins
-        self._trial = trial or MemoryExperiment()
+        self._experiment = trial or MemoryExperiment()
         self._notes = ReadNotes(history.reads, load)
         self._switch_pin = f"{_SWITCHED} {attempt}"
 
+        # Values
         self._values: dict[str, Noted] = {}
-        """By the wait that followed them, until the run has come to that."""
+        """The recorded values, by the tag of the wait that followed them, until the run has come to that wait."""
         self._new_values: Noted = {}
+        """What this run has read since its last wait."""
         self._room = BYTES_MAX
         self._stale: set[Key] = set()
+        """The reads that have last got a recorded value which is no longer the current one."""
         self._other_values: set[str] = set()
         """The names whose values are not as before a wait."""
 
+        # Versions
         self._ahead: dict[Record, str] = {}
         """The operations that followed reads and led to an outcome, with their tags, until the run comes to them."""
         self._skipped: list[tuple[str, int]] = []
-        """The replayed steps whose functions had read, each with its `round`."""
+        """The tags of the replayed steps whose functions had read memory, each with its `round`."""
         self._with_reads: set[str] = set()
+        """The tags of all recorded steps whose functions have read memory."""
         self._new_versions: dict[str, Noted] = {}
-        """What was read since the last operation, under "", and in each running step."""
-        self._numbers: Counter[Key] | None = None
+        """What each running step has read, by its label, and what the handler has read since its last operation."""
+        self._read_counts: Counter[Key] | None = None
+        """How often the handler has made each read since its last operation."""
         self._last_reads: Noted = {}
         """The recorded version that the latest read has got, or None for the current one."""
         self._replayed: Noted = {}
+        """The versions with which the run has come to recorded operations, since it last began an operation."""
+        self._taken: dict[str, dict[str, tuple[Any, ...]]] = {}
+        """The results of `taken`, by name."""
+
+        # What is known about each name
         self._changed: set[str] = set()
         """The names of which the run has seen newer versions."""
         self._harmless: set[str] = set()
-        """Of those, the names of which it has only read single values."""
+        """The changed names of which it has only read single values."""
         self._outdated: set[str] = set()
-        """Of those, the names that a finished operation may have been given."""
+        """The changed names that a finished operation may have been given."""
         self._suspects: set[str] = set()
-        """Of those, the names that `settle` has yet to judge."""
+        """The outdated names that `settle` has yet to judge."""
+        self._served: set[str] = set()
+        """The names for which the run has been given older versions."""
+        self._replaced: set[str] = set()
+        """The names of which it has replaced or removed a part."""
+        self._reduced: set[str] = set()
+        """The replaced names, and the counters that it has lowered."""
+
+        # The evidence for an experiment
         self._inputs: dict[str, WholeInput] = {}
+        """What this run gives to the finished operations whose input may differ, by their ids."""
         self._fits = True
         """No finished operation may have had other input."""
         self._has_settled = False
+        """`settle` has let the run go on, so it is past the point up to which an experiment runs."""
         self._is_testable = True
         """The inputs are visible, and a pin brings back all that has changed."""
         self._found: set[tuple[Key, Any]] = set()
         """The current versions at the reads that an earlier run has made too."""
-        self._served: set[str] = set()
-        """The names for which it has been given older versions."""
-        self._replaced: set[str] = set()
-        self._reduced: set[str] = set()
-        """The replaced names, and the counters that it has lowered."""
-        self._taken: dict[str, dict[str, tuple[Any, ...]]] = {}
         if history.reads:
             self._inherit(history, reopened_epoch)
 
@@ -125,47 +174,59 @@ class Reads:
         self.is_active = True
         self._values = self._notes.values(after_epoch=reopened_epoch)
         self._with_reads = self._notes.has(Place.INSIDE)
-        noted = self._notes.has(Place.BEFORE)
-        last = max((one.began for one in history.records.values() if one.is_binding), default=BEGINNING)
-        tags = {one: tag(one.id) for one in history.records.values() if one.began <= last}
-        self._ahead = {one: its_tag for one, its_tag in tags.items() if its_tag in noted}
+        follow_reads = self._notes.has(Place.BEFORE)
+        # Nothing has come of the operations after the last binding one, so their reads need not be repeated.
+        records = history.records.values()
+        last_binding = max((record.began for record in records if record.is_binding), default=BEGINNING)
+        tags = {record: tag(record.id) for record in records if record.began <= last_binding}
+        self._ahead = {record: its_tag for record, its_tag in tags.items() if its_tag in follow_reads}
 
     # Versions
 
     def version(self, name: str, what: str, current: Any, *, is_blind: bool = False) -> Any:
-        """Note a read, and return the version that an earlier run has read here, or else None. See `differs`.
+        """Note a read, and return the version that an earlier run has read here, or else None.
+
+        If that version makes a difference, the caller asks `differs` whether to use it.
 
         Args:
+            what: which aspect of the name is read.
+            current: its current version.
             is_blind: a write asks, and the handler sees nothing. That write keeps its first version without a restart,
                 unless the handler has seen a newer one.
         """
         key = (name, what)
         self.is_active = True
-        self._numbers = numbers = self._numbers or Counter()
-        number = numbers[key]
-        numbers[key] += 1
+        self._read_counts = counts = self._read_counts or Counter()
+        number = counts[key]
+        counts[key] += 1
+
+        # The next note with this key lists its versions, each with the number of the first read that got it.
         recorded = next((noted[key] for noted in self._notes_ahead() if key in noted), ())
-        earlier = next((version for first, version in reversed(recorded) if first <= number), None)
+        earlier = next((version for first_read, version in reversed(recorded) if first_read <= number), None)
         if earlier is not None:
             self._found.add((key, current))
         if is_blind and name in self._changed:
             earlier = None
-        used = earlier if earlier is not None and (is_blind or self.is_kept(name)) else current
+        uses_earlier = earlier is not None and (is_blind or self.is_kept(name))
+        used = earlier if uses_earlier else current
         self._last_reads[key] = earlier if used is earlier else None
-        runs = self._new_versions.setdefault("", {}).setdefault(key, [])
-        if not runs or (runs[-1][1] != used and len(runs) < VERSIONS_MAX):
-            runs.append((number, used))
+
+        versions = self._new_versions.setdefault(_OUTSIDE_STEPS, {}).setdefault(key, [])
+        is_new_version = not versions or versions[-1][1] != used
+        if is_new_version and len(versions) < VERSIONS_MAX:
+            versions.append((number, used))
         return earlier
 
     def differs(self, name: str, *, is_harmless: bool = False) -> bool:
-        """Report that a name is not as in its earlier version. Returns whether the run is to get that version.
+        """Report that a name is not as in its earlier version. Return whether the run is to get that version.
 
         Args:
             is_harmless: the read is of a single value, such as a token. That matters only if the name is written.
         """
         if self.is_kept(name):
             self._served.add(name)
-            self._is_testable &= not (is_harmless and name in self._trial.names)
+            if is_harmless and name in self._experiment.names:  # a pin does not bring back an overwritten value
+                self._is_testable = False
             return True
         if not is_harmless:
             self._harmless.discard(name)
@@ -175,17 +236,21 @@ class Reads:
         return False
 
     def choose(self, name: str, what: str, current: Any) -> Any:
-        """Return what the handler gets of a counter or a text, which is its own version."""
+        """Return what the handler gets of a counter or a text. For these, the version is the content itself."""
         earlier = self.version(name, what, current)
         if earlier is not None and what == TOTAL:
             self.draws.counter_moved(name, current[0] - earlier[0])
-        return earlier if earlier is not None and earlier != current and self.differs(name) else current
+        has_changed = earlier is not None and earlier != current
+        return earlier if has_changed and self.differs(name) else current
 
     def is_kept(self, name: str) -> bool:
         """Whether the run gets the recorded versions of this name."""
-        trial = self._trial
-        is_tried = trial.restarts >= RESTARTS_MAX or (trial.second is None and name in trial.names)
-        return is_tried or (bool(self._pins) and self._has_pin(name) and not self.is_released(name))
+        experiment = self._experiment
+        keeps_all_names = experiment.restarts >= RESTARTS_MAX
+        is_tried_in_second_run = experiment.second is None and name in experiment.names
+        if keeps_all_names or is_tried_in_second_run:
+            return True
+        return bool(self._pins) and self._has_pin(name) and not self.is_released(name)
 
     def is_released(self, name: str) -> bool:
         """Whether this attempt has failed with the recorded versions of the name, and so reads it anew."""
@@ -196,12 +261,13 @@ class Reads:
         return sum(pin.startswith(f"{self._switch_pin} ") and tag(name) in pin for pin in self._pins)
 
     def _has_pin(self, name: str) -> bool:
+        """Whether a pin keeps this name, whether or not this attempt has released it."""
         its_tag = tag(name)
         return any(pin.startswith(f"{_KEPT} ") and its_tag in pin for pin in self._pins)
 
     def took(self, name: str, item: tuple[Any, ...]) -> None:
-        """Note a popped item, which another task may remove before a rerun."""
-        self._new_versions.setdefault("", {}).setdefault((name, TAKEN), []).append(item)
+        """Note a popped item, which another task may remove before a replay."""
+        self._new_versions.setdefault(_OUTSIDE_STEPS, {}).setdefault((name, TAKEN), []).append(item)
 
     def taken(self, name: str) -> dict[str, tuple[Any, ...]]:
         """The items that an earlier run has popped, in order and by member. The caller removes those that it pops."""
@@ -217,82 +283,132 @@ class Reads:
         self._new_versions.setdefault(step, {}).setdefault((name, what), [(0, version)])
 
     def last_read(self, name: str, what: str, *, spans_waits: bool = True) -> Any:
-        """The recorded version on which the run's work rests, or None. A removal takes no more than that."""
+        """Return the recorded version on which the run's work rests, or None. A removal takes no more than that.
+
+        Args:
+            spans_waits: a read by a replayed step counts even if a wait has come since.
+        """
         if (name, what) in self._last_reads:
             return self._last_reads[name, what]
-        version, its_round = self.of_skipped_steps(name, what) or (None, -1)
+        read_by_step = self.of_skipped_steps(name, what)
+        if read_by_step is None:
+            return None
+        version, its_round = read_by_step
         return version if spans_waits or its_round == self.round else None
 
     def of_skipped_steps(self, name: str, what: str) -> tuple[Any, int] | None:
-        """The latest such read by a step that this run has replayed, and the `round` of that step."""
+        """Return the version of the latest such read by a replayed step, and the `round` of that step."""
         for step, its_round in reversed(self._skipped):
             for _, version in self._notes.versions[Place.INSIDE, step].get((name, what), ()):
                 return version, its_round
         return None
 
     def _notes_ahead(self) -> Iterator[Noted]:
-        return (self._notes.versions[Place.BEFORE, one] for one in list(self._ahead.values()))
+        """Yield the versions that were read before each operation that the run has yet to come to, in order."""
+        return (self._notes.versions[Place.BEFORE, its_tag] for its_tag in list(self._ahead.values()))
 
     # Operations
 
     def matched(self, operation: Operation, record: Record) -> None:
-        """The run has come to a recorded operation. If its input may differ, `settle` finds out why."""
-        may_differ = bool(self._changed or self._trial.names) and self._may_be_outdated(operation, record)
+        """Note that the run has come to a recorded operation. If its input may differ, `settle` finds out why."""
+        memory_may_matter = bool(self._changed or self._experiment.names)
+        may_differ = memory_may_matter and self._may_be_outdated(operation, record)
         if may_differ:
-            self._fits = False
-            self._outdated |= self._changed
-            # An approval decides on what it shows, unless the handler changes that name.
-            self._suspects |= self._changed & self._replaced if _is_asked(record) else self._changed - self._harmless
-            self._is_testable &= not _has_hidden_input(operation)
-        if not self._has_settled and (may_differ or record.id in (self._trial.first or ())):
-            given = operation.call or operation.body
-            is_needed = given and (self._is_testable or self.draws.numbers())
-            self._inputs[record.id] = of_whole_call(given if is_needed else operation.input.hex())
-        if record.group.scope or not (record.is_binding or self._ahead):
+            self._suspect_changed_names(operation, record)
+        was_compared_in_first_run = record.id in (self._experiment.first or ())
+        if not self._has_settled and (may_differ or was_compared_in_first_run):
+            self._keep_input(operation, record)
+
+        is_inside_step = bool(record.group.scope)
+        if is_inside_step or not (record.is_binding or self._ahead):
             return
-        self.has_replayed_step |= record.has_outcome and record.group.type == STEP and not operation.is_built_in
-        if record.has_outcome and tag(record.id) in self._with_reads:
-            self._skipped.append((tag(record.id), self.round))
-            for key in self._notes.versions[Place.INSIDE, tag(record.id)]:
+        if record.has_outcome:
+            self._note_replayed_outcome(operation, record)
+        self._carry_versions_forward()
+        self._pass(operation, record)
+
+    def _suspect_changed_names(self, operation: Operation, record: Record) -> None:
+        """Note that the names which have changed so far may have given a finished operation other input."""
+        self._fits = False
+        self._outdated |= self._changed
+        if _is_asked(record):
+            # An approval decides on what it shows, unless the handler changes that name.
+            self._suspects |= self._changed & self._replaced
+        else:
+            self._suspects |= self._changed - self._harmless
+        if _has_hidden_input(operation):
+            self._is_testable = False
+
+    def _keep_input(self, operation: Operation, record: Record) -> None:
+        """Keep an operation's input for the experiment. Its digest stands in where that is hidden or not needed."""
+        given = operation.call or operation.body
+        is_needed = given and (self._is_testable or self.draws.numbers())
+        self._inputs[record.id] = of_whole_call(given if is_needed else operation.input.hex())
+
+    def _note_replayed_outcome(self, operation: Operation, record: Record) -> None:
+        """Note that an operation does not run again. What its function has read now counts as the latest reads."""
+        if record.group.type == STEP and not operation.is_built_in:
+            self.has_replayed_step = True
+        its_tag = tag(record.id)
+        if its_tag in self._with_reads:
+            self._skipped.append((its_tag, self.round))
+            for key in self._notes.versions[Place.INSIDE, its_tag]:
                 self._last_reads.pop(key, None)
-        for key, runs in self._take_versions().items():
-            first = runs if key[1] == TAKEN else [(0, runs[0][1])]
-            if key[1] == TAKEN or key not in self._replayed:
-                self._replayed.setdefault(key, []).extend(first)
+
+    def _carry_versions_forward(self) -> None:
+        """Keep, for `begins`, all items that the run has popped so far, and the first version of each other read."""
+        for key, versions in self._take_versions().items():
+            if key[1] == TAKEN:
+                self._replayed.setdefault(key, []).extend(versions)
+            elif key not in self._replayed:
+                _, first_version = versions[0]
+                self._replayed[key] = [(0, first_version)]
+
+    def _pass(self, operation: Operation, record: Record) -> None:
+        """Remove a record from those ahead, with the earlier ones that the run has left out or a framework skips."""
         self._ahead.pop(record, None)
         is_in_order = record.position.branch == MAIN and not record.is_parallel
-        for earlier in list(takewhile(lambda one: one.began < record.began, self._ahead)):
+        for earlier in list(takewhile(lambda other: other.began < record.began, self._ahead)):
             if is_in_order or (earlier.is_skippable and not operation.is_skippable):
                 del self._ahead[earlier]
 
     def begins(self, operation: Operation) -> None:
-        """An operation outside any step is about to run. Queue the notes on what it may be given."""
-        renewed = {key: runs for key, runs in self._replayed.items() if key[0] in self._changed - self._outdated}
-        renewed = {key: runs for key, runs in renewed.items() if not self.is_released(key[0])}
+        """Queue the notes on what an operation may be given. It is outside any step, and is about to run."""
+        # If a name has changed without outdating a finished operation, later replays start from its newer version.
+        renewable = self._changed - self._outdated
+        renewed = {
+            (name, what): versions
+            for (name, what), versions in self._replayed.items()
+            if name in renewable and not self.is_released(name)
+        }
         self._replayed = {}
-        self._queue(Place.RENEWED, operation.id, {(name, TAKEN): [] for name, _ in renewed} | renewed)
-        versions = self._take_versions()
+        nothing_taken: Noted = {(name, TAKEN): [] for name, _ in renewed}  # replaces the pops of earlier runs
+        self._queue(Place.RENEWED, operation.id, nothing_taken | renewed)
+
+        noted = self._take_versions()
         if operation.keyed_input is not None:
-            versions[_INPUT] = [(0, operation.keyed_input)]
-        known = self._notes.versions.get((Place.BEFORE, tag(operation.id)), {}) if versions else {}
-        if known != {key: tuple(runs) for key, runs in versions.items()}:
-            self._queue(Place.BEFORE, operation.id, versions)
+            noted[_INPUT] = [(0, operation.keyed_input)]
+        stored = self._notes.versions.get((Place.BEFORE, tag(operation.id)), {}) if noted else {}
+        if stored != {key: tuple(versions) for key, versions in noted.items()}:
+            self._queue(Place.BEFORE, operation.id, noted)
 
     def step_ended(self, label: str) -> None:
         """Queue the note on what the function of a step has read."""
         self._queue(Place.INSIDE, label, self._new_versions.pop(SKIPPABLE, {}) | self._new_versions.pop(label, {}))
 
     def _take_versions(self) -> Noted:
-        self._numbers = None
-        return self._new_versions.pop("", {})
+        """Remove and return what the handler has read since its last operation."""
+        self._read_counts = None
+        return self._new_versions.pop(_OUTSIDE_STEPS, {})
 
     def _queue(self, place: Place, operation: str, noted: Noted) -> None:
         if noted and self.has_versions:
             self.unwritten.extend(self._notes.pack(place, operation, noted))
 
     def _may_be_outdated(self, operation: Operation, record: Record) -> bool:
-        """Whether it has finished, and cannot be shown to have had this input."""
-        if not record.is_binding or record.group.type == WAIT or operation.is_built_in or operation.may_differ:
+        """Whether an operation has finished, and cannot be shown to have had the input that this run gives it."""
+        is_exempt = record.group.type == WAIT or operation.is_built_in or operation.may_differ
+        if is_exempt or not record.is_binding:
             return False
         if record.group.type == STEP and operation.has_key:
             noted = self._notes.versions.get((Place.BEFORE, tag(record.id)), {})
@@ -305,20 +421,22 @@ class Reads:
     # Restarts
 
     def settle(self) -> list[str]:
-        """Decide on the changed names before the run does anything new, or ends. Returns the pins to write.
+        """Decide on the changed names before the run does anything new, or ends. Return the pins to write.
 
-        Where a trial could prove nothing, all names are pinned except the counters from which the run draws a number.
-        That includes what turns up after the run's first new operation, which no trial would reach.
+        Where an experiment could prove nothing, all names are pinned except the counters from which the run draws a
+        number. That includes what turns up after the run's first new operation, which no experiment would reach.
 
         Raises:
-            Divergence: the handler must start again, as the next run of a trial or with pinned names.
+            Divergence: the handler must start again, as the next run of an experiment or with pinned names.
         """
         tried = self._tried()
-        is_unproven = self._has_settled or not self._is_testable or self._trial.has_new_objects(self._inputs)
+        is_unproven = self._has_settled or not self._is_testable or self._experiment.has_new_objects(self._inputs)
         if is_unproven:
             self._pin((self._suspects | tried) - self.draws.numbers())
         if not self._has_settled:
-            self._advance_trial(tried)
+            self._advance_experiment(tried)
+
+        # Nothing has restarted the handler, so the run goes on with the memory that it has had.
         if is_unproven:
             self.draws.unproven |= self._suspects & self.draws.numbers()
         cleared = {name for name in self._suspects if not self._has_pin(name)}
@@ -326,30 +444,43 @@ class Reads:
         self._outdated -= cleared
         self._other_values -= cleared
         self._suspects = set()
-        self._trial = MemoryExperiment()
+        self._experiment = MemoryExperiment()
         self._has_settled = True
         return _subjects(_KEPT, tried)
 
     def awaits_trial(self) -> bool:
-        """Whether a trial is yet to decide on all values that have changed, so that a wait need not."""
-        is_due = not self._has_settled and bool(self._suspects or self._trial.names)
+        """Whether an experiment is yet to decide on all values that have changed, so that a wait need not."""
+        is_due = not self._has_settled and bool(self._suspects or self._experiment.names)
         return is_due and self._other_values <= self._suspects
 
-    def _advance_trial(self, tried: set[str]) -> None:
-        """Return if the run may go on with the memory that it has had. Raises `Divergence` otherwise."""
-        trial = self._trial
-        if trial.second is not None:
-            if trial.is_old_memory_needed(self._inputs, self._versions_of(trial.names)):
-                self._pin(trial.names)
-        elif trial.first is not None and (not self._fits or tried <= self.draws.numbers()):
-            raise _try(replace(trial, second=dict(self._inputs)))
-        if self._first_to_pin(tried) != tried:
+    def _advance_experiment(self, tried: set[str]) -> None:
+        """Return if the run may go on with the memory that it has had. Otherwise raise `Divergence` to start again.
+
+        Args:
+            tried: the names that this run has kept without a pin.
+        """
+        experiment = self._experiment
+        if experiment.second is not None:
+            # This is the third run, which has read current memory again.
+            if experiment.is_old_memory_needed(self._inputs, self._versions_of(experiment.names)):
+                self._pin(experiment.names)
+        elif experiment.first is not None:
+            # This is the second run. Its old memory stays, unless an input still differs or only drawn numbers are old.
+            needs_third_run = not self._fits or tried <= self.draws.numbers()
+            if needs_third_run:
+                raise _next_run_of(replace(experiment, second=dict(self._inputs)))
+
+        has_kept_draws_and_others = self._first_to_pin(tried) != tried
+        if has_kept_draws_and_others:  # pin only the others, so that the draws get an experiment of their own
             self._pin(tried)
+
         suspects = {name for name in self._suspects if not self._has_pin(name)}
-        if suspects.difference(trial.names):
-            raise _try(MemoryExperiment(names=suspects, first=dict(self._inputs), versions=self._versions_of(suspects)))
+        if suspects.difference(experiment.names):  # this run becomes the first of a new experiment
+            versions = self._versions_of(suspects)
+            raise _next_run_of(MemoryExperiment(names=suspects, first=dict(self._inputs), versions=versions))
 
     def _versions_of(self, names: Collection[str]) -> set[object]:
+        """Return the current versions that this run has found of these names."""
         return {(key, version) for key, version in self._found.copy() if key[0] in names}
 
     def _tried(self) -> set[str]:
@@ -357,60 +488,96 @@ class Reads:
         return {name for name in self._served if not self._has_pin(name)}
 
     def _first_to_pin(self, names: set[str]) -> set[str]:
-        """Names are pinned together, so that a list and its total agree. But the task may do with a new draw."""
-        return names - self.draws.contested() or names
+        """Return those of these names that are pinned now.
+
+        Names are pinned together, so that a list and its total agree. But the task may do with a new draw, so the names
+        of contested draws are left out, unless there are no others.
+        """
+        return (names - self.draws.contested()) or names
 
     def outdate(self) -> None:
-        """The run has not come to a finished operation. Raises `Divergence` if changed memory may be the cause."""
+        """Note that the run has not come to a finished operation.
+
+        Raises:
+            Divergence: changed memory may be the cause, so the handler starts again with those names pinned.
+        """
         self._outdated |= self._changed
-        self._pin(self._changed - self._harmless - self.draws.numbers())  # a slower branch may yet come to it
+        # Drawn numbers are not pinned, since a slower branch may yet come to that operation.
+        self._pin(self._changed - self._harmless - self.draws.numbers())
 
     def replaces(self, name: str) -> None:
-        """The run replaces or removes a part of this name. Raises `Divergence` if that could lose anything."""
+        """Note that the run replaces or removes a part of this name.
+
+        Raises:
+            Divergence: that could lose something which no finished operation has handled.
+        """
         self._harmless.discard(name)
         self._replaced.add(name)
         read_in_steps = (key[0] for step, _ in self._skipped for key in self._notes.versions[Place.INSIDE, step])
-        if name in self._outdated - self._suspects or (name in self._changed and name in read_in_steps):
+        is_outdated = name in self._outdated and name not in self._suspects  # `settle` judges the suspects
+        if is_outdated or (name in self._changed and name in read_in_steps):
             self._pin([name])
         self.reduces(name)
 
     def reduces(self, name: str) -> None:
-        """The run takes something out of this name. Raises `Divergence` if it has read it anew only for an error."""
+        """Note that the run takes something out of this name.
+
+        Raises:
+            Divergence: the name has been released once, and the handler must first fail again with its old version.
+        """
         self._reduced.add(name)
         if self._switches(name) == 1:
             raise self._switch("its error may not have come from the memory that it had read", [name])
 
     def release(self) -> None:
-        """The handler has failed, and may be waiting for what was hidden from it. Raises `Divergence` to show that."""
+        """Note that the handler has failed. It may be waiting for the newer memory that was hidden from it.
+
+        Raises:
+            Divergence: the handler starts again, and reads anew the kept names that it has not reduced.
+        """
         if names := self._served - self._reduced:
             raise self._switch("it has failed with the memory that it had read", names)
 
     def _switch(self, why: str, names: Collection[str]) -> Divergence:
-        first = min(map(self._switches, names))
-        due = [name for name in names if self._switches(name) == first]
-        return Divergence(why, memory_pins=_subjects(f"{self._switch_pin} {first}", due), is_accepted=True)
+        """Return the restart that switches those of these names which have switched least often."""
+        fewest = min(map(self._switches, names))
+        due = [name for name in names if self._switches(name) == fewest]
+        return Divergence(why, memory_pins=_subjects(f"{self._switch_pin} {fewest}", due), is_accepted=True)
 
     def cure(self, cause: Divergence | None = None) -> Divergence | None:
-        """Return how the run starts again with recorded reads, if it has had others, which may explain `cause`."""
-        if cause is not None and (cause.memory_pins or cause.trial is not None):
+        """Return a restart with recorded reads that may bring the run back to its path, or None if there is none.
+
+        It tries the suspected names first, then the recorded values, and last the other changed names.
+
+        Args:
+            cause: the divergence that other reads may explain. None at a wait, where the run has not diverged yet.
+        """
+        if cause is not None and (cause.memory_pins or cause.trial is not None):  # it is such a restart already
             return cause
         spared = self.draws.numbers() if cause is None else set()
         if (restart := self._keep((self._suspects | self._tried()) - spared)) is not None:
             return restart
         if self._other_values and MEMORY not in self._pins:
             return Divergence("memory has changed since it was read", memory_pins=[MEMORY], is_accepted=True)
-        return None if cause is None or cause.is_accepted else self._keep(self._changed - self._harmless)
+        if cause is None or cause.is_accepted:
+            return None
+        return self._keep(self._changed - self._harmless)
 
     def _pin(self, names: Collection[str]) -> None:
+        """Raise `Divergence` to start again with these names pinned, unless they all have a pin."""
         if (restart := self._keep(names)) is not None:
             raise restart
 
     def _keep(self, names: Collection[str]) -> Divergence | None:
-        if not (new := {name for name in names if not self._has_pin(name)}):
+        """Return the restart that pins these names, or None if they all have a pin."""
+        unpinned = {name for name in names if not self._has_pin(name)}
+        if not unpinned:
             return None
-        pins = _subjects(_KEPT, self._first_to_pin(new))
-        trial = MemoryExperiment(restarts=(self._trial.restarts + 1) % (RESTARTS_MAX + 1))
-        return Divergence("memory has changed since its steps ran", memory_pins=pins, trial=trial, is_accepted=True)
+        pins = _subjects(_KEPT, self._first_to_pin(unpinned))
+        # The count begins anew after the run that keeps all names.
+        experiment = MemoryExperiment(restarts=(self._experiment.restarts + 1) % (RESTARTS_MAX + 1))
+        why = "memory has changed since its steps ran"
+        return Divergence(why, memory_pins=pins, trial=experiment, is_accepted=True)
 
     def reuses(self) -> list[tuple[str, str]]:
         """Return each name from which the run has drawn what another task has drawn too, with a line for the log."""
@@ -419,13 +586,13 @@ class Reads:
     # Values
 
     def read(self, name: str, what: str, value: Any) -> Any:
-        """What the handler gets in place of this current value."""
+        """Note the read of a value, and return what the handler gets: this current value, or the recorded one."""
         key = (name, what)
-        recorded = next((one[key] for one in list(self._values.values()) if key in one), value)
+        recorded = next((noted[key] for noted in list(self._values.values()) if key in noted), value)
         self._stale.discard(key)
         if recorded != value:
             self._other_values.add(name)
-            if MEMORY in self._pins:
+            if MEMORY in self._pins:  # the pin by which runs get the recorded values
                 self._stale.add(key)
                 self._outdated |= self._changed & {name}
                 return recorded
@@ -446,7 +613,7 @@ class Reads:
 
     def is_recorded(self, name: str, what: str) -> bool:
         """Whether an earlier run made this read before a wait that is still ahead."""
-        return any((name, what) in one for one in list(self._values.values()))
+        return any((name, what) in noted for noted in list(self._values.values()))
 
     def is_stale(self, name: str, what: str) -> bool:
         """Whether the latest such read has got another value than the current one."""
@@ -457,33 +624,37 @@ class Reads:
     ) -> list[tuple[str, bytes]]:
         """Return the note, if any, for the values since the last wait. What the handler replaces is left out."""
         values = {key: value for key, value in self._new_values.copy().items() if not is_written(key[0])}
-        self.round += not (is_approval and self._served)
+        approves_old_memory = is_approval and self._served
+        if not approves_old_memory:
+            self.round += 1
         self.has_replayed_step = False
         self._values.pop(tag(wait), None)
         self._new_values = {}
         self._room = BYTES_MAX
-        if values and not self.has_versions:
+        if values and not self.has_versions:  # the format below mesh version 6
             return [(wait, msgpack.packb(list(values.items())))]
         return list(self._notes.pack(Place.WAIT, wait, values))
 
 
 def _is_asked(record: Record) -> bool:
-    """Whether it is a post that leads up to an approval."""
+    """Whether this is the record of a post that leads up to an approval."""
     wait = record.sealed_by if record.group.type == POST else None
     return wait is not None and bool(wait.event or is_approval(signal_in(wait.group.target)))
 
 
 def _has_hidden_input(operation: Operation) -> bool:
-    """Whether a trial may miss a part of its input, as in a framework's step or in a worker process."""
+    """Whether an experiment may miss a part of an operation's input, as in a framework's step or a worker process."""
     if operation.group.type == STEP and operation.has_key and operation.keyed_input is None:
         return True
     return not (operation.call or operation.body)
 
 
-def _try(trial: MemoryExperiment) -> Divergence:
-    return Divergence("memory has changed since its steps ran", trial=trial, is_accepted=True)
+def _next_run_of(experiment: MemoryExperiment) -> Divergence:
+    """Return the restart that hands an experiment to its next run."""
+    return Divergence("memory has changed since its steps ran", trial=experiment, is_accepted=True)
 
 
 def _subjects(kind: str, names: Collection[str]) -> list[str]:
+    """Return the subjects of the pins of this kind that list these names."""
     tags = [tag(name) for name in sorted(names)]
     return [" ".join([kind, *tags[first : first + NAMES_PER_PIN]]) for first in range(0, len(tags), NAMES_PER_PIN)]
