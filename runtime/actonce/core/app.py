@@ -185,7 +185,11 @@ def _imports_of(code: CodeType) -> Iterator[str]:
 
 
 def library_of(package: str) -> str:
-    """The distribution that has installed a loaded top-level package, if that names a website or a licence; else ""."""
+    """The distribution that has installed a loaded top-level package, if that names a website or a licence; else "".
+
+    This makes the guess `licence_marks_a_library`: such a distribution is taken for a library, and any other for a part
+    of the app.
+    """
     names = getattr(sys.modules.get(package), "__dict__", {})
     place = next(iter(names.get("__path__") or ()), names.get("__file__"))
     root = _open_folder(os.path.dirname(place)) if isinstance(place, str) else None

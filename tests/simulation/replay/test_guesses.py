@@ -1,6 +1,7 @@
 """A program for each guess of replay, in which that guess is wrong: see the table in `internals/replay.md`.
 
-These tests pin known limits. `outcomes` says what the task does in the default mode, and in an exact agent.
+These tests pin known limits. Each is named `test_<guess>_is_wrong_...`, with the name from the table's first column.
+`outcomes` says what the task does in the default mode, and in an exact agent.
 """
 
 import asyncio
@@ -8,6 +9,7 @@ import importlib
 import sys
 import threading
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 from tests.simulation.replay.deploying import deployed, release
@@ -19,6 +21,23 @@ from actonce.testing import Harness
 
 STOPS = "stops"
 ASKS_AGAIN = "asks again"
+RUNTIME = Path(__file__).resolve().parents[3] / "runtime"
+
+
+def test_each_guess_in_the_table_is_named_by_a_test_and_by_its_source_files() -> None:
+    page = (RUNTIME / "docs/internals/replay.md").read_text()
+    section = page.partition("\n## Guesses\n")[2].partition("\n## ")[0]
+    _header, *rows = (line for line in section.splitlines() if line.startswith("| "))
+    assert rows
+
+    missing = []
+    for row in rows:
+        name, _guess, _wrong_for, files, _exact_agent = (cell.strip(" `") for cell in row.strip("|").split("|"))
+        if not any(test.startswith(f"test_{name}_is_wrong_") for test in globals()):
+            missing.append(f"{name} has no test")
+        sources = {file: (RUNTIME / "actonce" / file).read_text() for file in files.split("`, `")}
+        missing += [f"{name} is not in {file}" for file, source in sources.items() if f"`{name}`" not in source]
+    assert missing == []
 
 
 def outcomes(*, default, exact):
@@ -63,7 +82,7 @@ def approved(job, replay, meanwhile, signal="approval"):
 
 
 @outcomes(default="sent code-2", exact=STOPS)
-def test_other_input_in_the_same_place_is_taken_for_the_same_call(world, replay, expected):
+def test_same_place_same_action_is_wrong_for_a_fresh_code(world, replay, expected):
     async def job(ctx, payload):
         code = world.fresh()
         await ctx.effect("mail", world.act, code)
@@ -88,14 +107,14 @@ def quoting_the_first_open_order(world):
 
 
 @outcomes(default=[8, "quote for 7"], exact=[8, "quote for 7"])
-def test_a_number_below_100_is_not_taken_for_an_id(world, replay, expected):
+def test_small_number_is_no_id_is_wrong_for_order_8(world, replay, expected):
     job = quoting_the_first_open_order(world)
     assert replayed(job, replay, [107, 108], lambda bot: world.done.append(107)) == STOPS
     assert replayed(job, replay, [7, 8], lambda bot: world.done.append(7)) == expected
 
 
 @outcomes(default="mailed 8", exact=STOPS)
-def test_an_effect_for_another_small_id_in_a_while_loop_is_taken_for_the_same_call(world, replay, expected):
+def test_small_number_is_no_id_is_wrong_for_an_effect_in_a_while_loop(world, replay, expected):
     async def job(ctx, orders):
         left = [one for one in orders if str(one) not in world.done][:1]
         last = left[0]
@@ -112,14 +131,14 @@ LONG = ["x" * 80 + "a", "x" * 80 + "b"]
 
 
 @outcomes(default=[LONG[1], f"quote for {LONG[0]}"], exact=[LONG[1], f"quote for {LONG[0]}"])
-def test_a_text_of_over_80_characters_is_not_taken_for_a_name(world, replay, expected):
+def test_small_number_is_no_id_is_wrong_for_a_name_of_over_80_characters(world, replay, expected):
     job = quoting_the_first_open_order(world)
     assert replayed(job, replay, ["a", "b"], lambda bot: world.done.append("a")) == STOPS
     assert replayed(job, replay, LONG, lambda bot: world.done.append(LONG[0])) == expected
 
 
 @outcomes(default={"bob": "ANN"}, exact={"bob": "ANN"})
-def test_a_while_loop_is_taken_to_have_no_items(world, replay, expected):
+def test_while_loop_has_no_items_is_wrong_for_a_list_of_users(world, replay, expected):
     world.settings["users"] = ["ann"]
 
     async def job(ctx, payload):
@@ -146,7 +165,7 @@ def nested(code):
 
 @pytest.mark.parametrize("wrap", [Voucher, nested])
 @outcomes(default="sent code-2", exact="sent code-2")
-def test_data_in_a_plain_object_or_12_levels_deep_is_not_taken_for_input(world, wrap, replay, expected):
+def test_plain_object_is_no_input_is_wrong_for_a_voucher_or_deep_data(world, wrap, replay, expected):
     async def job(ctx, payload):
         code = world.fresh()
         await ctx.effect("mail", world.act, wrap(code))
@@ -158,7 +177,7 @@ def test_data_in_a_plain_object_or_12_levels_deep_is_not_taken_for_input(world, 
 
 
 @outcomes(default="sent code-2", exact="sent code-2")
-def test_a_dict_that_a_lambda_uses_is_not_taken_for_input(world, replay, expected):
+def test_plain_object_is_no_input_is_wrong_for_a_dict_that_a_lambda_uses(world, replay, expected):
     async def job(ctx, payload):
         voucher = {"code": world.fresh()}
         await ctx.effect("mail", lambda: world.done.append(voucher["code"]))
@@ -170,7 +189,7 @@ def test_a_dict_that_a_lambda_uses_is_not_taken_for_input(world, replay, expecte
 
 
 @outcomes(default="booked 1", exact="booked 1")
-def test_equal_calls_in_a_parallel_loop_are_taken_for_a_heartbeat(world, replay, expected):
+def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world, replay, expected):
     world.settings["seats"] = 3
 
     async def book(ctx):
@@ -187,7 +206,7 @@ def test_equal_calls_in_a_parallel_loop_are_taken_for_a_heartbeat(world, replay,
 
 
 @outcomes(default="sent code-2", exact="sent code-2")
-def test_a_marked_function_that_gets_a_run_context_is_taken_to_differ_only_in_that(world, replay, expected):
+def test_only_run_context_differs_is_wrong_for_a_fresh_code_beside_it(world, replay, expected):
     @effect
     async def mail(code, config):
         world.done.append(code)
@@ -218,7 +237,7 @@ def losing_the_first_answer(world, name):
 
 @outcomes(default="paid", exact="paid")
 @pytest.mark.modes(on_doubt=None)
-def test_code_that_only_logs_the_class_of_a_doubt_is_taken_to_allow_a_repeat(world, replay, expected):
+def test_naming_the_doubt_is_a_decision_is_wrong_for_code_that_only_logs_it(world, replay, expected):
     charge = losing_the_first_answer(world, "charge")
     log = []
 
@@ -235,7 +254,7 @@ def test_code_that_only_logs_the_class_of_a_doubt_is_taken_to_allow_a_repeat(wor
 
 @outcomes(default="paid", exact="paid")
 @pytest.mark.modes(on_doubt=None)
-def test_an_effect_with_another_name_and_other_arguments_is_taken_for_no_repeat(world, replay, expected):
+def test_other_effect_is_no_repeat_is_wrong_for_the_same_charge_in_cents(world, replay, expected):
     charge_euros = losing_the_first_answer(world, "charge_euros")
     charge_cents = losing_the_first_answer(world, "charge_cents")
 
@@ -253,7 +272,7 @@ def test_an_effect_with_another_name_and_other_arguments_is_taken_for_no_repeat(
 
 
 @outcomes(default="told: refused", exact="told: refused")
-def test_a_deployed_text_with_the_same_numbers_is_taken_for_a_rewording(world, replay, expected):
+def test_same_numbers_are_a_rewording_is_wrong_for_granted_and_refused(world, replay, expected):
     world.settings["text"] = "granted"
 
     async def job(ctx, payload):
@@ -265,7 +284,7 @@ def test_a_deployed_text_with_the_same_numbers_is_taken_for_a_rewording(world, r
 
 
 @outcomes(default="sent code-2", exact="sent code-2")
-def test_a_post_after_an_error_is_taken_for_the_apology_of_a_failed_attempt(world, replay, expected):
+def test_post_in_except_is_an_apology_is_wrong_for_a_fresh_voucher(world, replay, expected):
     async def ship():
         raise ConnectionError
 
@@ -285,7 +304,7 @@ def test_a_post_after_an_error_is_taken_for_the_apology_of_a_failed_attempt(worl
 
 
 @outcomes(default="1.950.000", exact=STOPS)
-def test_an_amount_with_two_dots_is_taken_for_a_date_in_an_edited_post(replay, expected):
+def test_three_digit_groups_are_a_date_is_wrong_for_an_amount_with_two_dots(replay, expected):
     async def old(ctx, payload):
         await ctx.post("out", "That costs Rp 1.250.000.")
         await ctx.wait_for("confirm")
@@ -314,19 +333,19 @@ def asking(world, signal="approval"):
 
 
 @outcomes(default=950, exact=STOPS)
-def test_a_signal_is_taken_for_an_approval_only_by_its_name(world, replay, expected):
+def test_approval_is_named_approval_is_wrong_for_a_signal_named_confirm(world, replay, expected):
     assert approved(asking(world), replay, lambda bot: world.deploy(bot, price=700)) == ASKS_AGAIN
     assert approved(asking(world, "confirm"), replay, lambda bot: world.deploy(bot, price=950), "confirm") == expected
 
 
 @outcomes(default="a year", exact=ASKS_AGAIN)
-def test_other_words_in_a_deployed_approval_are_taken_for_a_rewording(world, replay, expected):
+def test_only_figures_change_an_approval_is_wrong_for_a_month_and_a_year(world, replay, expected):
     world.settings["price"] = "a month"
     assert approved(asking(world), replay, lambda bot: world.deploy(bot, price="a year")) == expected
 
 
 @outcomes(default="2031-05-02", exact=ASKS_AGAIN)
-def test_a_date_that_has_moved_as_far_as_the_clock_is_taken_for_today(world, replay, expected):
+def test_moved_date_is_today_is_wrong_for_a_postponed_delivery(world, replay, expected):
     world.settings["price"] = "2031-05-01"
 
     def a_day_later(bot):
@@ -337,7 +356,7 @@ def test_a_date_that_has_moved_as_far_as_the_clock_is_taken_for_today(world, rep
 
 
 @outcomes(default=45, exact=ASKS_AGAIN)
-def test_a_value_of_two_characters_is_taken_for_a_coincidence(world, replay, expected):
+def test_short_value_is_a_coincidence_is_wrong_for_a_price_of_two_digits(world, replay, expected):
     world.settings["price"] = 40
 
     async def job(ctx, payload):
@@ -351,7 +370,7 @@ def test_a_value_of_two_characters_is_taken_for_a_coincidence(world, replay, exp
 
 
 @outcomes(default=1900, exact=STOPS)
-def test_an_action_is_taken_to_rely_only_on_numbers_that_it_holds(world, replay, expected):
+def test_action_relies_on_its_numbers_is_wrong_for_twice_the_price(world, replay, expected):
     async def job(ctx, payload):
         await ctx.post("out", f"Each night costs {world['price']}.")
         await ctx.post("out", "Book two nights?")
@@ -363,7 +382,7 @@ def test_an_action_is_taken_to_rely_only_on_numbers_that_it_holds(world, replay,
 
 
 @outcomes(default="bob", exact=ASKS_AGAIN)
-def test_other_words_in_a_chats_text_are_taken_for_a_rewording(world, replay, expected):
+def test_only_figures_count_in_chat_is_wrong_for_another_name(world, replay, expected):
     world.settings["text"] = "ann"
 
     async def job(ctx, message):
@@ -409,7 +428,7 @@ class Account:
 
 
 @outcomes(default=False, exact=False)
-def test_a_package_with_a_licence_is_taken_for_a_library(tmp_path, monkeypatch, replay, expected):
+def test_licence_marks_a_library_is_wrong_for_the_apps_own_package(tmp_path, monkeypatch, replay, expected):
     def is_paid_after_a_replay(package, metadata):
         site = tmp_path / package
         (site / f"{package}-1.0.dist-info").mkdir(parents=True)
@@ -445,7 +464,7 @@ class Booking:
 
 @pytest.mark.parametrize("cls", [LawFirmClient, Booking])
 @outcomes(default=False, exact=False)
-def test_a_context_manager_or_a_client_that_closes_is_taken_for_a_connection(cls, replay, expected):
+def test_closable_is_a_connection_is_wrong_for_a_booking_or_a_law_firms_client(cls, replay, expected):
     job = changing(lambda: [cls()], lambda accounts: pay(accounts[0]), lambda accounts: accounts[0].is_paid)
     assert replayed(job, replay) == expected
 
@@ -457,7 +476,7 @@ class Secret:
 
 
 @outcomes(default=False, exact=False)
-def test_a_class_named_secret_is_taken_for_a_credential(replay, expected):
+def test_secret_is_a_credential_is_wrong_for_the_secret_of_a_game(replay, expected):
     assert replayed(changing(Secret, pay, lambda secret: secret.is_paid), replay) == expected
 
 
@@ -475,19 +494,19 @@ def put_on_hold(account):
 
 
 @outcomes(default="free", exact="free")
-def test_a_private_attribute_that_cannot_be_stored_is_taken_for_a_cache(replay, expected):
+def test_private_attribute_is_a_cache_is_wrong_for_a_hold_on_an_account(replay, expected):
     assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free"), replay) == expected
 
 
 @outcomes(default=1_000_000_005, exact=STOPS)
-def test_a_number_of_ten_digits_is_taken_for_a_time_that_a_change_may_overwrite(world, replay, expected):
+def test_time_or_id_may_be_overwritten_is_wrong_for_a_balance_of_ten_digits(world, replay, expected):
     job = changing(lambda: Account(world["price"]), Account.deposit, lambda account: account.balance)
     assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=1_000_000_000)) == STOPS
     assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=2_000_000_000)) == expected
 
 
 @outcomes(default=700, exact=STOPS)
-def test_a_methods_object_with_another_value_is_taken_to_be_shared(world, replay, expected):
+def test_changed_owner_is_shared_is_wrong_for_a_balance_that_has_changed(world, replay, expected):
     async def job(ctx, payload):
         account = Account(world["price"])
         await ctx.step("deposit", account.deposit)
@@ -501,7 +520,7 @@ BASKET = []
 
 
 @outcomes(default=[], exact=[])
-def test_a_global_is_taken_to_outlive_the_process(replay, expected):
+def test_global_outlives_the_run_is_wrong_after_a_restart(replay, expected):
     def restart(bot):
         assert BASKET == ["tea"]
         BASKET.clear()

@@ -235,6 +235,9 @@ class Arguments:
     def restore(self, packed: bytes, *, has_moved: bool) -> str:
         """Make these `changes` again. Returns why that is not possible, or "".
 
+        This makes the guess `changed_owner_is_shared`: in the default mode, the object of a method that holds another
+        value than before is taken to be shared by tasks, so that change is left out and the replay goes on.
+
         Args:
             has_moved: see `Operation.has_moved`. That explains another state of `self` better than other tasks do.
         """

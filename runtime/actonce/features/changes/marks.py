@@ -27,7 +27,11 @@ def fits(before: Snapshot, change: Change) -> bool:
 
 
 def mark_of(value: Any) -> int | None:
-    """As `exact_mark_of`, but None for a value that looks as if it differs in every run."""
+    """As `exact_mark_of`, but None for a value that looks as if it differs in every run.
+
+    This makes the guess `time_or_id_may_be_overwritten`: a value that looks like a time or a random id gets no mark, so
+    a replay overwrites whatever it finds in that place.
+    """
     return None if kind_of(value) is Kind.VALUE and _FRESH.search(_text_of(value)) else exact_mark_of(value)
 
 

@@ -92,7 +92,11 @@ def kind_of(value: object) -> Kind:
 
 @lru_cache(maxsize=4096)
 def kind_of_class(cls: type) -> Kind:
-    """As `kind_of`."""
+    """As `kind_of`.
+
+    This makes the guess `secret_is_a_credential`: a class named `Secret` is taken to hold a credential, so changes
+    inside its instances are not recorded.
+    """
     if cls in ATOMS or cls in (date, time, datetime, timedelta) or issubclass(cls, Enum) or is_text(cls):
         return Kind.VALUE
     if issubclass(cls, list | tuple | deque | bytearray):
@@ -158,6 +162,11 @@ def _defines(cls: type, *names: str) -> bool:
 
 
 def _is_client(cls: type) -> bool:
+    """Whether instances of a class count as connections, whose changes are not recorded.
+
+    This makes the guess `closable_is_a_connection`: a context manager, or a class named `…Client`, is taken for a
+    connection. `is_client_by_name` finds the app's classes that have only the name, and cannot be closed.
+    """
     if package_of(cls) == "actonce":
         return not is_dataclass(cls)
     is_manager = _defines(cls, "__enter__", "__aenter__", "aclose")

@@ -105,6 +105,11 @@ class Shared:
         return held
 
     def __contains__(self, value: object) -> bool:
+        """Whether a variable holds this object, or another attempt has had it.
+
+        This makes the guess `global_outlives_the_run`: an object in a global variable is taken to still have its
+        changes in a replay, which is wrong after a restart of the process.
+        """
         is_held = id(value) in self._outliving.seen and not self.is_registered(value)
         return is_held or _users.get(id(value), self._attempt) is not self._attempt
 

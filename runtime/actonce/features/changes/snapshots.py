@@ -165,7 +165,11 @@ class Snapshot:
         return value in self._shared or not self._shared.claim(value)
 
     def _is_set_up(self, change: Change) -> bool:
-        """Whether it opens a client, fetches a secret or fills a cache. The next call that needs it does that again."""
+        """Whether it opens a client, fetches a secret or fills a cache. The next call that needs it does that again.
+
+        This makes the guess `private_attribute_is_a_cache`: the first value of a private attribute is taken for a cache
+        if it cannot be stored, so a replay goes on without it.
+        """
         _, action, _, value, old = change
         kind = kind_of(value)
         if (
