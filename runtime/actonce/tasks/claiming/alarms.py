@@ -20,29 +20,31 @@ class Alarms(Generic[_Key]):
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, _Key]] = []
-        self._set: dict[_Key, int] = {}
+        """Deadline, serial number and key. An entry is stale, and is skipped, if its alarm was moved or removed."""
+        self._deadlines: dict[_Key, int] = {}
         self._numbers = count()
+        """Serial numbers break ties in the heap, so that keys are never compared."""
 
     def put(self, key: _Key, at_ms: int) -> None:
         """Set or move the alarm of `key`."""
-        if self._set.get(key) == at_ms:
+        if self._deadlines.get(key) == at_ms:
             return
-        if len(self._heap) > 2 * len(self._set) + STALE_MAX:
-            self._heap = [(at, next(self._numbers), one) for one, at in self._set.items()]
+        if len(self._heap) > 2 * len(self._deadlines) + STALE_MAX:
+            self._heap = [(live_ms, next(self._numbers), live_key) for live_key, live_ms in self._deadlines.items()]
             heapq.heapify(self._heap)
-        self._set[key] = at_ms
+        self._deadlines[key] = at_ms
         heapq.heappush(self._heap, (at_ms, next(self._numbers), key))
 
     def discard(self, key: _Key) -> None:
         """Remove the alarm of `key`, if it has one."""
-        self._set.pop(key, None)
+        self._deadlines.pop(key, None)
 
     def pop_due(self, wall_ms: float) -> list[_Key]:
         """Remove and return the keys whose time has come, earliest first."""
         due: list[_Key] = []
         while self._heap and self._heap[0][0] <= wall_ms and len(due) < DUE_MAX:
             at_ms, _, key = heapq.heappop(self._heap)
-            if self._set.get(key) == at_ms:
-                del self._set[key]
+            if self._deadlines.get(key) == at_ms:
+                del self._deadlines[key]
                 due.append(key)
         return due

@@ -1,4 +1,19 @@
-"""Decides which open tasks this replica owns, and claims them when it may."""
+"""Decides which open tasks this replica owns, and claims them when it may.
+
+Every replica sees the same open tasks, and computes the same owner for each (`core/ownership.py`). This module acts on
+that result, in two phases:
+
+1. `changed` *scans* each task that has new entries. A scan stops a run whose claim is lost. It puts a task into a ready
+   queue if the task is ours and may start, and otherwise notes what it waits for. A scan writes no claim.
+2. `pump` takes tasks from the ready queues, writes a claim for each, and asks the kind's guard to grant it. If no
+   worker slot is free here, it *delegates* the task: it writes the claim in the name of a peer that has room.
+
+**Invariant: only `pump` writes claims, and only after it has rescanned the tasks for the current membership.**
+
+A *turn* is a task of a conversation, whose turns run one after the other. A *cell slot* is a hash slot, which may move
+to another cell. A replica is *on standby* while an operator's command bars it from starting tasks. *Leads* are tasks
+that may have killed a process, and so start one at a time: see `tasks/poison/trials.py`.
+"""
 
 from __future__ import annotations
 
@@ -28,19 +43,19 @@ from actonce.tasks.executor import NEVER_BEGAN, Executor
 from actonce.tasks.intake.awaited import AwaitedTasks
 from actonce.tasks.poison.deaths import Poison
 from actonce.tasks.poison.stall_holds import RECHECK_S, StallHolds
-from actonce.tasks.readiness import Readiness, waits
+from actonce.tasks.readiness import Place, Readiness, waits
 from actonce.tasks.slots import Pool
 from actonce.tasks.turns.queues import TurnQueues, placement_key
 from actonce_crdt import COUNT_MAX, Claim, TaskState
 
 RETRY_WAIT_S_MAX = 60.0
-"""How long a survivor waits at most for the retry time that a dead replica wrote down."""
+"""The longest wait for a retry time that another replica has recorded, since that replica's clock may be wrong."""
 
 READY_SCAN_MAX = 256
 """Ready tasks that one `pump` may claim or delegate; the rest follow in the next."""
 
 EPOCH_MAX = 2**50
-"""Far above those of any view, and within what a claim entry can hold."""
+"""The highest epoch that we write. It is far above the epochs of any view, and still fits into a claim entry."""
 
 
 class Claims:
@@ -61,7 +76,7 @@ class Claims:
     ) -> None:
         """
         Args:
-            kinds: what has a handler here.
+            kinds: the kinds of task that have a handler on this replica.
         """
         self._world = world
         self._ledger = ledger
@@ -83,36 +98,39 @@ class Claims:
         self.awaited = AwaitedTasks()
         self.groups = ConcurrencyGroups(world=world, ledger=ledger, membership=membership, guards=guards, kinds=kinds)
         self._ready = Readiness(world, self.changed)
-        first, *others = executor.slots.pools
-        self._queues = {first: self._ready} | {pool: Readiness(world, self.changed) for pool in others}
-        """The ready tasks of each pool, so that a backlog in one never holds up the other. Waits are in `_ready`."""
+        """The ready queue of the first pool of worker slots. It also tracks the waiting tasks of all pools."""
+        first_pool, *other_pools = executor.slots.pools
+        self._queues = {first_pool: self._ready} | {pool: Readiness(world, self.changed) for pool in other_pools}
+        """The ready queue of each pool. They are separate, so that a backlog in one never holds up another."""
         self._rescan = RescanTracker(membership)
         self._trials = executor.trials
         self._is_taking_over = False
-        """A process has died, and its tasks have not had their turn yet."""
+        """Whether a process has died, and we have yet to make room for its tasks among the worker slots."""
         self._barred: dict[str, dict[str, None]] = {}
         """Kind -> ready tasks blocked by an unavailable guard, a control command or throttling."""
         self._granted: dict[str, tuple[int, int]] = {}
-        """Claims of ours that may be acted under, and wait for a slot: task -> epoch, fence."""
-        self._waited: dict[str, tuple[object, float]] = {}
+        """Task -> epoch and fence, for the claims of ours that the guard has granted but that cannot start yet."""
+        self._retry_delays: dict[str, tuple[object, float]] = {}
         """Task -> its latest failure, and the end, on our clock, of the retry delay that another replica recorded."""
         self._given_up: dict[str, None] = {}
         """Tasks stopped by a control command or our eviction while the claim is still ours. They are claimed again."""
         self._delegated: dict[str, float] = {}
-        """Delegated tasks that await a worker slot, and tasks we leave behind -> when we hand them on."""
-        self._still_here: dict[str, None] = {}
-        """Delegated tasks that run here. If that run is under an earlier claim, the task must start again."""
+        """Task -> when we hand it on, for tasks that were delegated to us or that we release as we shut down."""
+        self._delegated_while_running: dict[str, None] = {}
+        """Delegated tasks that have a run here. If that run is under an earlier claim, the task must start again."""
         self._seen_version = -1
+        """The version of the membership for which the last rescan began. -1 forces another rescan."""
         self.enabled = True
         """False while the replica leaves: it finishes its tasks and takes no new ones."""
 
     def changed(self, keys: Iterable[str]) -> None:
-        """Handle new local or remote entries for these keys."""
+        """Scan the tasks among these keys. Call it when they have new entries, or a wait of theirs may be over."""
         tasks = self._ledger.tasks.resident
         for key in keys:
             state = tasks.get(key)
             if key in self.open and (state is None or (state.task is None and state.done is None)):
-                self._over(key)  # forgotten by somebody, though we never heard that it is over: it will be, or it was
+                # Its entries were dropped, although we never saw its outcome. It counts as ended all the same.
+                self._over(key)
                 self._executor.revoke(key)
             elif state is not None:
                 self._scan(key, state)
@@ -122,9 +140,9 @@ class Claims:
                 self.changed(self._turns.forget(key))
 
     def _over(self, task: str) -> None:
-        """It has an outcome, or was forgotten."""
-        for known in (self.open, self._given_up, self._granted, self._delegated, self._waited):
-            known.pop(task, None)
+        """Stop tracking a task that has an outcome, or whose entries were dropped."""
+        for table in (self.open, self._given_up, self._granted, self._delegated, self._retry_delays):
+            table.pop(task, None)
         self.sleepers.drop(task)
         self.awaited.drop(task)
         self.groups.drop(task)
@@ -141,11 +159,14 @@ class Claims:
             queue.discard(task)
 
     def _scan(self, task: str, state: TaskState) -> None:
+        """Bring the run, the grant and the queue position of a task in line with its entries."""
         if state.turn is not None and state.task is not None:
             self.changed(self._turns.update(task, state))
         if state.done is None and self._must_stop(task, state):
             self._block(task, state)
             return
+
+        # Let go of a run, a grant or a delegation that the entries have overtaken.
         if self._executor.has(task):
             if not self._executor.holds(task, state):
                 self._executor.revoke(task)
@@ -158,6 +179,8 @@ class Claims:
                 self._guards.of(self._kind(task)).ended(task, epoch)
         if self._delegated and (state.standing is None or Member(*state.standing.claimant) != self._membership.me):
             self._delegated.pop(task, None)
+
+        # Classify the task.
         if state.done is not None:
             self._over(task)
             self._ready.ended(task)
@@ -175,37 +198,45 @@ class Claims:
                 self._hold_back(task, state, state.task.kind)
             else:
                 self._sort(task, state, state.task.kind, state.task.priority)
-            if group_in(state) and not is_asleep and (state.ticket or state.claim):  # they count only while in play
+            # A ticket or a claim counts towards a concurrency limit only while its replica is in play.
+            if group_in(state) and not is_asleep and (state.ticket or state.claim):
                 self._rescan.mark_dirty(task)
 
     def _must_stop(self, task: str, state: TaskState) -> bool:
-        """A run of a frozen slot is left to `Cell.pump`, which lets its effects and its commit end."""
+        """Whether all work on an open task must stop here, because its cell slot is not served or it is blocked."""
         if self._ledger.slots.stops(state):
             run = self._executor.committing.get(task) or self._executor.running.get(task)
+            # A live run is left to `Cell.pump`, which lets its effects and its commit end.
             if run is None or run.revoked:
                 return True
         return self._ledger.is_blocked(task) and state.cancel is None
 
     def _let_sleep(self, task: str) -> None:
-        """Take an unloaded task out of all queues and scans until it wakes."""
-        for known in (self._given_up, self._delegated, self._still_here):
-            known.pop(task, None)
+        """Take a suspended task out of all queues and scans until it wakes."""
+        for table in (self._given_up, self._delegated, self._delegated_while_running):
+            table.pop(task, None)
         self._unqueue(task)
         self._rescan.drop(task)
 
     def _is_behind(self, task: str, state: TaskState, kind: str) -> bool:
-        """Whether a turn waits for another. Among claimed turns of a fenced kind, the lock service decides instead."""
+        """Whether a turn must wait for an earlier turn of its conversation.
+
+        A turn of a fenced kind that we have claimed does not wait here, since the lock service decides among those.
+        """
         if self._turns.blocker(task) is None:
             return False
         is_fenced = kind in self._kinds and self._kinds[kind].guard == "fenced"
         return not (is_fenced and self._membership.me in self.holders(state))
 
     def _hold_back(self, task: str, state: TaskState, kind: str) -> None:
-        """Keep a task from running until it is the head of its queue and has a ticket. Each causes another scan."""
+        """Keep a task from running while an earlier turn or a concurrency limit is in its way.
+
+        It needs no timer: the task is scanned again when it becomes the head of its queue, or gets a ticket.
+        """
         me = self._membership.me
         self._unqueue(task)
         self._delegated.pop(task, None)
-        self._rescan.mark_waiting(task, COUNT_MAX)
+        self._rescan.mark_waiting(task, COUNT_MAX)  # no point in time ends this wait
         if self._granted.pop(task, None) is not None or self._executor.has(task):
             self._given_up[task] = None
             self._executor.revoke(task)
@@ -213,7 +244,7 @@ class Claims:
             self._guards.of(kind).ended(task, state.epoch)
 
     def _block(self, task: str, state: TaskState) -> None:
-        """Stop all work on a task that stays open: it has an entry that we cannot read, or its slot is not served."""
+        """Stop all work on a task that stays open, for the reasons in `_must_stop`."""
         if state.task is None:
             return
         if self._membership.me in self.holders(state):
@@ -232,14 +263,15 @@ class Claims:
 
     def _sort(self, task: str, state: TaskState, kind: str, priority: int) -> None:
         """Classify an open task as ready, waiting, delegated to us, or not ours."""
-        has = self._executor.has(task)
-        given = is_delegated_to(self._membership.me, state.standing)
-        if given and has:
-            self._still_here[task] = None
-        delegated = given and not has
+        has_run = self._executor.has(task)
+        is_delegated = is_delegated_to(self._membership.me, state.standing)
+        if is_delegated and has_run:
+            self._delegated_while_running[task] = None
+        is_unstarted_delegation = is_delegated and not has_run
+
         wait = waits(state, self._ledger.task, self._world.wall() * 1000)
-        ours = (wait is None or delegated) and self._is_ours(task, kind, state)
-        if ours and wait is None:
+        is_ours = (wait is None or is_unstarted_delegation) and self._is_ours(task, kind, state)
+        if is_ours and wait is None:
             self._queues[self._executor.slots.pool_of(kind)].put(task, priority)
         else:
             self._unqueue(task)
@@ -247,31 +279,40 @@ class Claims:
         if wait is not None:
             assert state.task is not None
             self._ready.hold(task, wait, submitted=state.task.stamp)
-        if ours:
+
+        if is_ours:  # a task that was handed back to its owner goes through the ready queue
             self._delegated.pop(task, None)
-        elif delegated:
+        elif is_unstarted_delegation:
             self._delegated.setdefault(task, self._world.now() + DELEGATE_TIMEOUT_S)
-        if has or delegated or task in self._given_up or task in self._granted:
+
+        is_claimed_here = has_run or is_unstarted_delegation or task in self._given_up or task in self._granted
+        if is_claimed_here:
             self._rescan.mark_dirty(task)
         else:
             self._remember(task, state, waits=wait is not None)
 
     def _remember(self, task: str, state: TaskState, *, waits: bool) -> None:
-        """Cache a scan's result, if only time, membership or new entries for the task can change it."""
-        asked = state.task
-        spec = self._kinds.get(asked.kind) if asked is not None else None
-        if asked is None or asked.after or state.cancel is not None or (spec is not None and spec.guard != "available"):
+        """Tell the `RescanTracker` whether later rescans may skip this task.
+
+        They may if only time, the set of replicas or new entries of the task itself can change the result.
+        """
+        submission = state.task
+        spec = self._kinds.get(submission.kind) if submission is not None else None
+        is_guarded = spec is not None and spec.guard != "available"
+        if submission is None or submission.after or state.cancel is not None or is_guarded:
             self._rescan.mark_dirty(task)
         elif waits:
-            self._rescan.mark_waiting(task, asked.not_before_ms)
+            self._rescan.mark_waiting(task, submission.not_before_ms)
         else:
-            self._rescan.mark_clean(task, asked.not_before_ms)
+            self._rescan.mark_clean(task, submission.not_before_ms)
 
     @property
     def throttled(self) -> Iterable[str]:
         """The task kinds of which no more start here for now."""
-        full = [pool.kinds for pool in self._queues if self._room(pool) <= 0]
-        return self._executor.throttled.union(*(full if full and self.free else ()))
+        kinds_of_full_pools = [pool.kinds for pool in self._queues if self._room(pool) <= 0]
+        # While `free` is 0, peers delegate nothing to us anyway, so the full pools need not be named.
+        named = kinds_of_full_pools if kinds_of_full_pools and self.free else ()
+        return self._executor.throttled.union(*named)
 
     @property
     def free(self) -> int:
@@ -281,6 +322,7 @@ class Claims:
         return min((room for room in map(self._room, self._queues) if room > 0), default=0)
 
     def _room(self, pool: Pool) -> int:
+        """The free worker slots of a pool, less those that ready and delegated tasks are about to take."""
         return self._executor.free_in(pool) - len(self._queues[pool]) - len(self._delegated)
 
     def awaiting_slot(self, pool: Pool) -> int:
@@ -292,13 +334,19 @@ class Claims:
         return kind not in self._kinds or kind in self._barred or self._is_held(kind)
 
     def _is_ours(self, task: str, kind: str, state: TaskState) -> bool:
-        """We own it, and nobody who may be alive has claimed it."""
-        held = self._guards.of(kind).claimants(state) & self._membership.in_play()
-        if held:
-            mine = self._membership.me in held
-            back = is_delegated_to(self._membership.me, state.standing) and not self._executor.has(task)
-            return mine and (task in self._given_up or (back and self.owns(placement_key(task, state), kind)))
-        return self.owns(placement_key(task, state), kind)
+        """Whether it is up to us to write the next claim of a task.
+
+        If no replica in play has claimed it, that is up to its owner. If we have, we claim it again only if we have
+        given up its run, or if we own it and a delegate has handed it back.
+        """
+        live_claimants = self._guards.of(kind).claimants(state) & self._membership.in_play()
+        if not live_claimants:
+            return self.owns(placement_key(task, state), kind)
+        is_claimant = self._membership.me in live_claimants
+        is_handed_to_us = is_delegated_to(self._membership.me, state.standing) and not self._executor.has(task)
+        if not is_claimant:
+            return False
+        return task in self._given_up or (is_handed_to_us and self.owns(placement_key(task, state), kind))
 
     def owns(self, key: str, kind: str) -> bool:
         """Whether we rank first for a `placement_key` among the eligible members, under every declared placement.
@@ -315,6 +363,7 @@ class Claims:
         return me in able and all(is_first(me, key, able, placement) for placement in placements)
 
     def _is_blocked(self, member: Member) -> bool:
+        """Whether a member reports that its handler loop is blocked."""
         return Condition.LOOP_BLOCKED in self._membership.condition_of(member)
 
     def controls_changed(self) -> None:
@@ -329,6 +378,7 @@ class Claims:
         self.changed([task])
 
     def _stand_by(self) -> None:
+        """Give up the tasks that await a retry or a worker slot, and the endless ones, to other replicas."""
         for run in self._executor.revoke_deferred():
             self.hand_over(run.task)
         for task in list(self._granted):
@@ -341,14 +391,17 @@ class Claims:
         if is_any_able(self._membership, self._kinds):
             self._stand_by()
             for run in list(self._executor.running.values()):
+                # `take_start` succeeds only if the handler loop has not begun the run, and then keeps it from doing so.
                 if not run.revoked and is_any_able(self._membership, [run.spec.kind]) and run.take_start():
                     self.hand_over(run.task)
                     self._executor.finished(run, NEVER_BEGAN)
 
     def _may_take(self, kind: str) -> bool:
+        """Whether we may claim a task of this kind now, provided that a worker slot is free."""
         return self._guards.of(kind).may_ask() and not self._is_held(kind)
 
     def _is_held(self, kind: str) -> bool:
+        """Whether a command or throttling holds a kind back. On standby we only delegate, so throttling is ignored."""
         return self._controls.held(kind) or (kind in self._executor.throttled and not self._controls.on_standby)
 
     def abandon_if_evicted(self) -> bool:
@@ -358,7 +411,7 @@ class Claims:
         tasks = self._executor.revoke_all()
         for task in tasks:
             if task in self.open:  # else its handler outlived the task, which may be forgotten by now
-                self._given_up[task] = None  # still ours: if nobody takes it over, nobody ever will
+                self._given_up[task] = None  # we must claim it again ourselves, unless a peer takes it over
                 self._rescan.mark_dirty(task)
         for task, (epoch, _) in list(self._granted.items()):  # voters would wait for us as long as we live
             self._guards.of(self._kind(task)).ended(task, epoch)
@@ -366,13 +419,14 @@ class Claims:
 
     @property
     def waits(self) -> bool:
-        """A view has changed, or a task has no room yet: another replica may have some."""
-        is_ready = any(self._queues.values()) or self._trials.waiting
-        tasks = is_ready or self._delegated or self._granted or self._barred or self._rescan.remaining
-        return self._seen_version != self._membership.version or bool(tasks)
+        """Whether `pump` has work left: a rescan, or tasks that have yet to start here or go to another replica."""
+        has_ready = any(self._queues.values()) or self._trials.waiting
+        has_pending = has_ready or self._delegated or self._granted or self._barred or self._rescan.remaining
+        return self._seen_version != self._membership.version or bool(has_pending)
 
     def pump(self) -> None:
-        """Claim what is ours, as far as slots go. The caller has checked that we may act at this moment."""
+        """Claim our ready tasks while worker slots are free. The caller has checked that we may act now."""
+        # A change of membership may change the owner of any task, so rescan before anything is claimed.
         if self._seen_version != self._membership.version:
             self._seen_version = self._membership.version
             self._poison.scan(self._membership.in_play(), self.sleepers.awake)
@@ -382,18 +436,24 @@ class Claims:
         if self._rescan.remaining:
             self.changed(self._rescan.next_batch())
         if self._rescan.remaining:
-            return  # what was ours may be somebody else's by now
-        if self._still_here and (ended := [task for task in self._still_here if not self._executor.has(task)]):
-            for task in ended:
-                del self._still_here[task]
-            self.changed(ended)
+            return  # the ready queues may still hold tasks that another replica owns by now
+
+        # Delegated tasks come first, since a replica that is leaving must still hand them on.
+        if self._delegated_while_running:
+            ended = [task for task in self._delegated_while_running if not self._executor.has(task)]
+            if ended:
+                for task in ended:
+                    del self._delegated_while_running[task]
+                self.changed(ended)
         for task in self._executor.release_deferred():
-            self._delegated[task] = 0.0
+            self._delegated[task] = 0.0  # hand it on at once
         if self._delegated:
             self._take_delegated()
         self._trials.pump()
         if not self.enabled:
             return
+
+        # Issue tickets, give up what cannot run here, and continue what was barred or has its grant.
         self.groups.pump(self.owns)
         if self._controls.on_standby:
             self._stand_by()
@@ -405,8 +465,11 @@ class Claims:
         for task in list(self._granted):
             if self._holds(task, self._ledger.tasks.resident[task]) and self._may_start(task):
                 self._executor.start(task, *self._granted.pop(task))
-        is_newcomer = self._poison.is_newcomer
-        if (leads := self._poison.take_leads(self.sleepers.awake)) is not None:
+
+        # After a process has died, its leads start one at a time. Nothing else is claimed while one is being tried.
+        is_newcomer = self._poison.is_newcomer  # read it first, since `take_leads` resets it
+        leads = self._poison.take_leads(self.sleepers.awake)
+        if leads is not None:
             self._trials.set_leads(leads)
             self._is_taking_over = not is_newcomer
         if self._trials.leads:
@@ -417,8 +480,10 @@ class Claims:
         if self._is_taking_over:
             self._is_taking_over = False
             self._executor.slots.make_room(len(self._queues.get(self._executor.slots.auto, ())))
-        if (released := self._trials.release()) is not None:
+        released = self._trials.release()
+        if released is not None:
             self.changed([released])
+
         for pool, queue in self._queues.items():
             if queue:
                 self._take_ready(pool, queue)
@@ -429,7 +494,10 @@ class Claims:
     def _take_lead(self) -> None:
         """Claim the next lead that is ours and may start. One that only lacks a worker slot gets the next free one."""
         trials = self._trials
-        while trials.leads and (task := trials.next_lead()) is not None:
+        while trials.leads:
+            task = trials.next_lead()
+            if task is None:
+                return
             if self._is_ready(task) and not self._controls.on_standby and self._may_take(kind := self._kind(task)):
                 if not self._executor.has_room(kind, self._guards.asking()):
                     return
@@ -442,62 +510,70 @@ class Claims:
             del trials.leads[task]
 
     def _take_ready(self, pool: Pool, queue: Readiness) -> None:
-        """By priority and age; what cannot be taken now keeps its place."""
-        kept = []
-        stuck = set[str]()
+        """Claim or delegate the ready tasks of a pool, by priority and age. Those that must wait keep their place."""
+        kept: list[Place] = []
+        kinds_without_delegate = set[str]()
         for _ in range(READY_SCAN_MAX):
             if not len(queue):
                 break
             place = queue.pop()
-            task = place[2]
+            _, _, task = place
             self._rescan.mark_dirty(task)
             kind = self._kind(task)
             state = self._ledger.tasks.resident[task]
-            out = self._controls.on_standby
+            on_standby = self._controls.on_standby
             if self._is_held(kind) and state.cancel is None:  # a cancelled task only needs its outcome
                 self._barred.setdefault(kind, {})[task] = None
-            elif not out and self._executor.has_room(kind, self._guards.asking()):
+            elif not on_standby and self._executor.has_room(kind, self._guards.asking()):
                 if self._guards.of(kind).may_ask():
                     self._claim(task, kind)
                 else:
                     self._barred.setdefault(kind, {})[task] = None
-            elif kind in stuck or self._needs_our_grant(task, kind) or (self._poison.deaths(state) and not out):
-                kept.append(place)  # guarded tasks need a grant; possible poison tasks are not delegated
+            # The task cannot start here now. The remaining branches decide whether a peer gets it.
+            elif kind in kinds_without_delegate or self._needs_our_grant(task, kind):
+                kept.append(place)
+            elif self._poison.deaths(state) and not on_standby:
+                kept.append(place)  # it may be a poison task, which would kill the delegate
             elif not self._delegate(task, kind):
                 kept.append(place)
-                stuck.add(kind)
-                if not is_any_able(self._membership, pool.kinds - stuck):
+                kinds_without_delegate.add(kind)
+                if not is_any_able(self._membership, pool.kinds - kinds_without_delegate):
                     break
         for place in kept:
             queue.restore(place)
 
     def _needs_our_grant(self, task: str, kind: str) -> bool:
-        """A guarded task is not delegated, unless a blocked loop gave it up: nothing else ends a fenced claim."""
+        """Whether a task must not be delegated, because its kind has a guard.
+
+        The exception is a task that we gave up over a blocked handler loop: nothing else ends a fenced claim.
+        """
         return self._kinds[kind].guard != "available" and not (self._executor.is_blocked and task in self._given_up)
 
     def granted(self, task: str, epoch: int, fence: int) -> None:
-        """The guard lets our claim of this epoch be acted under."""
+        """Start a task whose claim the guard has granted, or keep the grant until the task can start."""
         if self.enabled and self._may_start(task):
             self._executor.start(task, epoch, fence)
         else:
             self._granted[task] = (epoch, fence)
 
     def _may_start(self, task: str) -> bool:
+        """Whether a task that we have claimed, or that was delegated to us, may start here now."""
         kind = self._kind(task)
         state = self._ledger.tasks.resident[task]
         if self._ledger.slots.stops(state):
             return False
-        if state.cancel is not None:  # it only gets its outcome
+        if state.cancel is not None:  # a cancelled task only needs its outcome
             return True
         if self._ledger.is_blocked(task):
             return False
         return self._executor.may_begin(kind)
 
     def _holds(self, task: str, state: TaskState) -> bool:
+        """Whether our claim of a task in `_granted` is still valid."""
         return self._guards.of(self._kind(task)).holds(task, state, self._granted[task][0])
 
     def holders(self, state: TaskState) -> frozenset[Member]:
-        """Who has this task, or asked for it: empty when nobody has, and by `available` one at most."""
+        """The members that hold this task or have asked for it. Under the guard `available` there is one at most."""
         return self._guards.of(state.task.kind).claimants(state) if state.task is not None else frozenset()
 
     def _kind(self, task: str) -> str:
@@ -506,7 +582,11 @@ class Claims:
         return state.task.kind
 
     def _delegate(self, task: str, kind: str) -> bool:
-        """Let another do a task of ours, if one has room. False when nobody has; it is as ready as before then."""
+        """Delegate a task of ours to a peer that has room.
+
+        Returns False if no peer has room, so that the task must go back into its ready queue. A task that `_waits`
+        defers counts as dealt with, since a timer will scan it again.
+        """
         state = self._ledger.tasks.resident[task]
         if self._waits(task, state):
             return True
@@ -516,27 +596,30 @@ class Claims:
         return delegate is not None
 
     def _take_delegated(self) -> None:
-        for task, until in list(self._delegated.items()):
-            if self._executor.has(task) or task in self._granted:  # its guard has said yes since
+        """Start the tasks that were delegated to us, and hand on those that we cannot start in time."""
+        for task, hand_on_at in list(self._delegated.items()):
+            if self._executor.has(task) or task in self._granted:  # the guard has granted it meanwhile
                 del self._delegated[task]
                 continue
             state = self._ledger.tasks.resident[task]
             kind = self._kind(task)
             assert state.standing is not None
-            trusted = kind in self._kinds and may_start(self._membership.view, state.standing)
-            # The owner judged the start time by its clock. The handler may need its predecessors' results here.
-            ready = trusted and waits(state, self._ledger.task, math.inf) is None
-            if ready and self.enabled and self._may_start(task):
+            is_trusted = kind in self._kinds and may_start(self._membership.view, state.standing)
+            # The owner has judged the start time by its own clock, so it is not checked again. But the outcomes of the
+            # tasks in `after` must have arrived here, since the handler may read them.
+            is_ready = is_trusted and waits(state, self._ledger.task, math.inf) is None
+            if is_ready and self.enabled and self._may_start(task):
                 del self._delegated[task]
-                self._guards.of(kind).ask(task, state.standing.epoch)  # whoever gave it to us may not know of a guard
-            elif not trusted or not self.enabled or self._world.now() >= until:
+                # The delegating replica may not know that the kind has a guard.
+                self._guards.of(kind).ask(task, state.standing.epoch)
+            elif not is_trusted or not self.enabled or self._world.now() >= hand_on_at:
                 able = self._membership.able(kind)
                 placement = self._kinds[kind].placement if kind in self._kinds else SPREAD
                 others = self._membership.in_play() - {self._membership.me}
-                to = owner(placement_key(task, state), others, able, placement)
-                if to is not None:
+                next_owner = owner(placement_key(task, state), others, able, placement)
+                if next_owner is not None:
                     del self._delegated[task]
-                    self._write(task, state, to)
+                    self._write(task, state, next_owner)
 
     def _waits(self, task: str, state: TaskState) -> bool:
         """Whether to defer the task, because its retry is due later or another replica may return. Sets a timer."""
@@ -553,33 +636,39 @@ class Claims:
         return wait_s > 0
 
     def _retry_wait_s(self, task: str, state: TaskState, now: float) -> float:
-        """The wall clock is read once for each failure, so that a wrong time does not defer the task again."""
+        """How long a task must still wait for the retry after its latest failure.
+
+        The wall clock is read once for each failure, so that a wrong time does not defer the task again.
+        """
         if state.tries is None:
             return 0.0
         failure = (state.attempt, state.attempts)
-        if task not in self._waited or self._waited[task][0] != failure:
-            self._waited[task] = failure, now + retry_wait_s(state, self._world.wall(), limit_s=RETRY_WAIT_S_MAX)
-        return self._waited[task][1] - now
+        if task not in self._retry_delays or self._retry_delays[task][0] != failure:
+            self._retry_delays[task] = failure, now + retry_wait_s(state, self._world.wall(), limit_s=RETRY_WAIT_S_MAX)
+        _, retry_at = self._retry_delays[task]
+        return retry_at - now
 
     def _claim(self, task: str, kind: str) -> None:
+        """Claim a ready task, unless it must be deferred."""
         state = self._ledger.tasks.resident[task]
         if not self._trials.defers(task, state) and not self._waits(task, state):
             self._take(task, kind, state)
 
     def _take(self, task: str, kind: str, state: TaskState) -> None:
+        """Write our claim of a task, and ask the guard to grant it. The guard answers by calling `granted`."""
         epoch = self._write(task, state, None)
         if epoch is not None:
             self._guards.of(kind).ask(task, epoch)
 
     def _write(self, task: str, state: TaskState, holder: Member | None) -> int | None:
-        """Write a claim of ours, in the name of `holder` if there is one. Returns its epoch."""
-        self._waited.pop(task, None)
+        """Write a claim, in the name of `holder` if there is one. Returns its epoch, or None if no epoch is left."""
+        self._retry_delays.pop(task, None)
         self._merge_holds.drop(task)
         self._given_up.pop(task, None)
         me = self._membership.me
         epoch = next_epoch(self._membership.view, state.epoch)
         if epoch > EPOCH_MAX:
-            return None  # a faulty replica burnt the epochs of this task: it stays open, and nobody fails over it
+            return None  # a faulty replica has used up the task's epochs, so the task stays open
         if state.standing is not None and Member(*state.standing.claimant) != me:
             self.taking_over.emit(task, state.standing)
         self._ledger.write(

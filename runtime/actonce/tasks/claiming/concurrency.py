@@ -1,8 +1,12 @@
-"""Enforces `concurrency=` across the mesh. `runtime/docs/internals/ownership.md` has the argument.
+"""Enforces `concurrency=` across the mesh, for example "at most two exports for each customer at a time".
 
-A task in a *group* is claimed only with a `Ticket`. One replica owns the group as it would a task, and issues tickets
-while fewer than the limit are *active*: claimed by a replica in play, or about to be. Tasks keep their own owners, so
-a fault here can exceed a limit, but never run a task twice.
+The tasks of one kind and concurrency key form a *group*. One replica owns the group, as it would own a task. It writes
+a `Ticket` entry for the next queued task while fewer tasks than the limit are *active*, which means that a replica in
+play has claimed them or has issued them a ticket. A task's own owner claims it only with a ticket, and that claim uses
+the ticket up.
+
+Tasks keep their own owners, so a fault here can exceed a limit, but never run a task twice.
+`runtime/docs/internals/ownership.md` argues why a new owner of a group counts correctly.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ from actonce_crdt import PRIORITY_MAX, TaskState, Ticket
 
 TICKETS_PER_PUMP = 256
 RESUMED = PRIORITY_MAX + 1
-"""The priority of a task that has run before."""
+"""The priority of a task that has run before. It gets a ticket ahead of all tasks that have not."""
 
 
 @dataclass(slots=True)
@@ -51,8 +55,9 @@ class ConcurrencyGroups:
         self._groups: dict[str, _Group] = {}
         self._group_of: dict[str, str] = {}
         self._dirty: dict[str, None] = {}
+        """The groups that `pump` must look at, because they may be able to issue a ticket."""
         self._unusable: dict[str, None] = {}
-        """Turns that have a ticket, and have since lost the head of their conversation to one that may need it."""
+        """Turns that have a ticket, but now wait behind another turn of their conversation, which may need it."""
 
     def update(self, task: str, state: TaskState, *, is_asleep: bool, is_behind: bool) -> bool:
         """Classify an open task. Returns whether a limit keeps it from being claimed."""
@@ -79,16 +84,19 @@ class ConcurrencyGroups:
             self._unusable[task] = None
         else:
             self._unusable.pop(task, None)
-        # A dead issuer's ticket may arrive after its successor has counted without it.
+        # To start, the issuer must be in our view and not merely in play: the ticket of a dead issuer may arrive after
+        # its successor has counted without it.
         may_start = is_claimed or _has_ticket(state, self._membership.view.members)
         return is_due and not may_start and self._limit(kind) < math.inf
 
     def _needs_handler_now(self, state: TaskState) -> bool:
+        """Whether a task is due and would run its handler. A cancelled or doomed one needs no ticket."""
         assert state.task is not None
         is_doomed = state.cancel is not None or failed_before(state.task, self._ledger.task) is not None
         return not is_doomed and waits(state, self._ledger.task, self._world.wall() * 1000) is None
 
     def _join(self, task: str, name: str, kind: str) -> _Group:
+        """Put a task into the group of this name, which is created if necessary."""
         if self._group_of.get(task, name) != name:
             self.drop(task)
         if name not in self._groups:
@@ -98,7 +106,7 @@ class ConcurrencyGroups:
         return self._groups[name]
 
     def drop(self, task: str) -> None:
-        """Forget a task that neither has nor wants a place."""
+        """Forget a task that is neither active nor queued."""
         name = self._group_of.pop(task, None)
         if name is None:
             return
@@ -118,7 +126,7 @@ class ConcurrencyGroups:
         return self.holders(name)[0] if name else []
 
     def awaited_by(self, task: str) -> str:
-        """The id of its group, if that is full without it; else ""."""
+        """The id of a task's group, if the task waits because the group is full. Otherwise ""."""
         if not self.lacks_ticket(task):
             return ""
         name = self._group_of[task]
@@ -126,7 +134,7 @@ class ConcurrencyGroups:
         return name if len(group.active) >= self._limit(group.kind) else ""
 
     def lacks_ticket(self, task: str) -> bool:
-        """Whether a task is due, and waits for the owner of its group to give it a place."""
+        """Whether a task is due, and waits for the owner of its group to issue it a ticket."""
         group = self._groups.get(self._group_of.get(task, ""))
         return group is not None and task not in group.active and self._limit(group.kind) < math.inf
 
@@ -136,7 +144,7 @@ class ConcurrencyGroups:
         return sorted(group.active), int(self._limit(group.kind))
 
     def owners_changed(self) -> None:
-        """Any group may have become ours."""
+        """Have `pump` look at every group, since any may have become ours."""
         self._dirty = dict.fromkeys(self._groups)
 
     def pump(self, owns: Callable[[str, str], bool]) -> None:
@@ -150,7 +158,8 @@ class ConcurrencyGroups:
             name, _ = self._dirty.popitem()
             group = self._groups[name]
             if group.queued and len(group.active) < self._limit(group.kind) and owns(name, group.kind):
-                self._write(group.queued.pop()[2], returned=False)  # which makes the group dirty again
+                _, _, task = group.queued.pop()
+                self._write(task, returned=False)  # the new entry makes the group dirty again
                 budget -= 1
 
     def _limit(self, kind: str) -> float:
@@ -158,6 +167,7 @@ class ConcurrencyGroups:
         return spec.concurrency.limit if spec is not None and spec.concurrency is not None else math.inf
 
     def _write(self, task: str, *, returned: bool) -> None:
+        """Write the next `Ticket` entry of a task. With `returned`, it gives the previous ticket back unused."""
         state = self._ledger.task(task)
         me = self._membership.me
         self._ledger.write(
@@ -176,6 +186,7 @@ class ConcurrencyGroups:
 
 
 def _has_ticket(state: TaskState, issuers: Collection[Member]) -> bool:
+    """Whether a task has a ticket from one of these issuers that was neither returned nor used up by a claim."""
     ticket = state.ticket
     if ticket is None or ticket.returned or ticket.epoch < state.epoch:
         return False

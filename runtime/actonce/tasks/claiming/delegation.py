@@ -30,7 +30,7 @@ def may_start(view: View, claim: Claim) -> bool:
 
 
 def _free(membership: Membership) -> list[Peer]:
-    """The members that could start something at once, by name."""
+    """The members that have a free worker slot, a link to us and a view that contains us, sorted by name."""
     members = membership.view.members
     me = membership.me
     peers = (membership.peers[name] for name in sorted(membership.peers))
@@ -44,7 +44,7 @@ def is_any_able(membership: Membership, kinds: Iterable[str]) -> bool:
 
 
 def pick(membership: Membership, kind: str) -> Member | None:
-    """Who could start a task of this kind at once; the one with most room. It is counted as used."""
+    """Choose the peer with the most free worker slots that can start this kind, and count one of them as taken."""
     able = membership.able(kind)
     fit = [peer for peer in _free(membership) if able(peer.member) and kind not in peer.throttled]
     if not fit:

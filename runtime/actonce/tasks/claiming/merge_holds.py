@@ -29,8 +29,9 @@ class MergeHolds:
         if not peers:
             return False
         admission_s = max(round_trips_needed(settings, peer, is_awaited=False) for peer in peers) * settings.heartbeat_s
-        return now < self._since.setdefault(task, now) + admission_s + settings.suspicion_s + settings.grace_s
+        deferred_since = self._since.setdefault(task, now)
+        return now < deferred_since + admission_s + settings.suspicion_s + settings.grace_s
 
     def drop(self, task: str) -> None:
-        """The task is over, claimed by us, or no longer ours to take."""
+        """Forget a task that has ended, that we have claimed, or that is no longer ours to take."""
         self._since.pop(task, None)

@@ -4,6 +4,10 @@ A task's owner depends on who is in play, who can run its kind and who is leavin
 often than these change, and scanning a hundred thousand open tasks takes a second, during which the replica hears peers
 but claims nothing. So a task is skipped if a scan would find the same as before and do nothing: it is not running here,
 and either it waits for its start time or the replicas are unchanged. New entries for a task trigger their own scan.
+
+Each scan leaves its task in one of three states. A *dirty* task is part of every rescan. A *waiting* task is skipped
+until its start time. A *clean* task is skipped while the replicas are unchanged, and is not stored at all.
+
 `tests/simulation/tasks/test_rescan.py` scans the skipped tasks too and checks that nothing changes.
 """
 
@@ -23,17 +27,18 @@ class RescanTracker:
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership
-        self._loose: dict[str, None] = {}
+        self._dirty: dict[str, None] = {}
         """Tasks for which a scan may have an effect."""
         self._waiting: dict[str, int] = {}
-        """Until when these wait, in unix milliseconds."""
+        """Waiting task -> its start time, in unix milliseconds."""
         self._first_ms = math.inf
-        """None of them begins before."""
+        """No waiting task starts before this time."""
         self._last_ms = 0
-        """The latest start time of the clean tasks. From then on they stay clean while the replicas are unchanged."""
+        """The latest start time of the clean tasks. If the clock is set back before it, they need another scan."""
         self._replicas: object = None
+        """What `_who` returned at the last rescan."""
         self._version = -1
-        """Of the membership, when the replicas were last compared."""
+        """The version of the membership at the last rescan."""
         self.remaining: list[str] = []
         """Tasks still to be scanned."""
 
@@ -48,24 +53,25 @@ class RescanTracker:
         self.drop(task)
         if self._version == self._membership.version:
             self._last_ms = max(self._last_ms, since_ms)
-        else:  # the replicas may be others, and these ones again later
-            self._loose[task] = None
+        else:
+            # This scan may have seen other replicas than `_replicas`. If they change back, `dirty` would not notice.
+            self._dirty[task] = None
 
     def mark_dirty(self, task: str) -> None:
         """Include the task in the next ownership scan."""
         self.drop(task)
-        self._loose[task] = None
+        self._dirty[task] = None
 
     def drop(self, task: str) -> None:
         """Stop tracking the task."""
-        self._loose.pop(task, None)
+        self._dirty.pop(task, None)
         self._waiting.pop(task, None)
 
     def next_batch(self) -> list[str]:
         """Remove and return the tasks to scan in this turn."""
-        some = self.remaining[:SCAN_MAX]
+        batch = self.remaining[:SCAN_MAX]
         self.remaining = self.remaining[SCAN_MAX:]
-        return some
+        return batch
 
     def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
         """The open tasks that need a scan.
@@ -74,24 +80,25 @@ class RescanTracker:
         """
         replicas = self._who()
         self._version = self._membership.version
-        if replicas != self._replicas or wall_ms < self._last_ms:
+        is_clock_set_back = wall_ms < self._last_ms
+        if replicas != self._replicas or is_clock_set_back:
             self._replicas = replicas
             self._last_ms = 0
-            self._loose = {task: None for task in tasks if task not in self._waiting}
+            self._dirty = {task: None for task in tasks if task not in self._waiting}
         if wall_ms >= self._first_ms:
             due = [task for task, until_ms in self._waiting.items() if until_ms <= wall_ms]
             for task in due:
                 self.mark_dirty(task)
             self._first_ms = min(self._waiting.values(), default=math.inf)
-        return list(self._loose)
+        return list(self._dirty)
 
     def mark_all_dirty(self, tasks: Collection[str]) -> None:
         """Include all these tasks in the next scan."""
         self._waiting.clear()
-        self._loose = dict.fromkeys(tasks)
+        self._dirty = dict.fromkeys(tasks)
 
     def _who(self) -> object:
-        """Everything about the replicas that says who owns a task."""
+        """A snapshot of all facts about the replicas that decide who owns a task. It is only compared for equality."""
         membership = self._membership
         in_play = membership.in_play()
         known = [

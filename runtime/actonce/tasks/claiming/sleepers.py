@@ -1,8 +1,12 @@
 """Splits the open tasks into sleepers and the rest.
 
-A *sleeper* was unloaded during a wait, and none of its conditions holds yet. It has no claim, so a takeover, join or
-restart does nothing for it. Every replica derives this from the state, and the owner of the moment claims the task when
-it wakes.
+A handler that waits for long, as in `ctx.sleep` for a day, is *suspended*: its replica ends the run, gives up the
+claim, and records the *conditions* that would end the wait. A *sleeper* is a suspended task none of whose conditions
+holds yet. All other open tasks are *awake*.
+
+A sleeper has no claim, so a failover, join or restart does nothing for it. Every replica derives the same from the
+state, and whoever owns the task when it wakes claims it. This module tracks only resident tasks, which are those in
+RAM: see `dormancy.py` for the others.
 """
 
 from __future__ import annotations
@@ -20,13 +24,13 @@ from actonce.tasks.turns.passing import OTHER_TURNS, asked_at
 from actonce_crdt import Condition, TaskState
 
 DEPLOY = "deploy"
-"""The type of the wait of a task that `on_changed="hold"` has parked."""
+"""The source of the condition for which a task waits while `on_changed="hold"` holds it."""
 MEASURE_EVERY_S = 5.0
 """The least time between two updates of `Sleepers.archived_bytes`."""
 
 
 def is_held(state: TaskState) -> bool:
-    """Whether an open task waits for other code."""
+    """Whether an open task is held until a deploy brings code that fits its history."""
     waiting = state.current_wait
     return waiting is not None and any(condition.source == DEPLOY for condition in waiting.waits)
 
@@ -35,7 +39,7 @@ class WakeCheck(Protocol):
     """Knows what can end a wait, apart from its deadline."""
 
     def is_ready(self, task: str, condition: Condition) -> bool:
-        """Whether the state holds something for this wait."""
+        """Whether the state holds something that ends this wait, such as a signal."""
         ...
 
 
@@ -60,13 +64,15 @@ class Sleepers:
         self.awake_kinds: Counter[str] = Counter()
         """The same for those that are awake. May hold zeros."""
         self.moved: Event[[str]] = Event()
-        """This task has fallen asleep, or is no sleeper any more."""
+        """Emitted with a task that has become a sleeper, or has ceased to be one."""
         self.archived_bytes = 0
         """The size of the resident sleepers' archive rows. A few seconds old."""
         self._row_bytes = 0
+        """The current value of what `archived_bytes` reports."""
         self._alarms = Alarms[str]()
         self._measured_at = -math.inf
         self._measured = (0, 0)
+        """The number of sleepers and the number of the archive's head when `archived_bytes` was last updated."""
 
     def is_asleep(self, task: str, state: TaskState) -> bool:
         """Whether a task is a sleeper, resident or dormant."""
@@ -75,7 +81,7 @@ class Sleepers:
         return state.task is not None and state.done is None and state.suspended is not None
 
     def holds(self, task: str, state: TaskState) -> bool:
-        """Classify an open task. Returns whether it is a sleeper."""
+        """Record whether an open task is asleep or awake. Returns True for a sleeper."""
         assert state.task is not None
         suspended = state.suspended
         conditions = suspended.waits if suspended is not None and state.cancel is None else []
@@ -93,12 +99,18 @@ class Sleepers:
         return True
 
     def only_waits(self, task: str, state: TaskState) -> bool:
-        """Whether an open task would be a sleeper, had it not been unloaded early for other turns."""
-        waits = state.suspended.waits if state.suspended is not None and state.cancel is None else []
-        return bool(waits) and not any(self._has_ended(task, one) for one in waits if one.source != OTHER_TURNS)
+        """Whether none of a suspended task's own conditions holds yet.
+
+        A turn that was suspended early, to let other turns run, has the further condition `OTHER_TURNS`. It is ignored
+        here.
+        """
+        conditions = state.suspended.waits if state.suspended is not None and state.cancel is None else []
+        return bool(conditions) and not any(
+            self._has_ended(task, condition) for condition in conditions if condition.source != OTHER_TURNS
+        )
 
     def _has_ended(self, task: str, condition: Condition) -> bool:
-        is_due = 0 < condition.until_ms <= self._world.wall() * 1000
+        is_due = 0 < condition.until_ms <= self._world.wall() * 1000  # 0 stands for no deadline
         return is_due or self.wake_check.get().is_ready(task, condition)
 
     def wake(self, task: str, kind: str) -> None:
@@ -129,12 +141,12 @@ class Sleepers:
             self._row_bytes += growth
 
     def recheck(self, task: str) -> None:
-        """Something that this task may wait for has changed."""
+        """Scan a task again if it is suspended, because something that it may wait for has changed."""
         if task in self.asleep or (task in self.awake and asked_at(self._ledger.task(task), [OTHER_TURNS])):
             self._rescan([task])
 
     def tick(self) -> None:
-        """Wake the sleepers whose deadline has come."""
+        """Wake the sleepers whose deadline has come, and update `archived_bytes` now and then."""
         if due := self._alarms.pop_due(self._world.wall() * 1000):
             self._rescan(due)
         now = self._world.now()
