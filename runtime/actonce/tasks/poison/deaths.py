@@ -1,7 +1,10 @@
-"""Poison tasks, which kill the process that runs them: what a death says about the tasks of that process.
+"""Counts the process deaths of each task, in order to find *poison tasks*, which kill the process that runs them.
+
+Suppose that a handler crashes in native code for one payload. Its task fails over to the next replica and kills that
+too, and so on. So the task must be *convicted* and quarantined, but not the tasks that merely ran beside it.
 
 A replica that takes a task over from a process that *died* with it (a proven death, or a later incarnation of that
-replica) records the count with its claim. These cases do not count:
+replica) records the new count in a `Passed` entry, together with its claim. These cases do not count:
 
 - A graceful exit. The process records that it passes the task on, early enough not to be killed for slowness first.
 - Mere silence: `engine_stalls` and `stall_holds` deal with a task that freezes its process. (A replica that started
@@ -20,7 +23,9 @@ start only once the claim is on disk and read by every replica in play. At most 
 that kills its process within a millisecond. Ownership relies on this too: see `runtime/docs/internals/ownership.md`.
 
 Innocent tasks die with the poison one, so no count alone convicts a task. Only its third or a later counted death does,
-and only during its trial: see `trials`. Such a death is not counted against the other tasks of that process.
+and only during its *trial*, which is while no other likely killer runs in its process. Such a death is *explained*, and
+is not counted against the other tasks of that process. To bring a trial about, this module names the *leads*, the tasks
+that most likely caused a death, and `trials.py` starts them one at a time.
 """
 
 from __future__ import annotations
@@ -36,11 +41,11 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Intent, Note, Passed, Step, TaskState, Try, read_note, stamp_wall_s
 
 DEATHS_MAX = 3
-"""From this many deaths on, a death during a task's trial convicts it, and it starts apart from others like it."""
+"""From this many deaths on, a death during a task's trial convicts it, and such tasks start at separate times."""
 ALERT_S = 10.0
-"""After a process died, or this one restarted, so long every task is a suspect: it may be what killed it."""
+"""For this long after a process died or this one restarted, every task is a suspect, even a new one."""
 LEAVES_LONG_S = 1.0
-"""A slower shutdown may be killed before it completes, by a supervisor or a second Ctrl-C."""
+"""A shutdown that takes longer may be killed before it completes, by a supervisor or a second Ctrl-C."""
 WAITED_LONG_S = 60.0
 """After this long a wait for a quota or a sink, a crash is not counted against the task.
 
@@ -50,10 +55,10 @@ a minute.
 OUTLIVED_S = 2.0
 """A task is no lead if its process still sent a heartbeat this long after the task's claim and its last record."""
 ADVANCED_MAX = 5
-"""So many tasks that got further before a death are leads, if another could be convicted in their place."""
+"""How many of the tasks that made progress before a death may become leads: see `_advanced_leads`."""
 TRIAL_BEGINS = "begins"
 TRIAL_ENDS = "ends"
-"""The subjects of `Note.TRIAL`."""
+"""With `TRIAL_BEGINS`, the subjects of the `Note.TRIAL` records that mark a task's trial."""
 ADVICE = (
     "Look for os._exit, a crash in native code or a lack of memory, or declare its kind with "
     'executor="process". Then run `actonce dead retry`.'
@@ -74,34 +79,37 @@ class Poison:
         self._alert_until = -math.inf
         self._leaving_since = math.inf
         self._members: frozenset[Member] = frozenset()
+        """The members that were in play at the last `scan`."""
         self._left: set[Member] = set()
+        """The members that have announced a graceful exit. Their loss is no death."""
         self._suspects: set[str] = set()
-        self._has_news = True
-        """A process has died or this one has started, and `take_leads` has not been called since."""
+        self._must_find_leads = True
+        """Whether a process has died or this one has started, and `take_leads` has not been called since."""
         self.is_newcomer = True
-        """`take_leads` has never been called."""
+        """Whether this process has never called `take_leads`."""
         self._explained: set[Member] = set()
-        """Processes whose death, the latest that we know of, convicts a task."""
+        """The processes whose death convicts a task, among the deaths that `take_leads` last examined."""
         self._convicted: dict[str, str] = {}
         """Task -> the replica that died during its trial."""
 
     def scan(self, members: frozenset[Member], tasks: Iterable[str]) -> None:
-        """These members are in play, these tasks open. Called at least whenever the former change."""
+        """Make all open `tasks` suspects if a member was lost. Call it whenever the `members` in play change."""
         peers = self._membership.peers.values()
         self._left |= {peer.member for peer in peers if peer.leaving}
         lost = self._members - members - self._left
-        if any(not self._membership.only_silent(member) for member in lost) or self._restarted:
-            self._has_news = True
+        has_one_died = any(not self._membership.only_silent(member) for member in lost)
+        if has_one_died or self._restarted:
+            self._must_find_leads = True
             self._suspects.update(tasks)
             self._alert_until = self._now() + ALERT_S
-        elif lost:  # one of them may have frozen it, and `stall_holds` must see the next claim
+        elif lost:  # a task may have frozen the silent member, and `stall_holds` must see that task's next claim
             self._suspects.update(tasks)
         self._members = members
         self._restarted = False
 
     @property
     def is_explained(self) -> bool:
-        """Whether the latest death has convicted a task. The deaths that others have seen then say nothing of them."""
+        """Whether the latest death has convicted a task. The counts of the other tasks then prove nothing."""
         return bool(self._explained)
 
     @property
@@ -111,59 +119,86 @@ class Poison:
         return not self._membership.others_in_play() and any(not peer.leaving for peer in peers)
 
     def take_leads(self, tasks: Iterable[str]) -> list[str] | None:
-        """Those of these open tasks that are to take turns, the likeliest killer first. None if there is no news."""
-        if not self._has_news:
+        """The leads among these open tasks, the likeliest killer first.
+
+        Returns None unless a process has died, or this one has started, since the last call.
+        """
+        if not self._must_find_leads:
             return None
-        # What running replicas have left to a newcomer, they have found reason to hold back.
+        # If running replicas have left a dead process's tasks to a newcomer, they had a reason to hold them back.
         is_left_to_us = self.is_newcomer and not self._membership.is_all_restarted
-        self._has_news = False
+        self._must_find_leads = False
         self.is_newcomer = False
+
+        # Split the tasks of dead processes by whether the death counts against them.
         counted: list[tuple[TaskState, Claim]] = []
         advanced: list[Claim] = []
         for state in map(self._ledger.task, tasks):
             claim = state.standing
-            if claim is not None and Member(*claim.claimant) not in self._members and self._died_with(state, claim):
-                if self.counts(state, claim):
-                    counted.append((state, claim))
-                else:
-                    advanced.append(claim)
+            if claim is None or Member(*claim.claimant) in self._members or not self._died_with(state, claim):
+                continue
+            if self.counts(state, claim):
+                counted.append((state, claim))
+            else:
+                advanced.append(claim)
+
         self._explained = {Member(*claim.claimant) for state, claim in counted if self._convicts(state, claim)}
         if self._explained:
-            return []
+            return []  # the killer is found
         leads = self._stuck_leads(counted, is_left_to_us=is_left_to_us)
-        if any(state.deaths + 1 >= DEATHS_MAX - 1 for state, _ in counted):
+        # With this death, a task may be just one death short of a conviction.
+        may_go_on_trial = any(state.deaths + 1 >= DEATHS_MAX - 1 for state, _ in counted)
+        if may_go_on_trial:
             leads += self._advanced_leads(advanced)
         return leads
 
     def _stuck_leads(self, orphans: list[tuple[TaskState, Claim]], *, is_left_to_us: bool) -> list[str]:
-        """Those that a process claimed shortly before it died, if that death was not the first for all of them."""
+        """The leads among the tasks that made no progress: those that their process claimed shortly before it died.
+
+        If this death is the first for all of them, there are no leads and all resume together, unless `is_left_to_us`.
+        """
         recent = [(state, claim) for state, claim in orphans if not self._was_outlived(claim, claim.stamp)]
-        again = {claim.key for state, claim in recent if self._has_died_before(state, claim)}
-        if not recent or not (again or is_left_to_us):
+        died_before = {claim.key for state, claim in recent if self._has_died_before(state, claim)}
+        if not recent or not (died_before or is_left_to_us):
             return []
-        latest = max((claim for _, claim in recent), key=lambda claim: claim.stamp).key  # it may have had its turn
-        tasks = [claim.key for _, claim in recent]
-        return sorted(tasks, key=lambda task: (task == latest, task in again, self._advanced_at(task)), reverse=True)
+        # If the dead process started its leads one at a time, it died while it tried the one that it claimed last.
+        claimed_last = max((claim for _, claim in recent), key=lambda claim: claim.stamp).key
+
+        def likelihood(task: str) -> tuple[bool, bool, int]:
+            return task == claimed_last, task in died_before, self._advanced_at(task)
+
+        return sorted([claim.key for _, claim in recent], key=likelihood, reverse=True)
 
     def _advanced_leads(self, claims: list[Claim]) -> list[str]:
-        """The last to get further. One that has killed for the first time must not do so again during a trial."""
+        """The leads among the tasks against which the death does not count: those that were active last.
+
+        One of them may have made progress and then killed for the first time. If it ran beside another task's trial and
+        killed again, that innocent task would be convicted.
+        """
         stamps = {claim.key: max(claim.stamp, self._advanced_at(claim.key)) for claim in claims}
         recent = [claim.key for claim in claims if not self._was_outlived(claim, stamps[claim.key])]
         return sorted(recent, key=stamps.__getitem__, reverse=True)[:ADVANCED_MAX]
 
     def _was_outlived(self, claim: Claim, stamp: int) -> bool:
-        """Both times are the dead process's. Its stamps run ahead if a peer's clock does, and the answer is then no."""
+        """Whether the claim's process still sent a heartbeat more than `OUTLIVED_S` after this stamp.
+
+        Both times come from that process. Its stamps run ahead if a peer's clock does, and the answer is then no.
+        """
         peer = self._membership.peers.get(claim.claimant[0])
         if peer is None or peer.member != Member(*claim.claimant):
             return False
         return peer.wall_s - stamp_wall_s(stamp) > OUTLIVED_S
 
     def _has_died_before(self, state: TaskState, claim: Claim) -> bool:
-        """Whether the task lost a process before this claim's, be it uncounted."""
-        before = [one for one in self._claims(claim.key) if one.epoch < claim.epoch and one.claimant != claim.claimant]
-        last = max(before, key=lambda one: one.epoch, default=None)
-        is_uncounted = last is not None and self._died_with(state, last) and not self._is_passed(state, last)
-        return state.deaths > 0 or is_uncounted
+        """Whether the task lost a process before that of this claim, even if that death was not counted."""
+        earlier_claims = [
+            other for other in self._claims(claim.key) if other.epoch < claim.epoch and other.claimant != claim.claimant
+        ]
+        previous = max(earlier_claims, key=lambda other: other.epoch, default=None)
+        has_uncounted_death = (
+            previous is not None and self._died_with(state, previous) and not self._is_passed(state, previous)
+        )
+        return state.deaths > 0 or has_uncounted_death
 
     def _claims(self, task: str) -> list[Claim]:
         return [record for record in self._ledger.state.history(task) if isinstance(record, Claim)]
@@ -172,26 +207,30 @@ class Poison:
         """The stamp of the task's first claim, or of its latest step, intent or receipt."""
         view = self._ledger.state
         effects = [view.effects[key] for key in view.effects_of(task)]
+        # The runtime stores its own notes as `Step` entries too. For a real step, `read_note` finds no type of note.
         stamps = [step.stamp for step in view.steps_of(task) if read_note(step)[0] is None]
-        stamps += [one.stamp for effect in effects for one in (effect.intent, effect.receipt) if one is not None]
-        return max([min((claim.stamp for claim in self._claims(task)), default=0), *stamps])
+        for effect in effects:
+            stamps += [entry.stamp for entry in (effect.intent, effect.receipt) if entry is not None]
+        first_claim_stamp = min((claim.stamp for claim in self._claims(task)), default=0)
+        return max([first_claim_stamp, *stamps])
 
     def is_suspect(self, task: str) -> bool:
-        """Whether its claim must be known to all before its handler starts."""
+        """Whether all replicas in play must have read a task's claim before its handler starts."""
         return task in self._suspects or self._now() < self._alert_until
 
     def over(self, task: str) -> None:
-        """It has an outcome."""
+        """Forget a task that has ended."""
         self._suspects.discard(task)
         self._convicted.pop(task, None)
 
     def taken_over(self, task: str, claim: Claim) -> None:
-        """We are about to claim it after this claim: count a death, if it was one."""
+        """Count the death of the process behind `claim`, if it counts. Call it just before we claim the task."""
         self._suspects.add(task)
         state = self._ledger.tasks.resident[task]
-        if self._is_news(state, claim):
+        if self._is_uncounted_death(state, claim):
             if self._convicts(state, claim):
-                self._convicted[task] = claim.claimant[0]
+                replica, _ = claim.claimant
+                self._convicted[task] = replica
             self._pass(task, state, claim.epoch, deaths=1)
 
     def verdict(self, task: str, state: TaskState) -> str | None:
@@ -210,24 +249,27 @@ class Poison:
     def needs_trial(self, state: TaskState) -> bool:
         """Whether the death of the task's claimant counts against it, and has convicted nobody."""
         claim = state.standing
-        return claim is not None and self._is_news(state, claim) and not self._explained
+        return claim is not None and self._is_uncounted_death(state, claim) and not self._explained
 
     def deaths(self, state: TaskState) -> int:
         """How many deaths the task will have if we claim it now."""
         claim = state.standing
-        return state.deaths + (claim is not None and self._is_news(state, claim))
+        has_new_death = claim is not None and self._is_uncounted_death(state, claim)
+        return state.deaths + (1 if has_new_death else 0)
 
-    def _is_news(self, state: TaskState, claim: Claim) -> bool:
+    def _is_uncounted_death(self, state: TaskState, claim: Claim) -> bool:
         """Whether this claim's process died without progress on the task, and the death is not yet counted."""
         if not self._died_with(state, claim) or not self.counts(state, claim):
             return False
+        # An explained death counts only against the task that it convicts.
         return Member(*claim.claimant) not in self._explained or self._was_on_trial(claim)
 
     def counts(self, state: TaskState, claim: Claim) -> bool:
         """Whether a death of this claim's process would count against the task."""
-        return not self._is_passed(state, claim) and not self._brought_on(claim)
+        return not self._is_passed(state, claim) and not self._made_progress(claim)
 
     def _is_passed(self, state: TaskState, claim: Claim) -> bool:
+        """Whether a `Passed` entry covers this claim: its death is counted already, or is excused."""
         return state.passed is not None and state.passed.epoch >= claim.epoch
 
     def _died_with(self, state: TaskState, claim: Claim) -> bool:
@@ -239,24 +281,32 @@ class Poison:
         return self._guards.of(state.task.kind).begun(state, claim)
 
     def _convicts(self, state: TaskState, claim: Claim) -> bool:
-        """The count is checked here too, since a replica of 0.4.0 begins a trial after one death."""
+        """Whether the death of this claim's process convicts the task.
+
+        The count is checked here too, since a replica of 0.4.0 begins a trial after one death.
+        """
         return state.deaths + 1 >= DEATHS_MAX and self._was_on_trial(claim)
 
     def _was_on_trial(self, claim: Claim) -> bool:
         """Whether a trial under this claim has begun and not ended."""
-        mine = (claim.epoch, claim.claimant[0])
-        steps = [step for step in self._ledger.state.steps_of(claim.key) if (step.base_epoch, step.author) == mine]
-        notes = [step for step in steps if read_note(step)[0] is Note.TRIAL]
-        return bool(notes) and read_note(max(notes, key=lambda step: step.stamp))[1] == TRIAL_BEGINS
+        replica, _ = claim.claimant
+        steps = self._ledger.state.steps_of(claim.key)
+        under_claim = [step for step in steps if (step.base_epoch, step.author) == (claim.epoch, replica)]
+        trial_notes = [step for step in under_claim if read_note(step)[0] is Note.TRIAL]
+        if not trial_notes:
+            return False
+        latest_subject = read_note(max(trial_notes, key=lambda step: step.stamp))[1]
+        return latest_subject == TRIAL_BEGINS
 
-    def _brought_on(self, claim: Claim) -> bool:
+    def _made_progress(self, claim: Claim) -> bool:
         """Whether an attempt failed, a step was finished, or an effect intended, under this claim."""
         view = self._ledger.state
-        mine = (claim.epoch, claim.claimant[0])
-        found: list[Try | Step | Intent | None] = [self._ledger.task(claim.key).tries]
-        found += [step for step in view.steps_of(claim.key) if read_note(step)[0] is not Note.BOUND]
-        found += [view.effects[key].intent for key in view.effects_of(claim.key)]
-        return any(one is not None and (one.epoch, one.author) == mine for one in found)
+        replica, _ = claim.claimant
+        records: list[Try | Step | Intent | None] = [self._ledger.task(claim.key).tries]
+        # A `BOUND` note only says which call got a step's label, so it shows no progress.
+        records += [step for step in view.steps_of(claim.key) if read_note(step)[0] is not Note.BOUND]
+        records += [view.effects[key].intent for key in view.effects_of(claim.key)]
+        return any(record is not None and (record.epoch, record.author) == (claim.epoch, replica) for record in records)
 
     def waiting(self, task: str) -> None:
         """Record that the handler is waiting, so that our death meanwhile is not counted against the task."""
@@ -284,10 +334,12 @@ class Poison:
                 self._pass(task, state, claim.epoch, deaths=0)
 
     def _pass(self, task: str, state: TaskState, epoch: int, deaths: int) -> None:
+        """Write a `Passed` entry that covers the claim of this epoch, and adds `deaths` to the task's count."""
         known = state.passed.deaths if state.passed is not None else 0
         self._ledger.write(Passed(task, self._ledger.stamp(), self._membership.me.name, epoch, known + deaths))
 
     def _died(self, member: Member) -> bool:
+        """Whether a process that is out of play counts as dead. A peer that merely fell silent does not."""
         if member.name == self._membership.me.name:
             return member != self._membership.me
         return not self._membership.only_silent(member)

@@ -1,9 +1,12 @@
-"""Stalls of the engine, and the tasks whose handlers caused them by holding the GIL.
+"""Records stalls of the engine, and the tasks whose handlers caused them by holding the GIL.
 
-The engine counts every tick that comes late, whatever the cause. Only a watchdog outside it can tell a held GIL from a
-paused or starved process, and it reports with `gil_held`. If it singles out one run, that task is *blamed*. Otherwise
-all that it could not rule out are *suspected*. Peers are told of both, and `stall_holds` keeps them from taking such a
-task over. Only blame counts towards quarantine.
+A handler that holds the GIL for seconds, as in one long regular expression, freezes the engine thread too. Peers hear
+no heartbeat and take the task over, and the task then freezes them in turn.
+
+The engine counts every tick that comes late, whatever the cause. Only a watchdog outside it (`server/gil_watch.py`) can
+tell a held GIL from a stopped or starved process, and it reports with `gil_held`. If it singles out one run, that task
+is *blamed*. Otherwise all that it could not rule out are *suspected*. Peers are told of both, and `stall_holds.py`
+keeps them from taking such a task over. Only blame counts towards quarantine.
 
 The records live in RAM. A replica that restarts learns of such a task at its next stall.
 """
@@ -42,10 +45,12 @@ ADVICE = 'Declare its kind with executor="process", or use a call that releases 
 
 @dataclass(slots=True)
 class _Record:
+    """What this replica knows of the stalls for which one task was blamed or suspected."""
+
     longest_s: float = 0.0
     kept_until: float = -math.inf
     blamed_under: set[int] = field(default_factory=set)
-    """The epochs of the claims under which it froze a replica long enough to be taken over."""
+    """The epochs of the claims under which the task froze a replica for long enough to be taken over."""
 
 
 def stall_s(settings: Settings) -> float:
@@ -76,6 +81,7 @@ class EngineStalls:
         self._ticked = math.inf
         self._records: dict[str, _Record] = {}
         self._repeats: dict[Stalled, int] = {}
+        """A report of our own stall -> with how many more heartbeats it is sent."""
         self._warnings: dict[str, tuple[float, str]] = {}
         """Replica -> when its last stall became known, and the warning."""
 
@@ -108,14 +114,17 @@ class EngineStalls:
         self._repeats = {report: left - 1 for report, left in self._repeats.items() if left > 1}
         tasks = self._ledger.tasks.resident
         now = self._world.now()
-        self._records = {task: one for task, one in self._records.items() if task in tasks and now < one.kept_until}
+        self._records = {
+            task: record for task, record in self._records.items() if task in tasks and now < record.kept_until
+        }
 
     def gil_held(self, held_s: float, *, runs: Sequence[Run], is_certain: bool, where: str = "") -> None:
-        """Code in this process held the GIL.
+        """Record that code in this process has held the GIL, and tell the peers if they may have missed us.
 
         Args:
+            held_s: how long the GIL was held.
             runs: the runs that may have held it.
-            is_certain: there is one, and the evidence points to it.
+            is_certain: whether `runs` has just one run, and the evidence points to it.
             where: the file and line at which the holder stood, if known.
         """
         self._status["gil"] += 1
@@ -135,13 +144,13 @@ class EngineStalls:
             self._broadcast(report)
 
     def heard(self, name: str, report: Stalled) -> None:
-        """A peer reports a stall of its own, perhaps not for the first time."""
+        """Record a stall that a peer reports of itself. Reports are repeated, so only a new one causes a warning."""
         if report.task in self._ledger.tasks.resident and self._remember(report) and report.blamed:
             held_s = report.held_ms / 1000
             self._warn(name, _describe(name, held_s, [report.task], is_certain=True), held_s)
 
     def _remember(self, report: Stalled) -> bool:
-        """Returns whether the report says anything new."""
+        """Add a report to the record of its task. Returns whether it says anything new."""
         record = self._records.setdefault(report.task, _Record())
         if len(self._records) > TASKS_MAX:
             del self._records[next(iter(self._records))]
@@ -152,7 +161,9 @@ class EngineStalls:
         record.kept_until = max(record.kept_until, kept_until)
         if report.blamed and held_s >= self._takeover_s:
             is_new = is_new or report.epoch not in record.blamed_under
-            record.blamed_under = set(sorted({*record.blamed_under, report.epoch})[-STALLS_MAX - 1 :])
+            epochs = sorted({*record.blamed_under, report.epoch})
+            # One more than a verdict needs is kept, since `verdict` does not count the current claim.
+            record.blamed_under = set(epochs[-(STALLS_MAX + 1) :])
         return is_new
 
     def _warn(self, name: str, text: str, held_s: float) -> None:
@@ -162,6 +173,7 @@ class EngineStalls:
 
     @property
     def _takeover_s(self) -> float:
+        """How long a replica must be silent before its peers take its tasks over."""
         return self._settings.suspicion_s + self._settings.grace_s
 
     def longest_s(self, task: str) -> float:
@@ -170,10 +182,11 @@ class EngineStalls:
         return record.longest_s if record is not None else 0.0
 
     def verdict(self, task: str, state: TaskState, epoch: int) -> str | None:
-        """Why the task must not run under the claim of this epoch, or None."""
+        """Why the task is quarantined instead of running under the claim of this epoch, or None."""
         record = self._records.get(task)
         if record is None:
             return None
+        # Progress, and an operator's retry, wipe out the blame under earlier claims.
         since = max(progress_epoch(self._ledger, task), state.reopen.epoch + 1 if state.reopen else 0)
         count = sum(since <= blamed < epoch for blamed in record.blamed_under)
         if count < STALLS_MAX:
@@ -193,13 +206,14 @@ def progress_epoch(ledger: Ledger, task: str) -> int:
 
 
 def some_of(tasks: Sequence[str]) -> str:
-    """The first of these tasks, for a warning."""
+    """Name the first `TASKS_SHOWN` of these tasks, and count the rest, for a warning."""
     more = f" and {len(tasks) - TASKS_SHOWN} more" if len(tasks) > TASKS_SHOWN else ""
     return ", ".join(tasks[:TASKS_SHOWN]) + more
 
 
 def _describe(replica: str, held_s: float, tasks: Sequence[str], *, is_certain: bool, where: str = "") -> str:
-    fact = f"held the GIL for {held_s:.1f} s on {replica}{f', at {where}' if where else ''}"
+    location = f", at {where}" if where else ""
+    fact = f"held the GIL for {held_s:.1f} s on {replica}{location}"
     consequence = "The replica was frozen meanwhile, and its peers may have declared it dead."
     if is_certain:
         return f"task {tasks[0]} {fact}. {consequence} {ADVICE}"

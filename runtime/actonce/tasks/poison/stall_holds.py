@@ -1,6 +1,8 @@
 """Defers the takeover of a task that may have frozen its silent claimant, and would freeze this replica too.
 
-A frozen replica can say why it was silent only once it wakes. So there are two rules:
+A handler that holds the GIL freezes its whole replica, which then sends no heartbeats but keeps its connections. If
+each peer took the task over in turn, the whole mesh would freeze. A frozen replica can report the cause only once it
+wakes (`engine_stalls.py`). So there are two rules:
 
 - A task that was reported for a stall stays with its silent claimant for a while. That replica wakes with its claim
   intact and finishes the task.
@@ -32,8 +34,11 @@ PATIENCE_S_MIN = 30.0
 PATIENCE_FACTOR = 4
 """A reported task stays with a silent claimant for this many times its longest stall, and `PATIENCE_S_MIN` at least."""
 HOST_UP_S = 90.0
-"""A connection to a host that is down or cut off ends sooner than this. One that lasted longer leads to a hung process,
-and says nothing when it ends at last, over full buffers."""
+"""A connection to a host that is down or cut off ends sooner than this.
+
+So if a silent peer's connection lasts longer, its host is up and its process hangs. When such a connection ends at
+last, because its buffers are full, that does not show that the process has died.
+"""
 RECHECK_S = 0.25
 
 
@@ -57,7 +62,9 @@ class StallHolds:
         self._stalls = stalls
         self._kinds = kinds
         self._held: dict[str, None] = {}
+        """The tasks whose takeover is deferred."""
         self._answers_since: dict[str, float] = {}
+        """Peer -> when we first saw it answer again after its silence."""
         self._linked_at: dict[str, float] = {}
         """When each silent peer was last seen to have its connection."""
         self._hung: dict[str, float] = {}
@@ -72,11 +79,11 @@ class StallHolds:
         return True
 
     def drop(self, task: str) -> None:
-        """The task is over, or no longer deferred."""
+        """Forget a task that has ended, or is no longer deferred."""
         self._held.pop(task, None)
 
     def warnings(self) -> Iterator[str]:
-        """The tasks that are deferred now."""
+        """A warning that names the tasks that are deferred now, if there are any."""
         held = [task for task in self._held if self.reason(task, self._ledger.task(task)) is not None]
         if held:
             yield (
@@ -91,13 +98,17 @@ class StallHolds:
         if claim is None or state.task is None or state.done is not None or state.cancel is not None:
             return None
         spec = self._kinds.get(state.task.kind)
+        if spec is None or spec.executor == "process":  # a worker process cannot hold our GIL
+            return None
         last = self._membership.peers.get(claim.claimant[0])
-        if spec is None or spec.executor == "process" or last is None or last.member != Member(*claim.claimant):
+        if last is None or last.member != Member(*claim.claimant):  # the claimant is not a peer's current process
             return None
         if self._is_being_excluded(last):
             return f"{last.member.name} is stuck with it, and is about to be excluded. No action is needed."
         if not self._may_be_frozen(last):
             return None
+
+        # The first rule: the task was reported for a stall.
         longest_s = self._stalls.longest_s(task)
         left_s = last.gone_at + max(PATIENCE_S_MIN, PATIENCE_FACTOR * longest_s) - self._world.now()
         if longest_s and left_s > 0:
@@ -105,6 +116,8 @@ class StallHolds:
                 f"it ran during an earlier stall of {longest_s:.1f} s, and {last.member.name} is silent with it now. "
                 f"It stays there for up to {left_s:.0f} s more. No action is needed."
             )
+
+        # The second rule: two replicas have fallen silent with it, and it made no progress on the last one.
         first = self._fell_before(task, state, spec, last)
         if first is None or progress_epoch(self._ledger, task) >= claim.epoch:
             return None
@@ -114,24 +127,30 @@ class StallHolds:
         )
 
     def _fell_before(self, task: str, state: TaskState, spec: TaskSpec, last: Peer) -> Peer | None:
-        """A peer that hangs, as `last` does, and had the task when it fell silent before."""
+        """A peer that fell silent with this task before its `last` claimant did, if both still seem frozen."""
         if not self._is_host_up(last):
             return None
         for _, peer in sorted(self._membership.peers.items()):
             is_earlier = peer.gone_at + self._settings.suspicion_s <= last.gone_at
-            hangs = is_earlier and self._may_be_frozen(peer) and self._is_host_up(peer) and not self._is_awake(peer)
+            if not is_earlier:
+                continue
+            hangs = self._may_be_frozen(peer) and self._is_host_up(peer) and not self._is_awake(peer)
             if hangs and self._may_have_run(task, state, spec, first=peer, last=last):
                 return peer
         return None
 
     def _may_have_run(self, task: str, state: TaskState, spec: TaskSpec, *, first: Peer, last: Peer) -> bool:
-        """A handler can freeze its replica before its claim has left, so the owner at that time counts too."""
+        """Whether the peer `first` may have been running the task when it fell silent.
+
+        A handler can freeze its replica before its claim has been sent, so it is enough that the peer owned the task.
+        """
         assert state.task is not None
         claims = (record for record in self._ledger.state.history(task) if isinstance(record, Claim))
         if any(Member(*claim.claimant) == first.member for claim in claims):
             return True
         age_s = self._world.wall() - stamp_wall_s(state.task.stamp)
-        if age_s < self._world.now() - first.gone_at + self._settings.grace_s:
+        since_removal_s = self._world.now() - first.gone_at + self._settings.grace_s
+        if age_s < since_removal_s:  # the task was submitted after the peer had been removed from the view
             return False
         members = self._membership.in_play() | {first.member, last.member}
         able = self._membership.able(spec.kind)
@@ -147,6 +166,7 @@ class StallHolds:
         return Condition.LOOP_STUCK in peer.condition and membership.shuns(peer) and peer.member in membership.in_play()
 
     def _may_be_frozen(self, peer: Peer) -> bool:
+        """Whether a peer is out of play for mere silence: it has not left, died, or been stopped by a signal."""
         membership = self._membership
         if peer.member in membership.in_play() or peer.leaving or not membership.only_silent(peer.member):
             return False
@@ -155,7 +175,10 @@ class StallHolds:
         return not self._world.process_stopped(peer.metadata.process)
 
     def _is_awake(self, peer: Peer) -> bool:
-        """Whether it has answered for long enough to have reported a stall, though it may be too slow to return."""
+        """Whether a silent peer has answered again for long enough to have reported a stall.
+
+        It may still be out of play, if it is too slow to be readmitted.
+        """
         if peer.echoed <= peer.gone_at or Condition.LOOP_STUCK in peer.condition:
             return False
         now = self._world.now()
@@ -164,6 +187,7 @@ class StallHolds:
         return now - self._answers_since[peer.member.name] >= 2 * self._settings.contact_window_s
 
     def _is_host_up(self, peer: Peer) -> bool:
+        """Whether a silent peer's connection shows that its host is up. This also records what it observes."""
         name = peer.member.name
         now = self._world.now()
         if peer.linked:
@@ -173,4 +197,5 @@ class StallHolds:
             return True
         # A replica that wakes closes its stale connections and dials again. Only then can it report its stall.
         may_be_dialing = now - self._linked_at.get(name, -math.inf) < self._settings.contact_window_s
-        return (may_be_dialing or self._hung.get(name) == peer.gone_at) and not peer.refuses
+        is_known_to_hang = self._hung.get(name) == peer.gone_at
+        return (may_be_dialing or is_known_to_hang) and not peer.refuses

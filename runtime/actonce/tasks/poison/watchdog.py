@@ -1,6 +1,10 @@
-"""Finds out whether this replica makes progress, and gives `Membership` the `Condition` that its heartbeats report.
+"""Finds out whether this replica's disk, handler loop and links still make progress.
 
-Time is counted in our own ticks, so a process that was paused or starved does not blame its disk or its handlers.
+A replica whose disk hangs still sends heartbeats, so its peers would wait for it for ever. Each replica therefore
+judges itself, and `Membership` reports the resulting `Condition` in its heartbeats. Peers then *exclude* an unfit
+replica, which means that they go on without it. `runtime/docs/internals/stalls.md` lists the conditions.
+
+Time is counted in our own ticks, so a process that was stopped or starved does not blame its disk or its handlers.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from actonce.mesh.peers import Peer
 from actonce.tasks.executor import Executor
 
 SLOW_SHARE = 1 / 8
-"""Of `disk_stall_s`: a commit that takes longer is slow."""
+"""A disk operation is slow if it takes longer than this share of `disk_stall_s`."""
 READING_S = 0.12
 """The shortest time between two readings. Each may start a test commit, and a test call on the handler loop."""
 BLOCKED_WINDOWS = 5
@@ -56,10 +60,13 @@ class Watchdog:
         self._quick_commits_s = 0.0
         """The time since the last slow commit."""
         self._slow_blob_s = 0.0
+        """For how long the running blob operation has been slow."""
         self._blocked_s = 0.0
+        """For how long the handler loop has not answered our test call."""
         self._awaits_disk = False
+        """Whether a test commit is on its way."""
         self._awaits_loop = False
-        """A test call is on its way. The handler loop resets this."""
+        """Whether a test call is on its way. The handler loop resets this."""
 
     @property
     def is_disk_hung(self) -> bool:
@@ -85,7 +92,7 @@ class Watchdog:
             return
         on_time_s = READING_S + 2 * self._settings.tick_s
         is_punctual = now - self._ticked <= on_time_s
-        passed_s = min(now - self._ticked, on_time_s)
+        passed_s = min(now - self._ticked, on_time_s)  # time in which we did not tick does not count
         self._ticked = now
         membership = self._membership
         readings = (
@@ -107,6 +114,7 @@ class Watchdog:
     # The disk
 
     def _judge_journal(self, passed_s: float) -> Condition:
+        """Judge the journal's disk. Slow commits in a row add up to a stall, and a time of quick ones ends it."""
         commits = self._world.journal.commits
         running_s = commits.running_s
         slow_s = SLOW_SHARE * self._settings.disk_stall_s
@@ -120,12 +128,14 @@ class Watchdog:
             is_stalled = self._quick_commits_s < self._settings.contact_window_s
         else:
             is_stalled = slow_s + self._slow_commits_s > self._settings.disk_stall_s
-        # An idle disk says nothing: neither that it has recovered, nor that it is better than that of a stalled peer.
+        # An idle disk shows neither that it has recovered, nor that it is quicker than a stalled peer's. So test it.
         if is_stalled or self._membership.suspects_a_peer:
             self._probe_disk()
         return Condition.DISK_STALLED if is_stalled else Condition.HEALTHY
 
     def _probe_disk(self) -> None:
+        """Start a test commit, unless one is on its way."""
+
         def committed() -> None:
             self._awaits_disk = False
 
@@ -134,7 +144,7 @@ class Watchdog:
             self._world.journal.append([Row(PROBE, PROBE.encode())], committed)
 
     def _judge_blobs(self, passed_s: float) -> Condition:
-        """A large blob takes long on any disk, so slow operations do not add up."""
+        """Judge the running blob operation. A large blob takes long on any disk, so slow ones do not add up."""
         busy_s = self._world.blobs.busy_s
         slow_s = SLOW_SHARE * self._settings.disk_stall_s
         self._slow_blob_s = min(self._slow_blob_s + passed_s, busy_s - slow_s) if busy_s > slow_s else 0.0
@@ -144,7 +154,8 @@ class Watchdog:
     # The handler loop
 
     def _judge_loop(self, passed_s: float) -> Condition:
-        if not self._membership.kinds:
+        """Judge the handler loop by how long it takes to answer a test call."""
+        if not self._membership.kinds:  # this replica runs no handlers
             return Condition.HEALTHY
         if self._awaits_loop:
             self._blocked_s += passed_s
@@ -162,13 +173,17 @@ class Watchdog:
         self._awaits_loop = False
 
     def _longest_timeout_s(self) -> float:
-        """Any handler that has begun may be the one that blocks the loop, which it may do until its timeout."""
+        """How long the loop may be blocked before it counts as stuck.
+
+        Any handler that has begun may be the one that blocks the loop, and it may do so until its timeout.
+        """
         specs = (run.spec for run in self._executor.running.values() if not run.revoked and run.has_begun)
         return max([STUCK_S_MIN, *(spec.timeout_s or math.inf for spec in specs if spec.poll is None)])
 
     # The links
 
     def _can_do_without_us(self, peers: list[Peer]) -> bool:
+        """Whether these peers handle all our kinds and hold a majority, and no kind is tied to this replica."""
         handled = {kind for peer in peers if peer.metadata and not peer.leaving for kind in peer.metadata.kinds}
         kinds = self._membership.kinds
         if not kinds.keys() <= handled or Way.LOCAL.value in kinds.values():
