@@ -1,4 +1,11 @@
-"""Retries, drops or cancels one task of a bulk action, if it is still as it was when it was selected."""
+"""Applies a bulk action of an operator, such as "retry all dead letters of this kind", to one task at a time.
+
+A bulk action has two phases. The client first selects tasks, and gets a `Ref` for each. It then sends the refs back
+with the action: retry, drop or cancel. Time passes in between, and a request may be repeated. So a ref holds the stamp
+(the time of writing) of the task's outcome or submission, which shows whether the task has changed since.
+
+**Invariant: a task is changed only if it is still as it was when it was selected.**
+"""
 
 from __future__ import annotations
 
@@ -24,8 +31,12 @@ from actonce.tasks.cancel_answers import CancelReply
 from actonce_crdt import TaskState
 
 NAMED_ONLY = ("cancelled", "late")
-"""A bulk retry skips these: they are no longer wanted, or may have run and been forgotten."""
+"""The outcomes that are retried only by naming the task, so that a bulk retry skips them.
+
+Such tasks are no longer wanted, or may have run and been forgotten.
+"""
 _REF = re.compile(r"([0-9a-f]{16}):(\d*):([^:]*):(.+)", re.DOTALL)
+"""The text of a `Ref`: stamp, hash slot, cell and task id."""
 
 
 class Ref(NamedTuple):
@@ -36,8 +47,9 @@ class Ref(NamedTuple):
 
     stamp: int
     slot: int | None
+    """The task's hash slot, which decides its cell. None for a task that never moves."""
     cell: str
-    """Where a task without a slot is."""
+    """The cell that holds the task, which matters if it has no hash slot."""
     task: str
 
     @classmethod
@@ -52,9 +64,11 @@ class Ref(NamedTuple):
     def decode(cls, text: str) -> Ref:
         """The ref that `encode` gave this text for. Raises `PayloadInvalid` if there is none."""
         found = _REF.fullmatch(text)
-        if found is None or (found[2] and found[2] not in SLOT_BY_TEXT):
-            raise PayloadInvalid(f'{text[:80]!r} is not a ref: use the "ref" of a row of GET /select/ACTION')
-        return cls(int(found[1], 16), SLOT_BY_TEXT.get(found[2]), found[3], found[4])
+        if found is not None:
+            stamp, slot, cell, task = found.groups()
+            if not slot or slot in SLOT_BY_TEXT:
+                return cls(int(stamp, 16), SLOT_BY_TEXT.get(slot), cell, task)
+        raise PayloadInvalid(f'{text[:80]!r} is not a ref: use the "ref" of a row of GET /select/ACTION')
 
 
 class BulkRow(TypedDict):
@@ -73,18 +87,21 @@ class BulkRow(TypedDict):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BulkAction:
-    """One of `DONE`, with its options. Use it on the engine thread."""
+    """One bulk action with its options. Use it on the engine thread."""
 
     queries: Queries
     commands: Commands
     action: str
+    """A key of `DONE`: "retry", "drop" or "cancel"."""
     dry_run: bool
     skip_continued: bool
+    """Whether a retry skips the turns after which the user has written more in the chat."""
     accept_differences: bool
+    """With `same` and `unrelated`, the options of a retry that `RewindRequest` defines."""
     same: Sequence[str] = ()
     unrelated: Sequence[str] = ()
     _answers: dict[str, Callable[[CancelReply], None]] = field(default_factory=dict)
-    """For each task that was cancelled, what awaits its final state."""
+    """Cancelled task -> a function that takes a callback, and calls it with the task's final state."""
     unknown: dict[str, str] = field(default_factory=dict)
     """After `when_decided`: for each cancelled task whose ending is not known, the reason."""
 
@@ -103,7 +120,8 @@ class BulkAction:
         )
         if self._is_applied(ref, state):
             return row
-        if (reason := self._reason_to_skip(ref, state)) is not None:
+        reason = self._reason_to_skip(ref, state)
+        if reason is not None:
             return row | {"state": "skipped", "reason": reason}
         if self.action == "retry" and self.queries.is_continued(ref.task):
             row["continued"] = True
@@ -135,7 +153,10 @@ class BulkAction:
             reply(set())
 
     def _is_applied(self, ref: Ref, state: TaskState) -> bool:
-        if state.done is not None and state.done.stamp == ref.stamp:  # whatever the clock of an earlier retry showed
+        """Whether the action has been applied to the task since it was selected, as by an earlier request."""
+        # The selected outcome still stands. This is checked first, since an earlier retry may have a later stamp if its
+        # replica's clock was ahead.
+        if state.done is not None and state.done.stamp == ref.stamp:
             return False
         if self.action == "retry":
             return state.reopen is not None and state.reopen.stamp > ref.stamp
@@ -147,15 +168,18 @@ class BulkAction:
         if state.task is None or (state.done or state.task).stamp != ref.stamp:
             return "changed"
         ended = outcome_state(state.done) if state.done is not None else None
-        if ended not in ((None,) if self.action == "cancel" else DEAD):
+        fits_action = ended is None if self.action == "cancel" else ended in DEAD
+        if not fits_action:
             return "changed"
-        if self.action == "cancel" and (state.task.kind in (ERRAND, RECLAIM) or state.task.kind.startswith(POLLER)):
+        is_internal = state.task.kind in (ERRAND, RECLAIM) or state.task.kind.startswith(POLLER)
+        if self.action == "cancel" and is_internal:
             return "internal"
         if self.action == "retry" and ended in NAMED_ONLY:
             return ended
         return None
 
     def _write(self, task: str) -> None:
+        """Carry out the action. A dry run only raises what a retry would raise."""
         if self.dry_run:
             if self.action == "retry":
                 self.commands.check_retry(task)

@@ -1,8 +1,11 @@
-"""The resident tasks in groups that reports need not look into, so that a report costs the same with any backlog.
+"""Keeps the tasks in RAM sorted into groups, so that a status report costs the same with any backlog.
 
-A task is classified again only after its entries, its sleep or its place in a conversation have changed, its start
-time has come, or it has become overdue. Changes are merely noted when they happen, and applied in batches by ticks and
-reads. Nothing here acts.
+With 100,000 queued tasks of one kind, a report that examined each would stall the engine. But such tasks all count
+alike. So each resident task (one that is in RAM) belongs to one `Group`, and a report needs only the group's size.
+
+A task is classified again only after its entries, its sleep or its place in a conversation have changed, its start time
+has come, or it has become overdue. A change merely marks the task as *dirty*. Ticks classify dirty tasks in batches,
+and a read first classifies all that are left. Nothing here writes an entry or starts a task.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from actonce_crdt import TaskState, stamp_wall_s
 TASKS_PER_TICK = 500
 """Changed tasks that one tick classifies. The rest wait for later ticks, or for a read."""
 TASKS_PER_STEP = 16
+"""The same for one step of `catch_up`."""
 OVERDUE_S = 10.0
 """A due task that has not started for this long is reported, with the cause."""
 
@@ -41,7 +45,7 @@ class Category(IntEnum):
     QUEUED = auto()
     """Unclaimed, and free to start unless a control command holds them back."""
     OTHER = auto()
-    """Nothing: they are claimed, cancelled, incomplete or dependent on other tasks. Reports examine each one."""
+    """Claimed, cancelled, incomplete or dependent on other tasks. Reports examine each of these."""
 
 
 class Group(NamedTuple):
@@ -57,8 +61,12 @@ class Group(NamedTuple):
     """What sleepers wait for."""
     is_overdue: bool = False
     is_limited: bool = False
+    """Whether an overdue task lacks the ticket for its concurrency limit."""
     is_blocked: bool = False
-    """With `is_limited`, sets overdue tasks apart that probably wait for another cause than the rest of their kind."""
+    """Whether an overdue task must not run here: see `Ledger.is_blocked`.
+
+    This and `is_limited` set apart the tasks that probably wait for another cause than the rest of their kind.
+    """
 
 
 class Census:
@@ -75,13 +83,16 @@ class Census:
         self.mark_dirty: Callable[[str], None] = self._dirty.add
         """Note that a task may belong to another group."""
         self._members: dict[Group, list[Position]] = {}
+        """Group -> the positions of its tasks, sorted. A position is the stamp of the submission and the task id."""
         self._places: dict[str, tuple[Group, Position]] = {}
+        """The reverse of `_members`: task -> its group and position."""
         self._queued_since_s: dict[str, dict[str, float]] = {}
         """Kind -> queued task -> since when it has waited."""
         self._outages: dict[str, tuple[str, int]] = {}
-        self._starts = Alarms[str]()
+        self._alarms = Alarms[str]()
+        """When to classify a task again, because its start time comes or it becomes overdue."""
         self._latest_start_ms = 0
-        """The latest start time that was taken to have come."""
+        """The latest start time of a task that was classified as queued. It shows whether the clock was set back."""
 
     def groups(self) -> Mapping[Group, list[Position]]:
         """The tasks of each group as (stamp of the submission, id), sorted: a live view."""
@@ -113,7 +124,7 @@ class Census:
 
     def catch_up(self) -> Iterator[None]:
         """Classify the changed tasks in steps. A read that skips this does all of that work in one turn."""
-        while due := self._starts.pop_due(self._wall() * 1000):
+        while due := self._alarms.pop_due(self._wall() * 1000):
             self._dirty.update(due)
             yield
         for _ in range(len(self._dirty) // TASKS_PER_STEP):
@@ -121,10 +132,14 @@ class Census:
             yield
 
     def _refresh(self, limit: int | None = None) -> None:
+        """Classify the dirty tasks, or at most `limit` of them, and move them to their new groups."""
         wall_ms = self._wall() * 1000
-        while (limit is None or len(self._dirty) < limit) and (due := self._starts.pop_due(wall_ms)):
+        while limit is None or len(self._dirty) < limit:
+            due = self._alarms.pop_due(wall_ms)
+            if not due:
+                break
             self._dirty.update(due)
-        if wall_ms < self._latest_start_ms:  # the clock was set back
+        if wall_ms < self._latest_start_ms:  # the clock was set back, so queued tasks may not be due any more
             self._latest_start_ms = 0
             self._dirty.update(*self._queued_since_s.values())
         if not self._dirty:
@@ -132,25 +147,29 @@ class Census:
         tasks = self._ledger.tasks.resident
         arrivals: dict[Group, list[Position]] = {}
         departures: dict[Group, list[Position]] = {}
-        for _ in range(len(self._dirty) if limit is None else min(limit, len(self._dirty))):
+        count = len(self._dirty) if limit is None else min(limit, len(self._dirty))
+        for _ in range(count):
             task = self._dirty.pop()
             before = self._places.get(task)
-            if before is not None and before[0].category is Category.QUEUED:
-                del self._queued_since_s[before[0].kind][task]
+            if before is not None:
+                old_group, old_position = before
+                if old_group.category is Category.QUEUED:  # `_place` enters it again if it is still queued
+                    del self._queued_since_s[old_group.kind][task]
             after = self._place(task, tasks.get(task), wall_ms)
             if after == before:
                 continue
             if before is not None:
-                departures.setdefault(before[0], []).append(before[1])
+                departures.setdefault(old_group, []).append(old_position)
             if after is None:
                 del self._places[task]
             else:
                 self._places[task] = after
-                arrivals.setdefault(after[0], []).append(after[1])
+                new_group, new_position = after
+                arrivals.setdefault(new_group, []).append(new_position)
         self._move(departures=departures, arrivals=arrivals)
 
     def _move(self, *, departures: Mapping[Group, list[Position]], arrivals: Mapping[Group, list[Position]]) -> None:
-        """The order of each batch keeps the shifts within a list short."""
+        """Apply a batch of moves. Removing from the back and inserting in order keeps the shifts in a list short."""
         for group, positions in departures.items():
             members = self._members[group]
             for position in sorted(positions, reverse=True):
@@ -163,7 +182,8 @@ class Census:
                 insort(members, position)
 
     def _place(self, task: str, state: TaskState | None, wall_ms: float) -> tuple[Group, Position] | None:
-        self._starts.discard(task)
+        """The group and position of a task, or None if it is not resident. It also renews its alarm and its outage."""
+        self._alarms.discard(task)
         self._outages.pop(task, None)
         if state is None:
             return None
@@ -173,6 +193,7 @@ class Census:
         return _shared(group), (state.task.stamp if state.task is not None else 0, task)
 
     def _classify(self, task: str, state: TaskState, wall_ms: float) -> Group:
+        """The group of a task. It also sets the task's alarm, and notes since when a queued task has waited."""
         submission = state.task
         kind = submission.kind if submission is not None else ""
         if state.done is not None:
@@ -181,11 +202,12 @@ class Census:
             return Group(Category.OTHER, kind)
         waiting = state.current_wait
         if waiting is not None and task in self._sleepers.asleep:
-            return Group(Category.ASLEEP, kind, sources=frozenset(one.source for one in waiting.waits))
-        if state.standing is not None or submission.after or (waiting is not None and not waiting.unloaded):
+            return Group(Category.ASLEEP, kind, sources=frozenset(condition.source for condition in waiting.waits))
+        waits_in_handler = waiting is not None and not waiting.unloaded
+        if state.standing is not None or submission.after or waits_in_handler:
             return Group(Category.OTHER, kind)
         if submission.not_before_ms > wall_ms:
-            self._starts.put(task, submission.not_before_ms)
+            self._alarms.put(task, submission.not_before_ms)
             return Group(Category.HELD, kind)
         since_s = queued_since_s(self._ledger, state, wall_ms)
         if self._turns.blocker(task) is not None:
@@ -195,17 +217,20 @@ class Census:
         return self._aged(Group(Category.QUEUED, kind), task, state, since_s, wall_ms)
 
     def _aged(self, group: Group, task: str, state: TaskState, since_s: float, wall_ms: float) -> Group:
-        """The group of a due task: this one until it is overdue."""
+        """The group of a task that has been due since `since_s`: `group` itself, or its overdue variant."""
         overdue_ms = math.ceil((since_s + OVERDUE_S) * 1000)
         if overdue_ms > wall_ms:
-            self._starts.put(task, overdue_ms)
+            self._alarms.put(task, overdue_ms)
             return group
         is_limited = bool(group_in(state)) and state.ticket is None
         return group._replace(is_overdue=True, is_limited=is_limited, is_blocked=self._ledger.is_blocked(task))
 
 
 def queued_since_s(ledger: Ledger, state: TaskState, wall_ms: float) -> float:
-    """Since when a task has been due; for one that ran before, its last claim or what may have ended its wait."""
+    """The unix time since which a task has been due.
+
+    For a task that has run before, it is the latest of its last claim and all that may have ended its wait.
+    """
     assert state.task is not None
     times_s = [stamp_wall_s(entry.stamp) for entry in (state.claim, state.tries, state.waiting) if entry is not None]
     if state.tries is not None and outage_of(state) is not None:
@@ -218,5 +243,5 @@ def queued_since_s(ledger: Ledger, state: TaskState, wall_ms: float) -> float:
 
 @lru_cache(maxsize=1024)
 def _shared(group: Group) -> Group:
-    """One object for all tasks of a group."""
+    """Intern a group, so that all of its tasks refer to one object."""
     return group

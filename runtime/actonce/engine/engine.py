@@ -1,9 +1,15 @@
-"""One replica's engine: drives the parts that `wiring` builds. Synchronous, on one thread; waits for nothing.
+"""One replica's engine, which drives the parts that `wiring.py` builds.
 
-What comes in: frames (by `Gossip`), timers, rows that reached the disk, requests of handlers and callers. After each
-of them `wake` asks for one `_pump` in a later turn of the loop: look whether we may act, claim, release effects and
-submissions. Whatever a part needs to remember, it keeps itself; the engine keeps only the order in which they run.
-An idle replica skips the parts whose inputs have not changed: see `idleness`.
+The engine is synchronous, runs on one thread and never waits. Each part keeps its own state. This module only fixes the
+order in which the parts run, in two routines:
+
+- `_tick` runs every `tick_s`. It does what time alone makes necessary, such as heartbeats, deadlines and compaction.
+- `_pump` does what has become possible: it claims tasks, and releases effects and submissions. It runs in each tick,
+  and after each input, such as a peer's message, a commit to disk or a handler's request. An input calls `wake`, which
+  schedules one pump for all inputs of that turn of the event loop.
+
+The replica *may act* while `gate.until` lies in the future, which is while it has fresh promises from all members in
+play. Only then does it claim tasks. An idle replica skips the parts whose inputs have not changed: see `idleness.py`.
 """
 
 from __future__ import annotations
@@ -53,18 +59,18 @@ class Engine(Parts):
         """
         Args:
             recovered: what the journal holds.
-            new: no mesh of this agent exists yet; ignored on a journal that a replica has acted on.
+            new: whether no mesh of this agent exists yet. It is ignored if a replica has acted on the journal.
             address: where others can dial us, or "".
-            bootstrap_expect: found a mesh with this many replicas, unless one exists: see `mesh/bootstrap.py`.
-            traits: how we are preferred.
+            bootstrap_expect: bootstrap a mesh with this many replicas, unless one exists: see `mesh/bootstrap.py`.
+            traits: what decides how placements rank this replica.
             roster: names that are to vote, added automatically: see `Electorate`.
             witness: only vote, handle no kind of task.
-            follow: only hold the document: see `mesh/followers/dissemination.py`. Never settles, so never acts.
+            follow: only hold a copy of the document, and never act: see `mesh/followers/dissemination.py`.
             highest_version: lower only in the simulator, to stand in for an older release.
             cell: the name of this mesh among the cells of its agent, if it is one.
             per_cell_limits: as a cell, use the whole of each quota.
-            perform: runs a handler at the hands.
-            on_failed: the replica cannot go on; it has stopped acting.
+            perform: starts a handler on the handler loop.
+            on_failed: called when the replica cannot go on. It has stopped acting by then.
         """
         super().__init__(
             world=world,
@@ -88,10 +94,12 @@ class Engine(Parts):
         """Whether no replica had acted on the journal before this start."""
         self._recovered = recovered
         self._on_failed = on_failed
-        self._awake = False
+        self._is_pump_scheduled = False
         self._interrupt_at = math.inf
+        """When `drain` hands the tasks that still run to other replicas."""
         self._wait_settled: list[Callable[[], None]] = []
         self._beats_at = world.now()
+        """When the next heartbeat is due."""
         self.idleness = Idleness(self)
         self.connect(perform=perform, wake=self.wake, end_idleness=self.idleness.end, fail=self.fail)
 
@@ -99,7 +107,7 @@ class Engine(Parts):
         """Recover from the journal and begin to tick. The transport is started by the caller, with `front`.
 
         Args:
-            directory: as the founder of a cell has just read it.
+            directory: the directory of cells, if this replica bootstraps a cell and has just read it.
 
         Raises:
             ActonceError: the journal's content does not pass the document's checks, or the directory refuses it.
@@ -111,6 +119,8 @@ class Engine(Parts):
             self.texts.recover(self._recovered.texts)
         except CrdtError as error:
             raise ReplicaFailed(f"the journal holds an update that is not valid: {error}") from error
+
+        # Let the parts rebuild their state from the recovered entries.
         if self._reports_durability:
             self.gossip.tell_kept(self.ledger.state_vector())
         self.electorate.recovered()
@@ -128,11 +138,13 @@ class Engine(Parts):
             self.cell.founding.hold(self._recovered.journal_id)
             if directory is not None:
                 self.cell.founding.judge(directory)
+
+        # The ledger has the recovered updates now, so they need not stay in RAM a second time.
         self._recovered = Recovered(self._recovered.journal_id, self.me.incarnation, (), None, self._recovered.new)
         self._tick()
 
     def stop(self) -> None:
-        """Stop acting for good, and say so. What is written still reaches the disk and the links."""
+        """Stop acting for good, and tell the peers. What has been written still reaches the disk and the links."""
         self.gate.shut = True
         self.listeners.stop()
         self.poison.leaving(self.claims.sleepers.awake)
@@ -148,14 +160,17 @@ class Engine(Parts):
         interrupt_after_s: float = math.inf,
         is_answering: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Take no new work, and call `idle` when what runs here has ended, no answer is being sent, and a peer holds
-        our data. Others take over what waits, and what still runs after `interrupt_after_s`."""
+        """Take no new work, and call `idle` once this replica can exit.
+
+        That is when the runs here have ended, `is_answering` says that no answer is being sent, and a peer holds our
+        data. Other replicas take over the tasks that wait, and those that still run after `interrupt_after_s`.
+        """
         self._interrupt_at = self.world.now() + interrupt_after_s
         self.claims.enabled = False
         self.executor.leave()
         self.fenced.leave()
         self.autopilot.leave()
-        # Others may claim once they hear of it; so they must have heard before of what we claimed.
+        # Peers may claim our tasks as soon as they hear that we leave, so our own claims must reach them first.
         self.ledger.when_durable(self._announce_leaving)
         self._when_idle(idle, is_answering)
 
@@ -164,13 +179,14 @@ class Engine(Parts):
         self.gossip.announce()
 
     def _when_idle(self, idle: Callable[[], None], is_answering: Callable[[], bool]) -> None:
+        """Check whether the drain is complete. If so, call `idle`, and otherwise check again after a tick."""
         is_interrupted = self.world.now() >= self._interrupt_at
         if is_interrupted:
             for run in list(self.executor.running.values()):
                 if not run.revoked and not self.outbox.is_sending(run):
                     self.executor.hand_on(run)
         is_idle = self.executor.idle and self.streams.idle and self.fenced.idle
-        # Before the wait for answers, because their turns may need the permits.
+        # Hand the quota permits over before waiting for answers, because the turns behind those may need the permits.
         has_handed_over = is_idle and self.quotas.leave() and self.autopilot.may_exit()
         if has_handed_over and (is_interrupted or not is_answering()) and self.copies.may_exit():
             self.listeners.stop()  # not earlier: handlers may post by the client that a listener holds open
@@ -194,6 +210,7 @@ class Engine(Parts):
     # Time
 
     def _tick(self) -> None:
+        """Run the parts that depend on time, and schedule the next tick."""
         if self.gate.shut:
             return
         now = self.world.now()
@@ -203,8 +220,10 @@ class Engine(Parts):
         self.isolation.tick()
         self.watchdog.tick()
         self.idleness.tick(now, beats=now >= self._beats_at)
-        reviews = not self.idleness.is_idle
-        if reviews:
+        is_active = not self.idleness.is_idle  # also true in the tick in which an idle replica reviews
+
+        # Membership and guards
+        if is_active:
             self.membership.tick(now)
             self.availability.tick()
             self.versions.tick(in_contact=now < self.membership.act_until())
@@ -215,20 +234,24 @@ class Engine(Parts):
         self.autopilot.tick()
         self.retirement.tick()
         self.electorate.tick()
-        if reviews:
+        if is_active:
             self.voting.tick()
             self.minority.tick()
             if self.barrier.waits:
                 self.keepers.tick(self.quorums)
         if now >= self._beats_at:
             self._beat(now)
-        if reviews:
+
+        # Replication of the archive and of blobs
+        if is_active:
             self.archive_sync.tick()
         caught_up = self.dissemination.in_touch if self.follow else self.membership.settled is not None
         self.blobs.tick(caught_up=caught_up)
         if not self.follow:
             self.copies.tick()
-        if reviews:
+
+        # Tasks and features
+        if is_active:
             self.quotas.tick()
             self.stalls.tick()
             self.outbox.tick()
@@ -237,7 +260,7 @@ class Engine(Parts):
         self.stream_readers.tick()
         self.dormancy.tick()
         self.waits.tick()
-        if reviews:
+        if is_active:
             self.passing.tick()
             self.throughput.tick()
             self.census.tick()
@@ -246,7 +269,9 @@ class Engine(Parts):
         else:
             self._pump()
         self.executor.slots.tick(self.membership.member_peers)
-        self.shortage_log.tick(is_idle=not reviews)
+        self.shortage_log.tick(is_idle=not is_active)
+
+        # Periodic work that needs the right to act. A new cell owns no hash slots yet, and does none of it.
         if now < self.gate.until and self.ledger.slots.owned:
             self.deletions.tick()
             self.expiry_notices.sample_once()
@@ -255,7 +280,9 @@ class Engine(Parts):
             self.deadlocks.tick()
             self.leftovers.tick(now)
             self.revoked_tokens.tick()
-        if reviews:
+
+        # Cleaning up
+        if is_active:
             self.compactor.tick(
                 acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded
             )
@@ -264,6 +291,8 @@ class Engine(Parts):
         self.world.call_later(self.settings.tick_s, self._tick)
 
     def _beat(self, now: float) -> None:
+        """Send the heartbeats. An idle replica repeats its last one instead of building it anew."""
+        # Heartbeats are sent in ticks. With half a tick less, the nearest tick sends it, and not the one after.
         self._beats_at = now + self.settings.heartbeat_s - self.settings.tick_s / 2
         self.engine_stalls.beat()
         if self.idleness.is_idle:
@@ -276,17 +305,20 @@ class Engine(Parts):
         self.close_outdated_links()
 
     def _beat_if_overdue(self) -> None:
-        """While turns of the event loop outlast a tick, timers run only in every second one, and at its end."""
+        """Send a heartbeat from `_pump` if the tick is late with it.
+
+        While turns of the event loop outlast a tick, timers run only in every second turn, and only at its end.
+        """
         now = self.world.now()
         if self.executor.slots.is_crowded and now >= self._beats_at + self.settings.tick_s:
             self._beat(now)
 
     def wake(self) -> None:
-        """Something changed that may let us act: look in a later turn, once for all of this turn."""
+        """Schedule a pump, because something has changed that may let us act. All calls of one turn share one pump."""
         if not self.idleness.was_active:
             self.idleness.end()
-        if not self._awake:
-            self._awake = True
+        if not self._is_pump_scheduled:
+            self._is_pump_scheduled = True
             self.world.call_soon(self._pump)
 
     def _pump_idle(self, now: float) -> None:
@@ -299,7 +331,8 @@ class Engine(Parts):
             self.merges.scan()
 
     def _pump(self) -> None:
-        self._awake = False
+        """Renew the gate, and let each part do what has become possible."""
+        self._is_pump_scheduled = False
         if self.ledger.slots.cell:
             self.cell.pump()
         if self.gate.shut or self.follow:
@@ -308,19 +341,24 @@ class Engine(Parts):
         self.gate.until = self.membership.act_until()
         self.erasures.confirm()  # before anything can start, since the last turn may have asked for an erasure
         self.erasures.queue.pump()
-        has_texts = not (self.late_edits.updates or self.late_edits.sessions) or self.late_edits.catch_up()
+        # A guarded task's outcome can arrive before its edits of texts. No task is claimed until those are here too.
+        awaits_edits = self.late_edits.updates or self.late_edits.sessions
+        has_texts = not awaits_edits or self.late_edits.catch_up()
         self.majority.tick()
         self.fenced.tick()
         self.executor.refresh("fenced")
         self.control.pump()
         self.corrector.pump()
         self.schedule_changes.queue.pump()
-        if self.world.now() < self.gate.until:
+
+        may_act = self.world.now() < self.gate.until
+        if may_act:
             if not self.membership.vouches:
+                # We have read everything from all members in play, so others may now catch up from us.
                 self.membership.vouches = True
                 self.gossip.announce()
             self.copies.joined()
-            if self.ledger.slots.is_home:
+            if self.ledger.slots.is_home:  # declared schedules and polls run only in the home cell
                 self.scheduler.scan()
                 self.services.polls.scan()
             if self.ledger.slots.owned:  # a new cell only stores what it receives
@@ -329,11 +367,13 @@ class Engine(Parts):
                 self.cancellations.pump()
                 if has_texts:
                     self.claims.pump()
+
+        # Answer those who wait for this replica to catch up, or for their writes to be stored and read.
         if self.membership.settled_durably:
             self.listeners.begin()
-            settled = self._wait_settled
+            replies = self._wait_settled
             self._wait_settled = []
-            for reply in settled:
+            for reply in replies:
                 reply()
         self.barrier.pump()
         self.inbox.pump()

@@ -30,11 +30,13 @@ class Idleness:
         self._review_s = min(REVIEW_S_MAX, settings.contact_window_s)
         overdue_s = OVERDUE_SHARE * min(settings.contact_window_s, settings.suspicion_s)
         self._margin_s = settings.contact_window_s - overdue_s
+        """If the gate stays open for less than this, some member's answer is overdue."""
         self.is_idle = False
         """Whether reviews may be skipped now. False during the tick in which an idle replica reviews."""
         self.was_active = True
         """Set by the engine when something has happened since the last tick."""
         self._inputs: tuple[int, ...] = ()
+        """Counters and flags that change with any news. They are only compared with those of the last tick."""
         self._active_at = -math.inf
         self._reviewed_at = -math.inf
 
@@ -44,7 +46,11 @@ class Idleness:
         self.was_active = True
 
     def tick(self, now: float, *, beats: bool) -> None:
-        """Decide whether this tick reviews. A periodic review waits for a tick that `beats`, to rebuild heartbeats."""
+        """Decide whether this tick reviews.
+
+        `beats` says whether the tick sends a heartbeat. A periodic review waits for such a tick, so that it also
+        rebuilds the heartbeat.
+        """
         parts = self._parts
         inputs = (
             parts.gossip.news_count,
@@ -57,11 +63,14 @@ class Idleness:
         )
         is_overdue = parts.gate.until - now < self._margin_s
         has_work = parts.claims.sleepers.awake or parts.quotas.waiting or parts.intake.unconfirmed
-        if self.was_active or inputs != self._inputs or is_overdue or has_work or parts.admission.has_disk_news():
+        has_news = self.was_active or inputs != self._inputs
+        if has_news or is_overdue or has_work or parts.admission.has_disk_news():
             self.was_active = False
             self._inputs = inputs
             self._active_at = now
-        if now - self._active_at < IDLE_AFTER_S or (beats and now - self._reviewed_at >= self._review_s):
+        was_recently_active = now - self._active_at < IDLE_AFTER_S
+        is_review_due = beats and now - self._reviewed_at >= self._review_s
+        if was_recently_active or is_review_due:
             self.is_idle = False
         elif not self.is_idle:
             self.is_idle = self._is_mesh_whole() and not self._has_work_under_way()
@@ -69,6 +78,7 @@ class Idleness:
             self._reviewed_at = now
 
     def _is_mesh_whole(self) -> bool:
+        """Whether no replica is missing or unhealthy, and a majority of the voters, if any, is in reach."""
         membership = self._parts.membership
         electorate = self._parts.electorate
         if membership.view.lingering or membership.misses_somebody:

@@ -177,7 +177,7 @@ class Queries:
         return self._engine.minority.is_cut_off(guard)
 
     def is_forming(self) -> bool:
-        """Whether this replica waits to found a mesh, or has founded one whose first voters have yet to join."""
+        """Whether this replica waits to bootstrap a mesh, or has done so and the first voters have yet to join."""
         return self.is_bootstrapping() or self._engine.minority.is_forming()
 
     def lacks_code(self) -> bool:
@@ -185,8 +185,12 @@ class Queries:
         return self._engine.witness is not None and not self._engine.witness.has_code
 
     def strict_guard(self, kind: str | None = None) -> str:
-        """The guard of a kind, or else of the agent, if the agent has one as a whole. Otherwise "available"."""
-        if (witness := self._engine.witness) is not None and not witness.has_code:
+        """The guard of a kind, or without a kind that of the agent.
+
+        If the agent as a whole has no guard, the result is "available" even for a guarded kind.
+        """
+        witness = self._engine.witness
+        if witness is not None and not witness.has_code:
             return witness.guard_of(kind)
         agent = self._engine.agent
         return agent.tasks[kind].guard if kind in agent.tasks and agent.guard != "available" else agent.guard
@@ -324,10 +328,12 @@ class Queries:
         """The name of the replica that runs an open task, or is first in rank for it. Otherwise our own."""
         engine = self._engine
         state = engine.ledger.task(task)
-        if state.task is None or (spec := engine.agent.tasks.get(state.task.kind)) is None:
+        spec = engine.agent.tasks.get(state.task.kind) if state.task is not None else None
+        if spec is None:
             return engine.me.name
         if state.standing is not None:
-            return state.standing.claimant[0]
+            name, _ = state.standing.claimant
+            return name
         members = engine.membership
         first = owner(placement_key(task, state), members.in_play(), members.able(spec.kind), spec.placement)
         return (first or engine.me).name
@@ -378,7 +384,7 @@ class Queries:
         return listings.doubts(self._engine.doubts, self._engine.ledger, selection, resolved=resolved)
 
     def is_result_unchecked(self, effect: str) -> bool:
-        """See `supplied.is_unchecked`."""
+        """See `actonce.features.effects.supplied.is_unchecked`."""
         return is_unchecked(self._engine.ledger, effect)
 
     def skipped(self, selection: Selection) -> Steps[Page[DoubtRow]]:
@@ -440,7 +446,8 @@ class Queries:
     def token(self, token_id: str) -> Token | None:
         """The entry of a token in any state; None if it is unknown here.
 
-        One that may be forgotten is unknown too. Its revocation may be gone, and a clock can be set back.
+        A token that is old enough to be dropped counts as unknown too. Its revocation may be gone already, and a clock
+        that is set back could make it valid again.
         """
         state = self._engine.ledger.state
         token = state.tokens.get(token_id)
@@ -514,11 +521,11 @@ class Queries:
         return self._engine.cell
 
     def errands(self) -> Mapping[str, int]:
-        """How many this mesh stores for each other cell."""
+        """How many queued calls this mesh stores for each other cell."""
         return stored_by_cell(self._engine.services.for_cells)
 
     def task_state(self, task: str) -> TaskState:
-        """What is stored of a task, in any tier."""
+        """What is stored of a task, whether in RAM or on disk."""
         return self._engine.ledger.task_if_intact(task)
 
     def attributes(self, task: str) -> dict[str, Any] | None:
@@ -532,11 +539,14 @@ class Queries:
         return None if state.task is None else attributes_of(state)
 
     def slot_of(self, task: str) -> int | None:
-        """None for a task that never moves, and in a mesh that is no cell."""
+        """The hash slot of a task. None for a task that never moves, and in a mesh that is no cell."""
         return self._engine.ledger.slot_of(task) if self._engine.cell.slots.cell else None
 
     def conversation_of_turn(self, task: str) -> str | None:
-        """None for an unknown task, one that is no turn, and a hook or reminder of another kind."""
+        """The conversation of a turn.
+
+        None for an unknown task, for one that is no turn, and for a failure hook or reminder of another kind.
+        """
         state = self._engine.ledger.task(task)
         if state.task is None or state.turn is None or not state.turn.conversation.startswith(f"{state.task.kind}/"):
             return None
@@ -583,7 +593,7 @@ class Queries:
         return self._engine.agent.tasks[kind]
 
     def chat_turn(self, task: str) -> ChatTurn | None:
-        """None if the task is unknown here, or no turn of a chat."""
+        """A turn of a chat. None if the task is unknown here, or is no such turn."""
         return find_turn(self._engine, task)
 
     def has_answered(self, conversation: str, task: str) -> bool:
@@ -591,7 +601,7 @@ class Queries:
         return has_answered(self._engine, conversation, task)
 
     def chat_reminder(self, task: str) -> ChatTurn | None:
-        """None unless the task is a reminder in the transcript of a chat."""
+        """A reminder in the transcript of a chat. None if the task is anything else."""
         return find_reminder(self._engine, task)
 
     def chat_activity(self, task: str, *, after: int = 0) -> Activity:
@@ -618,7 +628,7 @@ class Queries:
     def failed_chat_turns(self, conversation: str) -> list[ChatTurn]:
         """The latest turns that have failed, and have neither succeeded nor been replaced since. Some may run again."""
         entries = self.chat_failures(conversation)
-        turns = (self.chat_turn(one.task) for one in entries if one.cause not in ("cancelled", "interrupted"))
+        turns = (self.chat_turn(entry.task) for entry in entries if entry.cause not in ("cancelled", "interrupted"))
         return [turn for turn in turns if turn is not None and turn.state != "done" and not is_marked(turn.steps)]
 
     def current_chat_turn(self, conversation: str) -> ChatTurn | None:
@@ -640,7 +650,7 @@ class Queries:
         return has_content(self._engine, conversation)
 
     def is_indexed(self, conversation: str) -> bool:
-        """Whether the index of conversations has it, as it does until a deletion or an erasure."""
+        """Whether the index of conversations lists this one, as it does until a deletion or an erasure."""
         return is_indexed(self._engine.memory.store, conversation)
 
     def _wall_ms(self) -> int:

@@ -1,8 +1,14 @@
 """Retires a replica that is gone for good: takes its vote and its permits, and stops everything from waiting for it.
 
-Every journal of the name is retired, except one that is running. If a retired journal returns, its replica catches up
-before it acts, reads that its permits were taken, and goes on as a member without permits or vote. Transfers that only
-its disk knew of are handled by `features/quotas/overdrafts.py`.
+If a host is lost, its replica still counts as a voter, holds its share of each quota's permits, and may keep the mesh
+version from rising. The mesh cannot know that it will never return, so an operator says so.
+
+Votes and permits belong to a *journal*, which is one data folder of a replica. A `Voter` is the replica's name and the
+journal's id. A name has several journals if its replica was started on a new folder. Every journal of the name is
+retired, except one that is running.
+
+If a retired journal returns, its replica catches up before it acts, reads that its permits were taken, and goes on as a
+member without permits or vote. `features/quotas/overdrafts.py` handles transfers of permits that only its disk knew of.
 
 Not promised: the limit of a quota without `reclaim`, while a retired replica runs where no other replica reaches it.
 """
@@ -127,13 +133,15 @@ class Retirement:
         )
 
     def tick(self) -> None:
-        """Advance the requests. Fresh contact with all members means that we have read their transfers."""
+        """Advance the requests while this replica may act, since it has then read all members' transfers of permits."""
         if not self._requests:
             return
         now = self._now()
         for request in list(self._requests):
             try:
-                is_over = now >= request.expires_at or (now < self._membership.act_until() and self._advance(request))
+                is_over = now >= request.expires_at
+                if not is_over and now < self._membership.act_until():
+                    is_over = self._advance(request)
             except ActonceError as error:
                 request.reply(error)
                 is_over = True
@@ -141,39 +149,52 @@ class Retirement:
                 self._requests.remove(request)
 
     def _advance(self, request: _Request) -> bool:
-        """Take the next step. Returns whether it was the last."""
+        """Take the next step of a retirement. Returns whether it was the last.
+
+        Each call starts from the top, and returns at the first stage that is not complete yet.
+        """
         electorate = self._electorate
         result = request.result
         if any(map(electorate.hears, request.journals)):
             raise WrongState(f"{result.name} has come back: stop it first")
         if self._membership.leaving:
             raise NotSettled("this replica is leaving: ask another one")
+
+        # Wait until no view lists the replica.
         if self._is_in_play(request):
             return False
+
+        # Remove it from the roster of voters, and wait until that is decided.
         version = electorate.version
         if version is not None and not set(request.journals).isdisjoint(version.voters):
             if electorate.is_stable and not electorate.is_changing:
                 electorate.remove(result.name, nothing)
             result.vote_removed = True
             return False
+
+        # Let the mesh version rise without it, since permits can only be taken above the first version.
         if result.name in self._versions.holdouts() and not self._is_running(result.name):
             self._versions.retire([result.name])
         if self._ledger.mesh_version < self._versions.target and not self._versions.holdouts():
-            return False  # it rises in a moment
+            return False  # nothing holds the version back any more, so it is about to rise
         self._finish(request)
         return True
 
     def _finish(self, request: _Request) -> None:
+        """Record the departure of each journal, take its permits, and reply once that is stored."""
         result = request.result
-        number = roster.highest(self._ledger.state.rosters) + 1
+        roster_version = roster.highest(self._ledger.state.rosters) + 1
         for voter in request.journals:
-            departures.record(self._ledger, voter, cause=Cause.RETIRED, version=number)
+            departures.record(self._ledger, voter, cause=Cause.RETIRED, version=roster_version)
             self._take_permits(departures.key_of(voter), result)
         self._note(f"retired {result.name}")
         self._inbox.when_kept(self._ledger.next_clock, lambda: request.reply(result))
 
     def _take_permits(self, holder: str, result: Retired) -> None:
-        """Release 0.1.0 would not notice an overdraft, so nothing is taken while it may be a member."""
+        """Take over the permits of a retired journal, except those that return when their lease ends.
+
+        Release 0.1.0 would not notice an overdraft, so nothing is taken while it may be a member.
+        """
         quotas = self._quotas
         is_upgraded = self._ledger.mesh_version > FIRST_VERSION
         for key, slot in sorted(quotas.slots.items()):
@@ -194,7 +215,8 @@ class Retirement:
         """All journals known under this name. An empty id stands for a replica of which only the name is known."""
         state = self._ledger.state
         holders = {holder for quota in state.quotas.values() for holder in quota.holders if PARKED not in holder}
-        found = {(name, key.partition("/")[2]) for key in {*holders, *state.departures} if key.startswith(f"{name}/")}
+        keys = {*holders, *state.departures}  # each has the form "name/journal"
+        found = {(name, key.partition("/")[2]) for key in keys if key.startswith(f"{name}/")}
         voters = self._electorate.version.voters if self._electorate.version is not None else ()
         found |= {voter for voter in (*voters, self._electorate.me) if voter[0] == name}
         peer = self._membership.peers.get(name)
@@ -205,10 +227,12 @@ class Retirement:
         return sorted(found)
 
     def _has_ended(self, voter: Voter) -> bool:
+        """Whether we know that this journal's process has ended, and not just that it fell silent."""
         peer = self._electorate.peer(voter)
         return peer is not None and not self._membership.only_silent(peer.member)
 
     def _is_running(self, name: str) -> bool:
+        """Whether we hear from any journal of this name."""
         return any(map(self._electorate.hears, self._journals(name)))
 
     def _is_in_play(self, request: _Request) -> bool:

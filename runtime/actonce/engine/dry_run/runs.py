@@ -1,4 +1,15 @@
-"""Replays a task through the real `Context`, up to its first operation without a record."""
+"""Replays an open task with new code, to find out before a deploy whether that code could continue the task.
+
+The handler runs with the real `Context`, on a follower's copy of the data and with the fakes of `services.py`. Each
+operation that has a record gets its recorded result. The first one without a record *stops* its branch of the handler
+for good. When all branches have got as far as they can, `_judge` turns the state of the replay into a `Finding`.
+
+A replica sometimes restarts a replay: after it has loaded a missing blob, to try other values of memory, or after it
+has *pinned* a record, which limits the calls that may match that record. A dry run restarts in the same cases, so one
+check may call the handler several times.
+
+**Invariant: a dry run performs no operation that has no record, and writes and sends nothing.**
+"""
 
 from __future__ import annotations
 
@@ -18,6 +29,7 @@ from actonce.engine.handler.calling import ReplayAttempt, call_handler
 from actonce.engine.handler.conclusion import conclude, differences_of
 from actonce.engine.handler.context_calls import Calls
 from actonce.features.effects.resends import RESEND
+from actonce.features.replay.operations import Divergence
 from actonce.features.replay.records import Pin
 from actonce.features.steps.attempt import Replay
 from actonce.features.waits.api import HandlerStopped
@@ -36,7 +48,7 @@ from actonce_crdt import TaskState
 NOT_HANDLERS = (f"{RECLAIM}/", f"{ERRAND}/", RESEND, POLLER, "merge:")
 """The beginnings of the ids of the tasks that the runtime submits to itself."""
 POLL_S = 0.25
-"""Time is counted in such slices, so that one handler which blocks the loop uses up no other's limit."""
+"""The time limit is counted in polls of this length, so a handler that blocks the loop uses up no other's limit."""
 QUIET_POLLS = 4
 """How long the other branches of a handler get to replay their next record, once one branch has stopped."""
 
@@ -47,18 +59,20 @@ class Interrupted(BaseException):
 
 @dataclass(slots=True, eq=False)
 class _Progress:
-    """One call of a handler."""
+    """How far one call of a handler has got."""
 
     run: Run
     woken: asyncio.Future[None]
+    """What `_watch` waits for. It is replaced for each poll."""
     pins: dict[str, Pin]
-    """Those that a replica would have recorded in the earlier calls."""
+    """The pins that a replica would have recorded in the earlier calls."""
     calls: Calls | None = None
     error: BaseException | None = None
     has_returned: bool = False
     has_stopped: bool = False
-    """A flow has come to an operation without a record, or the handler has returned."""
+    """Whether a branch has come to an operation without a record, or the handler has returned."""
     parked: list[asyncio.Future[None]] = field(default_factory=list)
+    """The futures on which the stopped branches wait until the dry run ends."""
 
     def wake(self) -> None:
         if not self.woken.done():
@@ -73,15 +87,16 @@ class DryRuns:
     """The dry runs on one follower. Used on the handler loop, unless a method says otherwise."""
 
     def __init__(self, engine: Engine, agent: Agent, *, limit_s: float) -> None:
-        """On the engine. `limit_s` is the time that one task may take."""
+        """Call it on the engine thread. `limit_s` is the time that one task may take."""
         self._engine = engine
         self._agent = agent
         self._limit_s = limit_s
         self._runs: dict[str, Run] = {}
-        """Used on the engine."""
+        """The current run of each task that is being checked. Used on the engine thread."""
         engine.dormancy.pinned = self._runs
         self._progress: dict[Run, _Progress] = {}
         self._calls: set[asyncio.Task[None]] = set()
+        """The asyncio tasks of the handlers, which the event loop itself refers to only weakly."""
         self._services = dry_services(
             engine, agent, runs=self._runs, before_new=self._before_new, on_new_effect=self._on_new_effect
         )
@@ -96,14 +111,14 @@ class DryRuns:
         return (
             self._engine.ledger.digest,
             self._engine.archive_sync.progress,
-            [one.received_part_bytes for one in sessions],
+            [session.received_part_bytes for session in sessions],
         )
 
     def open_tasks(self) -> dict[str, str]:
         """On the engine: the tasks that a handler would run, and their kinds."""
         states = self._engine.ledger.tasks.resident.items()
         kinds = {task: state.task.kind for task, state in states if state.task is not None and _is_open(state)}
-        kinds.update((one.task, one.kind) for one in self._engine.ledger.dormant.entries())
+        kinds.update((entry.task, entry.kind) for entry in self._engine.ledger.dormant.entries())
         return {task: kind for task, kind in sorted(kinds.items()) if not task.startswith(NOT_HANDLERS)}
 
     async def check(self, task: str, kind: str) -> Finding | None:
@@ -112,31 +127,34 @@ class DryRuns:
         if spec is None:
             return Finding(Verdict.UNHANDLED, f"the code has no handler for {kind!r}")
         loop = asyncio.get_running_loop()
-        polls = iter(range(math.ceil(self._limit_s / POLL_S)))
+        polls = iter(range(math.ceil(self._limit_s / POLL_S)))  # the time that is left, shared by all calls
         pins: dict[str, Pin] = {}
-        trial = None
+        experiment = None
         while True:
             begun: tuple[Run, TaskState] | None = await self._services.ask(partial(self._begin, task, spec))
             if begun is None:
                 return None
             run, state = begun
-            run.memory_experiment = trial
+            run.memory_experiment = experiment
             progress = self._progress[run] = _Progress(run, loop.create_future(), pins)
             call = loop.create_task(self._call(progress))
             self._calls.add(call)
             call.add_done_callback(self._calls.discard)
             try:
                 is_in_time = await self._watch(progress, call, polls)
-                divergence = progress.calls and progress.calls.steps.replay.divergence
-                pins.update(progress.calls.steps.replay.history.pins if progress.calls else {})
-                trial = divergence.trial if divergence else None
-                if divergence and divergence.is_accepted and (trial or divergence.pins.items() - pins.items()):
+                divergence = None
+                if progress.calls is not None:
+                    divergence = progress.calls.steps.replay.divergence
+                    pins.update(progress.calls.steps.replay.history.pins)
+                experiment = divergence.trial if divergence else None
+                asks_for_restart = run.missing_blob or isinstance(progress.error, ReplayAttempt)
+                if divergence and _may_be_cured(divergence, pins):
                     pins.update(divergence.pins)
-                elif not (is_in_time and (run.missing_blob or isinstance(progress.error, ReplayAttempt))):
+                elif not (is_in_time and asks_for_restart):
                     return self._judge(progress, state, is_in_time=is_in_time)
             finally:
                 self._end(progress, call)
-            if next(polls, None) is None:
+            if next(polls, None) is None:  # each restart costs a poll, so restarts cannot go on for ever
                 return self._judge(progress, state, is_in_time=False)
 
     def _begin(self, task: str, spec: TaskSpec, reply: Callable[[tuple[Run, TaskState] | None], None]) -> None:
@@ -156,6 +174,7 @@ class DryRuns:
         reply((run, state))
 
     async def _call(self, progress: _Progress) -> None:
+        """Replay the task, note the error that ends the handler, and load a blob that the next call will need."""
         run = progress.run
         try:
             await self._replay(progress)
@@ -167,6 +186,7 @@ class DryRuns:
         progress.wake()
 
     async def _replay(self, progress: _Progress) -> None:
+        """Load the payload and call the handler, as a replica would. A task without any record is not replayed."""
         services = self._services
         run = progress.run
         packed = await services.values.load(run.payload, run)
@@ -193,7 +213,7 @@ class DryRuns:
             await conclude(services, calls.steps, calls.actions)
 
     async def _before_new(self, run: Run) -> None:
-        """Never returns."""
+        """Stop a branch that has come to an operation without a record. It waits until the dry run ends, and raises."""
         progress = self._progress.get(run)
         if progress is not None:
             parked = asyncio.get_running_loop().create_future()
@@ -203,7 +223,7 @@ class DryRuns:
         raise HandlerStopped(f"the dry run of task {run.task!r} has ended")
 
     def _on_new_effect(self, run: Run) -> None:
-        """On the engine."""
+        """On the engine: note that a branch has stopped at an effect without an outcome."""
 
         def stop() -> None:
             if run in self._progress:
@@ -214,7 +234,7 @@ class DryRuns:
     async def _watch(self, progress: _Progress, call: asyncio.Task[None], polls: Iterator[int]) -> bool:
         """Wait until nothing more can be replayed. False if the time is up first."""
         loop = asyncio.get_running_loop()
-        quiet_polls = 0
+        quiet_polls = 0  # since a branch has stopped, and no further record was replayed
         delivered = 0
         while not call.done():
             if progress.has_stopped and progress.calls is not None and progress.run.missing_blob is None:
@@ -226,19 +246,26 @@ class DryRuns:
                     await asyncio.wait([call], timeout=QUIET_POLLS * POLL_S)
                     return True
                 is_waiting = replay.parked or replay.held or quiet_polls < QUIET_POLLS or replay.expects_records()
-                if progress.has_returned or not (is_waiting and _has_branches(replay) and _unchecked(replay)):
+                if progress.has_returned:
+                    return True
+                # One branch has stopped, but others may still come to their records.
+                may_replay_more = is_waiting and _has_branches(replay) and _unchecked(replay)
+                if not may_replay_more:
                     return True
             progress.woken = loop.create_future()
             timer = loop.call_later(POLL_S, progress.wake)
             await progress.woken
             timer.cancel()
-            if loop.time() >= timer.when() - POLL_S / 2:
-                quiet_polls += progress.has_stopped
+            counts_as_poll = loop.time() >= timer.when() - POLL_S / 2  # an early wake-up does not
+            if counts_as_poll:
+                if progress.has_stopped:
+                    quiet_polls += 1
                 if next(polls, None) is None:
                     return call.done() or progress.has_stopped
         return True
 
     def _judge(self, progress: _Progress, state: TaskState, *, is_in_time: bool) -> Finding:
+        """The finding for a call that has got as far as it can."""
         spec = progress.run.spec
         replay = None if progress.calls is None else progress.calls.steps.replay
         if replay is not None and replay.divergence is not None:
@@ -251,17 +278,29 @@ class DryRuns:
         if progress.error is not None:
             return of_error(progress.error, spec, last_error=error_of(state.tries))
         if progress.calls is None or replay is None:
-            return Finding(Verdict.FITS)
+            return Finding(Verdict.FITS)  # the task has no history that the code could contradict
+        return self._judge_replay(progress, state, replay)
+
+    def _judge_replay(self, progress: _Progress, state: TaskState, replay: Replay) -> Finding:
+        """The finding for a replay that has neither diverged, failed nor hung. The worst cases are checked first."""
+        spec = progress.run.spec
+        # Of the open approvals whose question has changed, those that cannot be asked again sort first.
         changes = sorted(replay.questions.open_changes(), key=lambda change: change.may_ask_again)
         if changes and not changes[0].may_ask_again:
             return of_change(changes[0], spec)
-        if not progress.has_returned and (left := _unchecked(replay)):
+
+        left = "" if progress.has_returned else _unchecked(replay)
+        if left:
             if replay.adapted:
                 why = f"it runs the new step {replay.adapted[-1]!r} before {left}; it stops rather than act twice"
                 return Finding(Verdict.ADAPTS, why)
             return Finding(Verdict.UNSURE, f"it goes on before it has come to {left}, so it may do that again")
+
+        # These are changes that an approver has not seen. The run goes on with them, but a later effect may fail.
         unseen = [] if progress.has_returned else replay.questions.unseen()
-        if exact := next((one for one in unseen if one.figures is None), None):
+        # An exact agent records no figures, since it does not guess which of them an effect relies on.
+        exact = next((change for change in unseen if change.figures is None), None)
+        if exact:
             return Finding(Verdict.UNSURE, f"its next action after a yes would stop it: {exact.why}")
         if changes:
             return of_change(changes[0], spec)
@@ -274,7 +313,7 @@ class DryRuns:
         return Finding(Verdict.FITS)
 
     def _end(self, progress: _Progress, call: asyncio.Task[None]) -> None:
-        """Revoke the run first, so that the handler's cleanup code is refused, as after an unload."""
+        """End a call. The run is revoked first, so the handler's cleanup code is refused, as after a suspension."""
         run = progress.run
         run.revoked = True
         del self._progress[run]
@@ -296,9 +335,14 @@ def _is_open(state: TaskState) -> bool:
     return state.done is None and state.cancel is None
 
 
+def _may_be_cured(divergence: Divergence, pins: dict[str, Pin]) -> bool:
+    """Whether a replica would restart after this divergence, with an experiment on memory or a pin that is new."""
+    return divergence.is_accepted and bool(divergence.trial or divergence.pins.items() - pins.items())
+
+
 def _has_branches(replay: Replay) -> bool:
-    """Whether this run or an earlier one has done anything outside its main flow."""
-    return replay.is_parallel or any(one.position.branch for one in replay.history.records.values())
+    """Whether this run or an earlier one has done anything outside the handler's main branch."""
+    return replay.is_parallel or any(record.position.branch for record in replay.history.records.values())
 
 
 def _unchecked(replay: Replay) -> str:

@@ -1,4 +1,7 @@
-"""The services of a dry run: those of a follower, with a stand-in for each part that would write or wait for a claim.
+"""The services that a handler gets in a dry run, which replays a task but must not write or send anything.
+
+A dry run takes place on a follower, which is a read-only replica. It uses the follower's own services, with a fake for
+each part that would write or wait for a claim. Most fakes below do nothing, or reply at once.
 
 A part that is missed here fails safely. A follower's ledger refuses every write, and its gate never opens.
 """
@@ -74,6 +77,8 @@ class _BatchingWorld:
 
 
 class _OpenBarrier(Barrier):
+    """A `Barrier` that never makes a run wait for peers to read its records, since a dry run writes none."""
+
     def when_open(self, run: Run, reply: Callable[[], None]) -> None:
         reply()
 
@@ -236,11 +241,12 @@ def dry_services(
     before_new: Callable[[Run], Coroutine[object, Never, None]],
     on_new_effect: Callable[[Run], None],
 ) -> HandlerServices:
-    """
+    """Build the services for the dry runs on a follower.
+
     Args:
         agent: has the handlers. The follower's own agent need not declare anything.
         runs: a live view of the dry runs, by task.
-        before_new: as in `StepServices`.
+        before_new: awaited before a run performs an operation that has no record: see `StepServices`.
         on_new_effect: called on the engine with a run that has come to an effect without an outcome, and now waits.
     """
     assert engine.ledger.read_only, "only a follower makes dry runs"
@@ -250,7 +256,7 @@ def dry_services(
     ledger = _FrozenSteps(engine.ledger, runs)
     receipts = _Receipts(engine.outbox, on_new_effect)
     pools = {name: _Unlimited(spec, 0.0, world.now, nothing) for name, spec in agent.quotas.items()}
-    gate = Gate(engine.world.now)
+    gate = Gate(engine.world.now)  # always open, and separate from the follower's own gate
     gate.until = math.inf
     values = _Values(world=world, blobs=engine.blobs, gate=gate, executor=engine.executor, quorums=engine.quorums)
     steps = Steps(ledger=ledger, membership=engine.membership, barrier=barrier, note=nothing)
