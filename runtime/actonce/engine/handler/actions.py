@@ -1,4 +1,16 @@
-"""The posts and children of one attempt: gives each the key of its record or a new one, and carries it out."""
+"""Carries out the posts and the child tasks of one attempt, so that a replay repeats none of them.
+
+Suppose that a handler calls `ctx.post("mail", body)`, and its replica then dies. The replay makes the same call. So
+each call becomes an `Operation`, which `features/replay/` matches with the `Record` of an earlier run. If there is one,
+the call takes over its id and gets the earlier outcome. If not, it gets a new id, is recorded, and goes out.
+
+- The *id* of a post is its effect's key, and that of a child is its task id. It comes from the handler's `key=`, or
+  else from a number, as in "#1".
+- The *scope* of a call is the label of the step in whose function it is made, or "" outside any step.
+- A *stand-in* is a finished action that an operator has declared to be the same as a new one, which is then not made.
+
+Invariant: a call that is matched with a record keeps that record's id, unless an operator has asked for a repeat.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +51,7 @@ _Result = TypeVar("_Result")
 
 
 class Actions:
-    """Used on the handler loop, unless a method says otherwise."""
+    """The posts and children of one attempt. Use it on the handler loop, unless a method says otherwise."""
 
     def __init__(self, services: HandlerServices, steps: StepRunner, messenger: Messenger) -> None:
         self._messenger = messenger
@@ -48,16 +60,17 @@ class Actions:
         self._run = steps.run
         self._replay = steps.replay
         self.other_slots = OtherSlots(services, steps) if services.ledger.slots.cell else None
+        """None unless this mesh is a cell."""
         self.unfinished: dict[object, str] = {}
         """Describes the calls that the handler has made, and that have not returned."""
         self._keys: dict[str, str | None] = {}
-        """Keys of this attempt's posts -> the step that made each."""
+        """The key of each post of this attempt -> the step that has made it."""
         self.raised: dict[tuple[str | None, str, bytes], str] = {}
         """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._payloads: dict[str, bytes] = {}
-        """Children with a key -> their payloads."""
+        """The id of each child with a key that has come to its submission -> its payload."""
         self._spawned: dict[str, tuple[bytes, str]] = {}
-        """The same children -> the digest of each payload, and the step that made it, until that step runs again."""
+        """The id of each child with a key -> the digest of its payload and its scope, until that step runs again."""
         self._searched: set[Group] = set()
         """The groups whose children without records have been looked for."""
 
@@ -83,21 +96,22 @@ class Actions:
         return performed()
 
     def restart(self, step: str) -> None:
-        """The step's function is called again: its posts and children keep their keys."""
+        """Free the keys that this step has used, because its function is called again and will make the same calls."""
         self._replay.matcher.retry_scope(step)
-        for key in [key for key, where in self._keys.items() if where == step and key not in self._run.doing]:
+        ended_posts = [key for key, made_in in self._keys.items() if made_in == step and key not in self._run.doing]
+        for key in ended_posts:
             del self._keys[key]
         self.raised = {post: key for post, key in self.raised.items() if key in self._keys}
-        self._spawned = {child: made for child, made in self._spawned.items() if made[1] != step}
+        self._spawned = {child: (digest, scope) for child, (digest, scope) in self._spawned.items() if scope != step}
 
     def skip(self, trace: Trace) -> None:
-        """Take over the keys of a finished block's posts."""
+        """Count the keys of a block's posts as used, when a replay skips that block (`features/steps/blocks.py`)."""
         self._keys.update(dict.fromkeys(trace.operations, ""))
         self.raised = {post: key for post, key in self.raised.items() if key not in trace.operations}
         self.raised.update(trace.failed_posts)
 
     def _number(self, operation: Operation) -> str:
-        """The place of a new operation without a key, such as "#1" or "STEP#1"."""
+        """Number a new operation that has no key, and return its name in the task, such as "#1" or "STEP#1"."""
         labels = self._replay.labels
         operation.number = labels.next_number(operation.group)
         labels.count(operation)
@@ -111,7 +125,10 @@ class Actions:
         ended: Moment | None,
         is_repeat: bool = False,
     ) -> _Result:
-        """Perform a matched post, child or gather in its turn, and record or replay its error.
+        """Perform a matched post, child or gather, and record or replay its error.
+
+        Outcomes of parallel calls must reach a replayed handler in their original order, so this also waits for the
+        call's turn in `replay.order`.
 
         Args:
             ended: when it has ended in an earlier run, so that `perform` only reads its outcome.
@@ -119,12 +136,12 @@ class Actions:
         """
         replay = self._replay
         steps = self._steps
-        if operation.group.scope:  # only the outcome of its step counts
+        if operation.group.scope:  # inside a step, only the outcome of that step is replayed
             if ended is None:
                 await steps.begin(operation, is_part=is_repeat)
             return await perform()
         label = CALL + (replay.labels.next_call(f"{operation.id} again") if is_repeat else operation.id)
-        if replay.history.lineage:
+        if replay.history.lineage:  # an earlier run may have recorded an error of this call, which is raised here
             await steps.open()
             await steps.errors.replay(operation, label)
         if ended is not None:
@@ -138,7 +155,9 @@ class Actions:
             result = await perform()
             await replay.deliver_new(operation, label, is_noted=operation.group.type == WAIT)
         except BaseException as error:
-            if not (isinstance(error, Exception) and is_control(error)):
+            # `is_control` holds for a cancellation, and for the errors by which the runtime itself ends a run.
+            is_control_error = isinstance(error, Exception) and is_control(error)
+            if not is_control_error:
                 steps.errors.raised(operation, label, CALL, error)
             if not is_control(error):
                 await replay.deliver_new(operation, label)
@@ -157,12 +176,14 @@ class Actions:
         return guard_action(services, self._run, operation, lambda: current_key(operation.id), perform)
 
     def _pauses(self, sink: str) -> bool:
+        """Whether an in-doubt post to this sink pauses the task."""
         spec = self._run.spec
         if not spec.pauses or spec.on_doubt == "skip":
             return False
         return not getattr(self._services.agent.sinks.get(sink), "never_pauses", False)
 
     async def _post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Any:
+        """Find the post's id, send it unless an earlier run has, and return its receipt."""
         services = self._services
         if sink not in services.agent.sinks:
             known = ", ".join(sorted(services.agent.sinks)) or "none"
@@ -174,23 +195,28 @@ class Actions:
         operation.body = services.values.pack("the body", body)
         operation.describe_body(operation.body)
         operation.id = "" if key is None else task_id(self._run.task, key)
-        post = (operation.id or inside.get(), sink, operation.input)
-        is_repeat = post in self.raised
+
+        # If the handler repeats a post that has raised, both are the same effect.
+        same_post = (operation.id or inside.get(), sink, operation.input)
+        is_repeat = same_post in self.raised
         if is_repeat:
-            operation.id = self.raised.pop(post)
+            operation.id = self.raised.pop(same_post)
         else:
             self._check_unused(operation.id)  # or a replay would compare it with the record of the first post
             await self._match_post(operation)
-            self._check_unused(operation.id)
+            self._check_unused(operation.id)  # a post without a key has its id only now
             replay.take_stand_in(operation)
         self._keys[operation.id] = inside.get()
         if replay.approvals is not None:
             replay.approvals.posted(operation)
+
         packed = operation.body
         if is_stamping(target):
             packed = services.values.pack("the body", target.stamped(unpack_value(packed), services.world.wall()))
         current_key = history.current_key(operation.id)
-        effect = (PausingEffect if self._pauses(sink) and current_key not in history.skipped else Post)(
+        may_pause = self._pauses(sink) and current_key not in history.skipped
+        effect_class = PausingEffect if may_pause else Post
+        effect = effect_class(
             services=services.for_effects,
             run=self._run,
             key=current_key,
@@ -203,11 +229,11 @@ class Actions:
         try:
             receipt = await self.carry_out(operation, effect.perform, ended=ended, is_repeat=is_repeat)
         except BaseException:
-            self.raised[post] = operation.id
+            self.raised[same_post] = operation.id
             raise
         if effect.key in history.skipped:
             return None
-        if effect.lacks_receipt and self._run.spec.guard == "majority":
+        if effect.lacks_receipt and self._run.spec.guard == "majority":  # a replay must also return None here
             replay.note(Note.SKIPPED, effect.key, b"")
         return receipt
 
@@ -216,30 +242,39 @@ class Actions:
             raise KeyReused(f"effect {key!r} was already posted by this handler: give each post its own key")
 
     async def _match_post(self, operation: Operation) -> None:
+        """Match a post with its record, if it has one, and make sure that it has an id."""
         replay = self._replay
         await replay.match(operation, is_known=operation.id in replay.history.intents)
         if not replay.history.is_empty:
             replay.labels.saw(operation.id)
             replay.questions.posted(operation)
-        if not operation.id or (operation.record is not None and not operation.record.is_binding):
+        is_new = not operation.id
+        if is_new or (operation.record is not None and not operation.record.is_binding):
             with replay.checking():
                 self._send_displaced(operation)
         operation.id = operation.id or f"{self._run.task}/{self._number(operation)}"
 
     def _send_displaced(self, operation: Operation) -> None:
-        """If an earlier post has taken the record of this one, this one was sent and that one is due.
+        """If an earlier post of this run has taken the record of this one, send that post's body in its place.
+
+        Suppose that the first run mailed Ann and then died, and that the replay mails Bob and then Ann. Bob's post is
+        matched by order with Ann's record, so it is *displaced* and not sent. When Ann's post comes, her mail has been
+        sent and Bob's is still due. So this call sends Bob's.
 
         Raises:
-            Divergence: they cannot change places. With only posts between them, the handler just starts again.
+            Divergence: the two cannot change places. With only posts between them, the handler just starts again.
         """
         replay = self._replay
         matcher = replay.matcher
-        while not operation.has_key and (record := matcher.mistaken_for(operation)) is not None:
-            displaced = matcher.stand_ins[record]
+        while not operation.has_key:  # the body that it takes over may in turn belong to a record that was taken
+            record = matcher.mistaken_for(operation)
+            if record is None:
+                return
+            displaced = matcher.stand_ins[record]  # the post that was matched with this record by order
             is_adjacent = displaced.round == operation.round and not replay.history.is_empty
             if is_adjacent and (displaced.statement == operation.statement or not record.is_legacy):
                 raise matcher.mistake(record, heals=True)
-            was_sent = any(one.has_acted and displaced.has_input_of(one) for one in matcher.unused)
+            was_sent = any(unused.has_acted and displaced.has_input_of(unused) for unused in matcher.unused)
             if was_sent or displaced.group != operation.group:
                 raise matcher.mistake(record)
             del matcher.stand_ins[record]
@@ -260,20 +295,23 @@ class Actions:
         operation.id = "" if key is None else self._child_id(kind, f"{key}")
         reused = f"key {f'{key}'!r} names another child of this handler: give each its own key"
         # Refuse it before it is matched, or a replay would compare it with the record of the first child.
-        if operation.id in self._spawned and self._spawned[operation.id][0] != operation.input:
-            raise KeyReused(reused)
+        if operation.id in self._spawned:
+            first_digest, _ = self._spawned[operation.id]
+            if first_digest != operation.input:
+                raise KeyReused(reused)
         if key is not None:
             self._spawned[operation.id] = (operation.input, operation.group.scope)
         try:
             return await self._spawn(kind, packed, key, terms, operation, reused)
         except Exception:
-            if replay.history.current_key(operation.id) not in self._payloads:  # so its key is still free
+            if replay.history.current_key(operation.id) not in self._payloads:  # it was not submitted, so free its key
                 self._spawned.pop(operation.id, None)
             raise
 
     async def _spawn(
         self, kind: str, packed: bytes, key: Key | None, terms: Terms, operation: Operation, reused: str
     ) -> str:
+        """Find the child's id, and submit it unless an earlier run has. `reused` is the text for a `KeyReused`."""
         services = self._services
         replay = self._replay
         with replay.order.busy():
@@ -282,10 +320,11 @@ class Actions:
         operation.id = operation.id or self._child_id(kind, self._number(operation))
         replay.take_stand_in(operation)
         task = replay.history.current_key(operation.id)
-        if replay.history.stand_ins.get(operation.id) == task:  # it exists, perhaps with another kind and payload
+        if replay.history.stand_ins.get(operation.id) == task:  # a stand-in, perhaps of another kind and payload
             await self.carry_out(operation, anyio.lowlevel.checkpoint, ended=BEGINNING)
             return task
-        if operation.record is not None:  # its run may have ended before the submission
+        if operation.record is not None:
+            # The record is no proof of the child, since the earlier run may have ended before the submission.
             with replay.order.busy():
                 is_known = await self._exists(task)
                 if not is_known and self.other_slots is not None:
@@ -293,6 +332,7 @@ class Actions:
                 operation.record.has_acted = is_known
 
         def add(stored: bytes, reply: Callable[[], None]) -> None:
+            """On the engine thread: write the child's entry, and reply when it has taken effect."""
             check_run(self._run)
             services.inbox.check_begun(kind)
             is_guarded = self._run.spec.declared_guard != "available"
@@ -306,8 +346,10 @@ class Actions:
             services.commits.commit(self._run, write, reply)
 
         def check_key(payload: bytes) -> None:
-            if key is not None and not same_value(self._payloads.setdefault(task, payload), payload):
-                raise KeyReused(reused)
+            if key is not None:
+                first_payload = self._payloads.setdefault(task, payload)
+                if not same_value(first_payload, payload):
+                    raise KeyReused(reused)
 
         async def submit() -> None:
             if self.other_slots is not None:
@@ -315,7 +357,7 @@ class Actions:
                 check_key(packed)
                 if is_known or await self.other_slots.spawn(task, kind, packed, terms):
                     return
-            with Hold() as hold:
+            with Hold() as hold:  # keeps a large payload's blob until the child's entry refers to it
                 stored = await services.values.store(packed, self._run, self._steps.deadline, hold=hold)
                 if self.other_slots is None:
                     check_key(stored)
@@ -331,33 +373,43 @@ class Actions:
         return task_id(kind, child_key(self._run.task, name))
 
     async def _find_earlier_children(self, operation: Operation) -> bool:
-        """Offer the children that an earlier release has left no record of. Returns whether its key names a child."""
+        """Give the matcher records for the children that an earlier release has spawned without recording them.
+
+        Returns whether the operation has a key, and the child with that key exists.
+        """
         replay = self._replay
         group = operation.group
         if group not in self._searched:
             search = partial(self._children_without_notes, group, replay.labels.next_number(group))
             found: list[Record] = await self._services.ask(lambda reply: reply(search()))
-            for child in found if group not in self._searched else ():
-                replay.labels.count(child)
-                replay.matcher.offer(child)
+            if group not in self._searched:  # a parallel call may have finished the same search meanwhile
+                for child in found:
+                    replay.labels.count(child)
+                    replay.matcher.offer(child)
             self._searched.add(group)
         return operation.has_key and await self._exists(operation.id)
 
     async def _exists(self, task: str) -> bool:
         return bool(await self._services.ask(lambda reply: reply(self._services.children.submission(task))))
 
-    def _children_without_notes(self, group: Group, last: int) -> list[Record]:
-        """On the engine: the children that an earlier release has spawned, which numbered all kinds together."""
+    def _children_without_notes(self, group: Group, last_number: int) -> list[Record]:
+        """On the engine thread: make records for the children that an earlier release has spawned.
+
+        It tries the ids in turn. Their numbers have gaps, because that release numbered all kinds together.
+        """
+        history = self._replay.history
         found = []
-        number = 0
-        while (number := number + 1) <= last + CHILD_GAP_MAX:
+        number = 1
+        while number <= last_number + CHILD_GAP_MAX:
             task = self._child_id(group.target, f"{group.scope}#{number}")
-            child = None if task in self._replay.history.records else self._services.children.submission(task)
+            child = None if task in history.records else self._services.children.submission(task)
             if child is not None:
-                moment = self._replay.history.moment_at(child.stamp)
-                found.append(legacy.record(group, task, moment, input_digest(child.payload), number=number))
-                found[-1].has_acted = True
-                last = max(last, number)
+                moment = history.moment_at(child.stamp)
+                record = legacy.record(group, task, moment, input_digest(child.payload), number=number)
+                record.has_acted = True
+                found.append(record)
+                last_number = max(last_number, number)
+            number += 1
         return found
 
 
@@ -365,7 +417,7 @@ def _scope(key: Key | None) -> str:
     """The step in which a post or a child is made, or "".
 
     Raises:
-        ConfigError: it has no key, and a rerun could not find it again.
+        ConfigError: it has no key, and a replay could not find it again.
     """
     step = inside.get()
     if key is None:

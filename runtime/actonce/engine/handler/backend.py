@@ -1,4 +1,12 @@
-"""How a call of `ctx` reaches `Calls`: directly, or from a worker process (`server/process/backend.py`)."""
+"""Takes each call of `ctx` to the attempt's `Calls`, wherever the handler runs.
+
+`Calls` (`context_calls.py`) carries the calls out, and always lives in the replica's process. The handler may run there
+too, or in a worker process. So `Context` uses a `Backend`, as in `backend.call(Calls.patched, name)`. `LocalBackend`
+simply calls that method. `WorkerBackend` (`server/process/backend.py`) sends its name and arguments to the replica.
+That is why the protocol tells apart calls that are all the same to `LocalBackend`.
+
+The *main flow* is the handler's own code, without the asyncio tasks and threads that it starts.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +35,13 @@ Method = Callable[Concatenate[Calls, _Args], _Result]
 
 
 class Pending(Protocol):
-    """A step or a wait. Call one of its methods, once."""
+    """A step or a wait that has not begun. Call one of its methods, once."""
 
     def perform(self) -> Coroutine[Any, Any, Any]:
-        """On the handler loop."""
+        """Return the coroutine that performs it on the handler loop."""
 
     def perform_here(self) -> Any:
-        """In a thread of a sync handler, which it blocks."""
+        """Perform it in a thread of a sync handler, and block that thread until it ends."""
 
 
 class Backend(Protocol):
@@ -47,11 +55,14 @@ class Backend(Protocol):
     def lead_thread(self, run_async: RunAsync) -> None:
         """Make this thread the main flow of a sync handler, which reaches the handler loop with `run_async`."""
 
-    def is_main_flow(self) -> bool: ...
+    def is_main_flow(self) -> bool:
+        """As `Context.in_main_flow`."""
 
-    def is_main_thread(self) -> bool: ...
+    def is_main_thread(self) -> bool:
+        """As `SyncContext.in_main_flow`."""
 
-    def is_on_loop(self) -> bool: ...
+    def is_on_loop(self) -> bool:
+        """Whether the caller runs on the handler loop."""
 
     def loop_time(self) -> float: ...
 
@@ -139,7 +150,7 @@ class LocalBackend:
     def call(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         return method(self.calls, *args, **kwargs)
 
-    notify = ask = declare = call
+    notify = ask = declare = call  # they differ only for a worker process
 
     def wait(self, method: Callable[..., WaitSpec], /, *args: Any, **kwargs: Any) -> Pending:
         return _Wait(self, method(self.calls, *args, **kwargs))
@@ -170,6 +181,8 @@ class LocalBackend:
 
 @dataclass(slots=True)
 class _Step:
+    """The `Pending` of a step."""
+
     backend: LocalBackend
     call: Call
 
@@ -182,6 +195,8 @@ class _Step:
 
 @dataclass(slots=True)
 class _Wait:
+    """The `Pending` of a durable wait."""
+
     backend: LocalBackend
     spec: WaitSpec
 

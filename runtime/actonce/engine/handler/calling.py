@@ -18,20 +18,22 @@ from actonce.model.failures import is_hook
 
 
 class ReplayAttempt(BaseException):
-    """The attempt starts again with its recorded steps, and does not count as another."""
+    """Raised if a worker process must be given up. The attempt starts again, and does not count as another."""
 
 
 async def call_handler(calls: Calls, payload: Any) -> Any:
-    """What the handler of an attempt returns: an async one runs here, a plain one in a worker thread.
+    """Call the handler of an attempt and return its result. An async one runs here, and a sync one in a worker thread.
 
-    A thread cannot be stopped from outside. When its task is taken over it is left alone; the gate is shut for it.
+    A thread cannot be stopped from outside. After a failover it runs on, but the closed gate keeps it from acting.
     """
     services = calls.services
     run = calls.run
     handler = attempt.handler_of(run)
-    inside.set("")
-    if is_hook(run.spec.kind) and (payload := await calls.failure_of_hook()) is None:
-        return None
+    inside.set("")  # no step encloses the handler
+    if is_hook(run.spec.kind):  # a failure handler is given the failure, and is not called without one
+        payload = await calls.failure_of_hook()
+        if payload is None:
+            return None
     if run.hooks is not None:
         run.hooks.payload = payload
         handler = run.hooks.wrap("attempt", run.spec.kind, handler, is_async=run.spec.is_async)
@@ -41,33 +43,41 @@ async def call_handler(calls: Calls, payload: Any) -> Any:
                 runner = services.world.runner
                 return await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
             value = handler(context, payload)
-            return await value if inspect.isawaitable(value) else value  # a decorator may have an answer of its own
+            # A decorator may return a result of its own, without calling the async function.
+            return await value if inspect.isawaitable(value) else value
     except BaseException as error:
         services.on_error(run, error)
         raise
 
 
 def trace(error: BaseException) -> str:
-    """Where it was raised, from the handler on: what called that says nothing to its author."""
-    if isinstance(text := vars(error).get(WORKER_TRACEBACK), str):
-        return text
+    """Format the error's traceback from the handler on. The runtime's frames before that do not help its author."""
+    worker_text = vars(error).get(WORKER_TRACEBACK)
+    if isinstance(worker_text, str):
+        return worker_text
     return "".join(traceback.format_exception(type(error), error, _from_handler(error)))
 
 
 def exc_info(error: BaseException) -> tuple[type[BaseException], BaseException, TracebackType | None]:
-    """For a log record. The copy of an error from a worker process has no frames, so it gets their text as a note."""
+    """Return the `exc_info` for a log record, from the handler on.
+
+    The copy of an error from a worker process has no frames, so it gets their text as a note.
+    """
     attributes = vars(error)
-    if isinstance(text := attributes.get(WORKER_TRACEBACK), str):
-        attributes["__notes__"] = [storable(f"In the worker process: {text.rstrip()}")]
+    worker_text = attributes.get(WORKER_TRACEBACK)
+    if isinstance(worker_text, str):
+        attributes["__notes__"] = [storable(f"In the worker process: {worker_text.rstrip()}")]
         return type(error), error, None
     return type(error), error, _from_handler(error)
 
 
 def _from_handler(error: BaseException) -> TracebackType | None:
-    first = found = error.__traceback__
-    while found is not None:
-        file = found.tb_frame.f_code.co_filename
-        if file == __file__ or (found is first and file in (hooks.__file__, attempt.__file__)):
-            first = found.tb_next or first
-        found = found.tb_next
-    return first
+    """Drop the traceback's frames up to the last of this module, and those of our wrappers that directly follow it."""
+    first_kept = entry = error.__traceback__
+    while entry is not None:
+        file = entry.tb_frame.f_code.co_filename
+        is_leading_wrapper = entry is first_kept and file in (hooks.__file__, attempt.__file__)
+        if file == __file__ or is_leading_wrapper:
+            first_kept = entry.tb_next or first_kept
+        entry = entry.tb_next
+    return first_kept

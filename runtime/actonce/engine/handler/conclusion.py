@@ -1,4 +1,9 @@
-"""What is checked between a handler's return and its task's success."""
+"""Compares a run with its task's history after the handler has returned, and before the task succeeds.
+
+Some differences show only at the end. A replay may have left out a post that an earlier run has sent, or a handler may
+not have awaited a call. Most of these are only reported. But if an earlier run has consumed a message of the
+conversation that this run never received, that message is queued again, so that it is not lost.
+"""
 
 from __future__ import annotations
 
@@ -39,21 +44,23 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
         replay.report_reuses()
     for difference in differences_of(replay):
         replay.report(difference)
-    if steps.services.intercept is not None:
+    if steps.services.intercept is not None:  # a test may inject a fault here
         with steps.deadline.waiting():
             await steps.services.intercept(run, "return")
     if not replay.may_skip_steps:
-        inherited = (label for label in replay.history.recorded.results if label.startswith(TAKE))
-        run.unseen_steps |= frozenset(inherited) - replay.matcher.delivered
+        # These are the calls of `ctx.take_messages` by earlier runs. The executor learns which this run did not reach.
+        recorded_takes = (label for label in replay.history.recorded.results if label.startswith(TAKE))
+        run.unseen_steps |= frozenset(recorded_takes) - replay.matcher.delivered
     if run.turn is not None and steps.has_waited_for_message:
         ends: list[tuple[Step, bool]] = await services.ask(lambda reply: reply(services.steps.consumed_messages(run)))
         for step, is_current in ends:
-            if not (is_current and step.name in replay.matcher.delivered):
+            has_reached_handler = is_current and step.name in replay.matcher.delivered
+            if not has_reached_handler:
                 await _queue_again(services, steps, step)
 
 
 def differences_of(replay: Replay) -> Iterator[str]:
-    """Describes where the run has gone on with a record that does not quite fit."""
+    """Describe each place where the run has gone on with a record that does not quite fit."""
     for record, operation in replay.matcher.stand_ins.items():
         if record.group.type in ACTIONS and not operation.has_statement_of(record) and not record.is_legacy:
             yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
@@ -68,7 +75,7 @@ async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step)
     outcome = await services.values.unpack(step.result, run, steps.deadline)
     if outcome is None:
         return
-    [(consumed, payload)] = outcome
+    [(consumed, payload)] = outcome  # the id of the consumed turn, and its message
     task = task_id(run.spec.kind, child_key(consumed, "again"))
     terms = Terms(conversation=run.turn.conversation)
     with Hold() as hold:
@@ -82,5 +89,6 @@ async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step)
 def _add_turn(
     services: HandlerServices, run: Run, task: str, payload: bytes, terms: Terms, reply: Callable[[], None]
 ) -> None:
+    """On the engine thread: write the new turn, and reply when it has taken effect."""
     check_run(run)
     services.commits.commit(run, partial(services.inbox.add, task, run.spec.kind, payload, terms), reply)

@@ -1,4 +1,9 @@
-"""What each call of `ctx` does in the replica, and the state of one attempt that the calls share."""
+"""Carries out each call of `ctx` in the replica's process, and holds the state of one attempt that the calls share.
+
+`ctx.post(...)` reaches `Calls.post` through a `Backend` (`backend.py`). Most methods only hand the call to the feature
+that implements it, together with the parts of the attempt that this feature needs. A worker process names a method in
+its request, and its arguments and results must then be picklable.
+"""
 
 from __future__ import annotations
 
@@ -67,10 +72,11 @@ from actonce_crdt.fields import KEY_BYTES_MAX as TASK_ID_BYTES_MAX
 
 
 class Calls:
-    """Those of one attempt, wherever its handler runs. Create it in the attempt's asyncio task.
+    """The calls of one attempt, wherever its handler runs. Create it in the attempt's asyncio task.
 
-    Each method is documented at its namesake in `Context`. One that is recorded notes its caller at once and returns a
-    coroutine, so that concurrent calls are ordered as they are written. A wait returns its `WaitSpec`.
+    A method without a docstring is documented at its namesake in `Context` or in `adapter_api.py`. One that is recorded
+    notes its caller at once and returns a coroutine, so that concurrent calls are ordered as they are written. A wait
+    returns its `WaitSpec`, which the backend then performs.
     """
 
     def __init__(self, services: HandlerServices, run: Run, messenger: Messenger | None = None) -> None:
@@ -78,16 +84,19 @@ class Calls:
         self.run = run
         self._messenger = messenger or Messenger(services, run)
         slots = services.ledger.slots
+        # In a cell, a task that may run outside the home cell must not use what stays there.
         run.may_leave_home = bool(slots.cell) and (run.slot is not None or not slots.is_home)
         run.home_uses = services.memory.home_uses
         self.deadline = AttemptDeadline()
         self.steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
-        self.steps.lead()
+        self.steps.lead()  # this asyncio task is the handler's main flow
         if run.attributes is not None:  # even if this run sets none, it finds out which of them still count
             self._attribute_settings()
         self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
         self._asking: Asking | None = None
-        if (chat := services.agent.chats.get(run.spec.kind)) is not None:
+        """Shows the task's questions to the user of a web chat. None unless the task's kind is a chat's."""
+        chat = services.agent.chats.get(run.spec.kind)
+        if chat is not None:
             self._asking = Asking(
                 chat,
                 run.steps,
@@ -118,12 +127,12 @@ class Calls:
         self.services.tell(partial(self.services.chats.record_passage, self.run, number, packed))
 
     def end_stream(self, result: object) -> None:
-        """The handler has returned this, or has ended otherwise."""
+        """End a chat's answer, given the handler's result, or None if it has raised."""
         if self._asking is not None:
             self._asking.end(result)
 
     def _restart(self, step: str) -> None:
-        """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
+        """Prepare for another call of this step's function: withdraw its events, and free the keys of its actions."""
         self._withdraw(step)
         self.actions.restart(step)
         self.effects.restart(step)
@@ -146,19 +155,23 @@ class Calls:
         return self.steps.services.values.blobs.mesh_version
 
     def rerun_would_stop(self, text: str, *, stops: bool = True) -> None:
+        """Warn that a replay of this run would fail, as after a change to an object that cannot be stored."""
         self.steps.warn(text, stops=stops)
 
     def bar_key(self, key: str, is_barred: bool) -> None:
+        """For `RepeatGuard`: set or lift the bar that keeps this in-doubt effect from being repeated."""
         self.effects.bar(key, is_barred)
 
     def bar_label(self, label: str) -> None:
+        """See `adapter_api.abandon_effect`."""
         self.effects.bar_label(label)
 
     def observe(self, call: object, event: Began | Ended) -> None:
         if self.steps.call_log is not None:
             self.steps.call_log.report(call, event)
-        is_chat = self._asking is not None  # its `UsageLog` notes all usage, also that without a model's name
-        if not is_chat and isinstance(event, Ended) and event.model and self.services.values.blobs.keeps_notes:
+        if self._asking is not None:  # a chat's `UsageLog` notes all usage, also that without a model's name
+            return
+        if isinstance(event, Ended) and event.model and self.services.values.blobs.keeps_notes:
             self._note_usage(event)
 
     def count_usage(self, model: str, usage: dict[str, int], cached_tokens: int) -> None:
@@ -175,23 +188,33 @@ class Calls:
         meters.count_tokens(self.run.spec.kind, model, call.usage or {}, cached=call.cached_tokens)
 
     def past(self) -> Past:
+        """Return what earlier runs have recorded of the adapters' calls. See `adapter_api.numbering`."""
         replay = self.steps.replay
         debts = replay.debts
         run = self.steps.run
         history = replay.history
         abandoned = abandoned_runs(history.records.values(), attempt=run.attempt, reopened_epoch=run.reopened_epoch)
-        return Past(list(debts.slots()), debts.unnumbered(), not history.is_empty, debts.cleared > BEGINNING, abandoned)
+        return Past(
+            slots=list(debts.slots()),
+            unnumbered=debts.unnumbered(),
+            is_rerun=not history.is_empty,
+            is_cleared=debts.cleared > BEGINNING,
+            abandoned=abandoned,
+        )
 
     async def await_branches(self, pause_s: float) -> None:
+        """For `Numbering`: give the handler's other branches this long to make their calls."""
         await self.steps.replay.pause(pause_s)
 
     def diverge(self, why: str) -> None:
+        """For `Numbering`: fail the task with `StepsChanged`, because a call does not fit its history."""
         self.steps.replay.stop(why)
 
     def skip_work(self, work: list[str]) -> None:
         self.steps.replay.debts.skipped.update(work)
 
     def has_unmarked_graph_effect(self) -> bool:
+        """See `adapter_api.has_acted_before_retry`."""
         return self.steps.replay.debts.has_unmarked_graph_effect()
 
     def skippable(self) -> None:
@@ -202,7 +225,8 @@ class Calls:
         bodies: dict[str, list[bytes]] = {}
         for key, intent in history.intents.items():
             record = history.records.get(key)
-            if intent.sink == sink and (record is None or not record.app):
+            is_of_earlier_release = record is None or not record.app  # those did not record the app's version
+            if intent.sink == sink and is_of_earlier_release:
                 release = "0.3.0" if record is None or record.is_legacy else "0.4.0"
                 bodies.setdefault(release, []).append(intent.body)
         return bodies
@@ -225,7 +249,8 @@ class Calls:
     def due_at(self) -> datetime:
         task = self.run.submission
         assert task is not None
-        return datetime.fromtimestamp(task.not_before_ms / 1000 or stamp_wall_s(task.stamp), UTC)
+        scheduled_s = task.not_before_ms / 1000  # 0 unless the task was delayed
+        return datetime.fromtimestamp(scheduled_s or stamp_wall_s(task.stamp), UTC)
 
     def uuid(self, key: object) -> Coroutine[Any, Any, UUID]:
         return entropy.uuid(self.steps, key)
@@ -233,10 +258,13 @@ class Calls:
     def random(self, key: object) -> Coroutine[Any, Any, Random]:
         return entropy.random(self.steps, key)
 
-    # Blocks
+    # Blocks: see `adapter_api.run_block`. The *trace* of a block lists what it has done.
 
     async def skip_block(self, label: str) -> bool:
-        """Go past the block before the step with this label, if it has finished. Otherwise begin to trace it."""
+        """Return whether the block that the step with this label records has finished in an earlier run.
+
+        If so, put this run into the state in which the block has left that one. Otherwise begin to trace the block.
+        """
         replay = self.steps.replay
         outcome = replay.history.recorded.outcomes.get(label)
         if outcome is None or outcome.raised:
@@ -252,8 +280,10 @@ class Calls:
         if self._asking is not None:
             for signal in trace.questions:
                 self._asking.skip(signal)
-        for replaced, write in trace.writes:
-            self.memory._transaction.redo([*map(unpack_write, replaced)], unpack_write(write) if write else None)
+        for packed_replaced, packed_write in trace.writes:
+            replaced = [*map(unpack_write, packed_replaced)]
+            write = unpack_write(packed_write) if packed_write else None
+            self.memory._transaction.redo(replaced, write)
         return True
 
     def end_block(self) -> bytes | None:
@@ -264,8 +294,8 @@ class Calls:
         if block is None or replay.is_behind():
             return None
         trace = block.trace
-        trace.operations = [one.id for one in list(block.operations) if one.id]
-        trace.effects = [one for one in trace.operations if one in self.effects.used]
+        trace.operations = [operation.id for operation in list(block.operations) if operation.id]
+        trace.effects = [key for key in trace.operations if key in self.effects.used]
         trace.failed_posts = [(post, key) for post, key in self.actions.raised.items() if key in trace.operations]
         trace.asked_ms = self.waits.asked_ms
         return msgspec.msgpack.encode(trace)
@@ -286,7 +316,10 @@ class Calls:
         return self.waits.call_spec(name, timeout)
 
     def first(self, calls: Mapping[str, WaitCall], wait_for: Callable[..., WaitSpec] | None = None) -> WaitSpec:
-        """A worker process passes a `wait_for` of its own, since the types of its signals stay there."""
+        """Make one wait of those that `ctx.first` was given.
+
+        A worker process passes a `wait_for` of its own, since the types of its signals stay there.
+        """
         methods: dict[str, Callable[..., WaitSpec]] = {
             "wait_for": wait_for or self.wait_for,
             "next_call": self.next_call,
@@ -296,7 +329,7 @@ class Calls:
         parts = {keyword: methods[method](**arguments) for keyword, (method, arguments) in calls.items()}
         spec = first_spec(parts, self.steps.replay.questions.is_approval)
         gathered = [task for part in parts.values() for task in part.tasks]
-        if gathered and self.run.turn is not None:
+        if gathered and self.run.turn is not None:  # a turn must not wait for a later turn of its conversation
             check = partial(self.services.conversations.check_gather, self.run, gathered)
             spec = replace(spec, check=partial(self.services.wait, check))
         if gathered and self.actions.other_slots is not None:
@@ -306,6 +339,7 @@ class Calls:
     def _gather_in_first(
         self, tasks: Sequence[Child | str], return_exceptions: bool, timeout: Until | None
     ) -> WaitSpec:
+        """Wait only for the ends of these tasks. If this wait wins, `Context.first` then gathers their results."""
         ids = _ids("gather", tasks)
         for task in ids:
             if not is_key_text(task) or len(task.encode()) > TASK_ID_BYTES_MAX:
@@ -322,6 +356,7 @@ class Calls:
         return replace(gather_spec(ids, timeout), is_withdrawn=is_withdrawn)
 
     def _with_question(self, spec: WaitSpec) -> WaitSpec:
+        """In a web chat, let this wait show its question to the user. A running block traces that it has asked."""
         asked = spec if self._asking is None else self._asking.with_question(spec)
         block = self.steps.replay.block
         if asked is not spec and block is not None and block.runs_here():
@@ -339,6 +374,7 @@ class Calls:
         return endings.failures(self.services.for_endings, self.services.agent, self.steps, key)
 
     async def failure_of_hook(self) -> Failure | None:
+        """Return the failure that a failure handler is given as its payload, or None if it is not to be called."""
         return await endings.failure_of_hook(self.services.for_endings, self.services.agent, self.steps)
 
     def cancel(self, task: Child | str) -> Coroutine[Any, Any, str]:
@@ -357,7 +393,7 @@ class Calls:
             self._attribute_settings().set(values, inside.get() or "")
 
     def _attribute_settings(self) -> AttributeSettings:
-        """They are made at their first use, so that other tasks pay nothing for them."""
+        """Return the run's `AttributeSettings`. They are made at their first use, so that other tasks pay nothing."""
         replay = self.steps.replay
         with FIRST_USE:
             if replay.attributes is None:
@@ -419,17 +455,19 @@ class Calls:
         return self.actions.declare(POST, sink, key, partial(self.actions.post, sink, body, key))
 
     def emit(self, event: object) -> None:
-        if not has_timed_out():
-            step = inside.get() or ""
-            data = self._emitter.emit(event, step)
-            asking = self._asking
-            read = read_approval(event) if asking is None else asking.emitted(event, data, step)
-            if read is not None and read["type"] == "approval":
-                shown = [read.get(field, "") for field in ("question", "name", "arguments")]
-                self.steps.replay.questions.announced(read["signal"], shown)
+        if has_timed_out():  # the thread of a step that was given up may still be running
+            return
+        step = inside.get() or ""
+        data = self._emitter.emit(event, step)
+        fields = read_approval(event) if self._asking is None else self._asking.emitted(event, data, step)
+        if fields is not None and fields["type"] == "approval":
+            # Replay compares what an approval has shown, so that an answer is not taken for another question.
+            shown = [fields.get(field, "") for field in ("question", "name", "arguments")]
+            self.steps.replay.questions.announced(fields["signal"], shown)
 
     def withdraw_events(self) -> None:
-        if (step := inside.get()) and not has_timed_out():
+        step = inside.get()
+        if step and not has_timed_out():
             self._withdraw(step)
 
     def count_spare_answer(self, reason: str) -> None:
@@ -450,6 +488,7 @@ class Calls:
         return Recall(self.steps, self.services.ledger, self.services.memory)
 
     def is_chat(self) -> bool:
+        """Whether the task's kind is a web chat's."""
         return self._asking is not None
 
     def note_call(self, key: str, fields: dict[str, Any]) -> None:
@@ -461,12 +500,14 @@ class Calls:
     # Messengers
 
     def set_answering(self, is_answering: bool) -> None:
+        """See `adapter_api.answering`."""
         self._messenger.set_answering(is_answering)
 
     def set_notice(self, text: str) -> None:
         self._messenger.text = text.replace("*", "")  # it is sent as plain text
 
     async def origin(self) -> str | Sender | None:
+        """Return the web chat's user or the messenger's sender for whom the task works."""
         return await self._messenger.origin()
 
     # Schedules
@@ -484,6 +525,7 @@ class Calls:
 
     async def erase_conversation(self) -> None:
         step = inside.get()
+        # `within` names the code around this call if a replay may skip that code, and is otherwise "".
         within = "a thread, perhaps of a step" if step is None else step or skippable.get()
         if not within and self.steps.replay.block is not None:
             within = "a call of a tool"
@@ -531,9 +573,10 @@ class Calls:
 
 
 def _ids(where: str, tasks: Sequence[Child | str]) -> list[str]:
-    ids = [one.id if isinstance(one, Child) else one for one in tasks]
-    for one in ids:
-        if not isinstance(one, str):
-            hint = ": give them one by one, as gather(*children)" if isinstance(one, list | tuple) else ""
-            raise PayloadInvalid(f"{where}: {one!r} is neither a child nor the id of a task{hint}")
+    """Return the ids of these tasks. `where` names the call in the error for anything else."""
+    ids = [task.id if isinstance(task, Child) else task for task in tasks]
+    for given in ids:
+        if not isinstance(given, str):
+            hint = ": give them one by one, as gather(*children)" if isinstance(given, list | tuple) else ""
+            raise PayloadInvalid(f"{where}: {given!r} is neither a child nor the id of a task{hint}")
     return ids

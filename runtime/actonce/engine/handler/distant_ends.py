@@ -28,7 +28,9 @@ class DistantEnds:
         self._run = run
         self._other_slots = other_slots
         self._unfinished = dict.fromkeys(tasks)
+        """The tasks that are still polled, as an ordered set."""
         self._found_slots: dict[str, int] = {}
+        """The hash slot of each task that had to be sought in all cells."""
         self._requests = anyio.Semaphore(POLLS_MAX)
 
     async def poll(self) -> bool:
@@ -52,7 +54,7 @@ class DistantEnds:
             self._services.tell(partial(self._services.for_waits.task_ends.ended_elsewhere, self._run, task, ended_ms))
 
     async def _read_end_ms(self, task: str, state: TaskState) -> int | None:
-        """None while it is open or not yet submitted, and 0 if its cell has already forgotten it."""
+        """Return when the task has ended: None while it is open or unsubmitted, and 0 if its cell has forgotten it."""
         slot = self._found_slots.get(task, self._other_slots.known_slot(task, state))
         if slot is None:
             found = await cells.locate(self._for_cells, task)

@@ -1,4 +1,8 @@
-"""Methods that run at the call and return a coroutine, while introspection still sees an `async def`."""
+"""Methods that run at the call and return a coroutine, while introspection still sees an `async def`.
+
+In `asyncio.gather(ctx.post("a", 1), ctx.post("b", 2))`, each post must take its place in the handler's order as it is
+written. The body of an `async def` would only run later, so `post` is a plain method that returns a coroutine.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,8 @@ def eager(method: _Method) -> _Method:
 
 
 class _EagerMethod:
+    """A descriptor that calls the plain method, and has the attributes of an async function."""
+
     def __init__(self, method: Callable[..., Coroutine[Any, Any, Any]]) -> None:
         @wraps(method)
         async def unbound(*args: Any, **kwargs: Any) -> Any:
@@ -27,11 +33,13 @@ class _EagerMethod:
         update_wrapper(self, method)
         self._method = method
         self._unbound = unbound
+        # `inspect` takes an object with these attributes for a function, and finds the async flag in its code.
         self.__code__ = cast(FunctionType, unbound).__code__
         self.__defaults__ = None
         self.__kwdefaults__ = None
 
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., Any]:
+        """On the class it is a real `async def`, and on an instance a bound method that runs at the call."""
         return self._unbound if instance is None else MethodType(self, instance)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:

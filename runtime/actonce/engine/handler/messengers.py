@@ -1,4 +1,9 @@
-"""Decides at the end of an attempt what a messenger's user is to be told. `engine/handler/notices.py` sends that."""
+"""Finds the user for whom a task works, and decides at the task's end what that user must be told.
+
+A *messenger* is a channel such as Telegram. Its user sees only the messages that are sent there, and never a task's
+result or error. So two ends need a *notice*: a reminder has returned a text for the user, or a turn has failed while
+the user waits for an answer. This module makes the `Notice`, and `notices.py` sends it in a task of its own.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +22,7 @@ from actonce_crdt import Task, pack_value
 
 FAILED = "I could not finish my answer. A part of what you asked for may have been done."
 ACTIONS_MAX = 20
+"""How many of a failed task's last posts and children its notice names."""
 
 
 class Notice(msgspec.Struct, frozen=True, kw_only=True):
@@ -24,9 +30,9 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True):
 
     to: Sender
     text: str | None = None
-    """None stands for that task's result."""
+    """What the user is to read. None stands for the other task's result."""
     actions: list[str] | None = None
-    """The posts and children with which it may have told the user itself. None stands for all."""
+    """The posts and children with which the other task may have told the user itself. None stands for all."""
     effect: str = ""
     """Release 0.7.0 takes the task for the resend of this effect, and fails it without calling a handler."""
 
@@ -42,6 +48,7 @@ class Messenger:
         self.is_answering = False
         """The agent loop is running."""
         self._last_actions: list[Operation] = []
+        """The posts and children that may have told the user of a failure. They become `Notice.actions`."""
 
     def set_answering(self, is_answering: bool) -> None:
         """Note that the agent loop begins or ends. No post up to here can have told of its end."""
@@ -50,8 +57,9 @@ class Messenger:
         self._last_actions.clear()
 
     def note_action(self, operation: Operation) -> None:
-        """Note a post or a child that follows the loop, or an error."""
-        if not self.is_answering and (self.text or operation.handles_error):
+        """Remember a post or a child if it comes after the agent loop, or while the handler deals with an error."""
+        has_loop_begun = bool(self.text)
+        if not self.is_answering and (has_loop_begun or operation.handles_error):
             self._last_actions.append(operation)
 
     async def origin(self) -> str | Sender | None:
@@ -59,7 +67,8 @@ class Messenger:
         services = self._services
         run = self._run
         if run.spec.channel is not None and web_user_of(run.conversation) is None:
-            return await self._sender_in(run.spec.kind, run.payload)  # which spares each turn a trip to the engine
+            # The task's own payload names the sender, which spares each turn a trip to the engine.
+            return await self._sender_in(run.spec.kind, run.payload)
         find = partial(find_origin, services.agent, services.ledger, services.memory, self._run.task)
         found: str | Sender | Task | None = await services.ask(lambda reply: reply(find()))
         if not isinstance(found, Task):
@@ -67,20 +76,22 @@ class Messenger:
         return await self._sender_in(found.kind, found.payload)
 
     async def _sender_in(self, kind: str, payload: bytes) -> Sender | None:
-        match message := await self._services.values.unpack(payload, self._run):
+        """Return the sender of the channel's message that this payload holds, if it holds one."""
+        message = await self._services.values.unpack(payload, self._run)
+        match message:
             case {"id": number, "chat": chat}:  # a task that was submitted by hand may have any payload
                 return Sender(kind, message.get("sender", ""), chat, message.get("thread"), number or None)
         return None
 
     async def user(self) -> str | None:
-        """Return the name under which `limit_per_user` counts. No web chat's user has that of a sender."""
+        """Return the name under which `limit_per_user` counts. A sender's name cannot be that of a web chat's user."""
         origin = await self.origin()
         if isinstance(origin, Sender):
             return f"{origin.channel}\0{origin.user}" if origin.user else None
         return origin
 
     async def schedule_note(self) -> Callable[[str], None] | None:
-        """Return what records the sender of a new schedule on the engine, if it has one."""
+        """Return a function by which the engine stores the sender for a new schedule, or None without a sender."""
         has_channel = any(spec.channel for spec in self._services.agent.tasks.values())
         sender = await self.origin() if has_channel and self._run.conversation else None
         if not isinstance(sender, Sender):
@@ -88,19 +99,24 @@ class Messenger:
         sender = sender._replace(message=None, gets_reminder=self.is_answering or sender.gets_reminder)
         return partial(store_sender, self._services.memory, self._run.conversation, sender)
 
-    async def notice(self, how: Finished) -> bytes | None:
-        """Return the packed `Notice` for a task that ends so, if any is due."""
+    async def notice(self, ended: Finished) -> bytes | None:
+        """Return the packed `Notice` for a task that ends in this way, if any is due."""
         run = self._run
-        if how.result is not None:
+        if ended.result is not None:  # after a success, only the result of a reminder is sent
             to = sender_of_reminder(self._services.memory, run.conversation, run.task)
-            if to is None or how.result == pack_value(None) or run.spec.send_result == "never":
+            if to is None or ended.result == pack_value(None) or run.spec.send_result == "never":
                 return None
             may_be_for_user = to.gets_reminder or run.spec.send_result == "always"
             return _packed(Notice(to=to)) if may_be_for_user else None
-        text = spent_notice_in(how.error.encode(errors="replace")) or self.text
-        if not (text and run.spec.channel and isinstance(sender := await self.origin(), Sender)):
+
+        text = spent_notice_in(ended.error.encode(errors="replace")) or self.text  # a spent quota has its own text
+        if not text or not run.spec.channel:
             return None
-        return _packed(Notice(to=sender, text=text, actions=[one.id for one in self._last_actions[-ACTIONS_MAX:]]))
+        sender = await self.origin()
+        if not isinstance(sender, Sender):
+            return None
+        action_ids = [action.id for action in self._last_actions[-ACTIONS_MAX:]]
+        return _packed(Notice(to=sender, text=text, actions=action_ids))
 
 
 def _packed(notice: Notice) -> bytes:

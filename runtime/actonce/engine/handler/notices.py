@@ -1,6 +1,8 @@
 """What runs in place of the handler in a task that sends a messenger's user a reminder, or tells them of a failure.
 
-It is a task of its own, like a resend, so the history of the other task still fits its handler in a retry.
+Such a message is a *notice*, and `messengers.py` decides on it when the other task ends. It is sent by a task of its
+own, like a resend, so that the history of the other task still fits its handler in a retry. A notice is dropped if the
+other task has been retried meanwhile, or may have told the user itself.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ async def send_notice(calls: Calls, payload: Any) -> None:
     ledger = services.ledger
     notice = msgspec.convert(payload, Notice)
     assert run.submission is not None
-    task, *hooks = run.submission.after
+    task, *hooks = run.submission.after  # the task that the notice is about, and its failure handlers
     done: Done | None = await services.ask(lambda reply: reply(ledger.task(task).done))
     is_result = notice.text is None
     has_begun = bool(run.effects)
@@ -48,7 +50,7 @@ async def send_notice(calls: Calls, payload: Any) -> None:
             return
         if not is_result and await _has_told_of_failure(calls, notice, task, hooks):
             return
-    inside.set("")
+    inside.set("")  # no step encloses what follows
     with handling(calls) as ctx:
         to = notice.to
         await spec.channel.send(ctx, to.chat, text, thread=to.thread, reply_to=to.message, key="notice")
@@ -76,9 +78,11 @@ async def _is_result_for_user(calls: Calls, notice: Notice, task: str) -> bool:
 
 async def _has_told_of_failure(calls: Calls, notice: Notice, task: str, hooks: list[str]) -> bool:
     """Whether the task or its hook has posted to the user's chat, or has spawned a child, which may do so."""
-    for teller, named in [(task, notice.actions), *((hook, None) for hook in hooks)]:
+    # Of the task itself, only the actions count that the notice names. Of a failure handler, all do.
+    tellers = [(task, notice.actions), *((hook, None) for hook in hooks)]
+    for teller, named_actions in tellers:
         history = await _read_history(calls, teller)
-        actions = list(history.records) if named is None else named
+        actions = list(history.records) if named_actions is None else named_actions
         if any(action in history.records and history.records[action].group.type == CHILD for action in actions):
             return True
         if await _has_posted_to_chat(calls, notice, history, actions):
@@ -89,7 +93,8 @@ async def _has_told_of_failure(calls: Calls, notice: Notice, task: str, hooks: l
 async def _has_posted_to_chat(calls: Calls, notice: Notice, history: History, actions: list[str]) -> bool:
     """Whether one of these actions is a post to the user's chat."""
     for action in actions:
-        if (intent := history.intent_of(action)) is not None and intent.sink == notice.to.channel:
+        intent = history.intent_of(action)
+        if intent is not None and intent.sink == notice.to.channel:
             body = await calls.services.values.unpack(intent.body, calls.run)
             if isinstance(body, dict) and str(body.get("chat")) == str(notice.to.chat):
                 return True

@@ -1,7 +1,12 @@
-"""What a handler in a cell does with tasks of other hash slots.
+"""Lets a handler in a cell spawn and gather tasks that may be in another cell.
 
-Another cell does not keep a task for a parent that it does not know. So the parent notes each such child, and keeps a
-copy of its result.
+A *cell* is a shard: a mesh that holds some of the *hash slots*. Each conversation belongs to one slot, and a *split*
+can move a slot to another cell. So a child in another conversation may be elsewhere, now or later, and the
+handler reaches it by requests (`runtime/docs/internals/cells.md`).
+
+Another cell does not keep a task for a parent that it does not know. So the parent stores a `Note.SPAWNED` with the
+slot of each such child, and keeps a copy of each result that it has fetched. A replay then neither submits the child
+again nor needs its cell to remember it.
 """
 
 from __future__ import annotations
@@ -32,10 +37,11 @@ POLLS_MAX = 16
 """Tasks that one attempt polls at a time."""
 POLL_S = 0.02
 POLL_S_MAX = 2.0
+"""The first and the longest pause between two requests for one task's outcome."""
 
 
 class OtherSlots:
-    """The part of one attempt. Used on the handler loop."""
+    """One attempt's dealings with the tasks of other hash slots. Use it on the handler loop."""
 
     def __init__(self, services: HandlerServices, steps: StepRunner) -> None:
         self._services = services
@@ -46,6 +52,7 @@ class OtherSlots:
 
     @cached_property
     def _notes(self) -> dict[tuple[Note | None, str], bytes]:
+        """The contents of this task's notes, by their type and the id of the task that each is about."""
         return {read_note(step)[:2]: step.result for step in self._run.steps}
 
     def _note(self, note: Note, task: str, packed: bytes) -> None:
@@ -53,20 +60,24 @@ class OtherSlots:
         self._steps.replay.note(note, task, packed)
 
     async def _states(self, tasks: Sequence[str]) -> dict[str, TaskState]:
-        return await self._services.ask(lambda reply: reply({one: self._for_cells.ledger.task(one) for one in tasks}))
+        """Return what this cell knows of each task."""
+        ledger = self._for_cells.ledger
+        return await self._services.ask(lambda reply: reply({task: ledger.task(task) for task in tasks}))
 
     # Children
 
-    def _is_apart(self, terms: Terms) -> bool:
+    def _is_in_other_conversation(self, terms: Terms) -> bool:
         return terms.conversation not in ("", self._run.conversation)
 
     async def has_child(self, task: str, terms: Terms) -> bool:
         """Whether an earlier run has submitted a child that this cell does not know."""
-        if (Note.SPAWNED, task) not in self._notes and self._is_apart(terms) and not self._for_cells.ledger.read_only:
+        is_noted = (Note.SPAWNED, task) in self._notes
+        is_dry_run = self._for_cells.ledger.read_only
+        if not is_noted and self._is_in_other_conversation(terms) and not is_dry_run:
+            # That run may have died between the submission and its note.
             with self._steps.deadline.waiting():
-                if (
-                    found := await for_handler(self._for_cells, self._run, partial(cells.locate, name=task))
-                ) is not None:
+                found = await for_handler(self._for_cells, self._run, partial(cells.locate, name=task))
+                if found is not None:
                     self._note(Note.SPAWNED, task, pack_value(found.slot))
         return (Note.SPAWNED, task) in self._notes
 
@@ -74,23 +85,25 @@ class OtherSlots:
         """Submit a new child if it belongs to another conversation, and return whether it does.
 
         Raises:
-            PayloadInvalid: it depends on a task from which a split could part it.
+            PayloadInvalid: it depends on a task that a split could move to another cell than its own.
         """
         services = self._services
         terms = replace(terms, parent=self._run.task)
         slot = slot_of(terms.conversation) if terms.conversation else self._run.slot
-        if terms.with_parent and self._is_apart(terms):
+        if terms.with_parent and self._is_in_other_conversation(terms):
             why = "a child in another conversation may be in another cell"
             raise PayloadInvalid(f"{why}, so it cannot have cancel_with_parent: use ctx.cancel, as in a failure hook")
         for other in terms.after:
-            if (noted := self._notes.get((Note.SPAWNED, other))) and unpack_value(noted) != slot:
+            noted_slot = self._notes.get((Note.SPAWNED, other))
+            if noted_slot and unpack_value(noted_slot) != slot:
                 raise PayloadInvalid(f"{task!r} cannot come after {other!r}, which may be in another cell: gather that")
-        if not self._is_apart(terms):
+        if not self._is_in_other_conversation(terms):
             await services.wait(partial(self._check_after, task, terms))
             return False
         if (Note.SPAWNED, task) not in self._notes:
             with self._steps.deadline.waiting():
-                await services.wait(partial(services.barrier.when_safe, self._run))  # its record, as for an effect
+                # As for an effect, the child's record must be safe and the gate open before the request goes out.
+                await services.wait(partial(services.barrier.when_safe, self._run))
                 await services.wait(partial(services.barrier.when_open, self._run))
                 check_run(self._run)
                 submit = partial(
@@ -107,24 +120,35 @@ class OtherSlots:
     # Outcomes
 
     async def known(self, tasks: Sequence[str]) -> list[Done | LoadedOutcome] | None:
-        """As `Children.outcomes`."""
+        """Return the outcomes of these tasks without a request to another cell, or None if any is not known here."""
         states = await self._states(tasks)
         kept = await self._kept(tasks)
-        found = [kept.get(one) or (None if is_moved(states[one]) else states[one].done) for one in tasks]
-        return None if None in found else list(filter(None, found))
+        outcomes: list[Done | LoadedOutcome] = []
+        for task in tasks:
+            state = states[task]
+            local_outcome = None if is_moved(state) else state.done  # a task that has moved leaves only a stub
+            outcome = kept.get(task) or local_outcome
+            if outcome is None:
+                return None
+            outcomes.append(outcome)
+        return outcomes
 
     async def _kept(self, tasks: Sequence[str]) -> dict[str, LoadedOutcome]:
         """The results that `_keep` has stored, and that were not erased since."""
-        copies = await self._states([copy_id(self._run.task, one) for one in tasks])
+        copies = await self._states([copy_id(self._run.task, task) for task in tasks])
         kept = {}
         for task in tasks:
             copy = copies[copy_id(self._run.task, task)].done
-            if (stored := copy.result if copy and copy.ok else self._notes.get((Note.RESULT, task))) is not None:
+            stored = copy.result if copy and copy.ok else self._notes.get((Note.RESULT, task))
+            if stored is not None:
                 kept[task] = LoadedOutcome(True, stored)
         return kept
 
     async def _keep(self, task: str, slot: int, result: bytes) -> None:
-        """A conversation's result goes where its erasure reaches it, and any other into a note."""
+        """Store a copy of a task's result.
+
+        The copy of a turn's result is stored where an erasure of its conversation reaches it. Any other is a note.
+        """
         conversation = ""
         if self._for_cells.ledger.mesh_version >= ERRANDS_VERSION:
             with suppress(NeedsUpgrade):
@@ -138,10 +162,13 @@ class OtherSlots:
     async def gather(
         self, tasks: Sequence[str], gather_here: Callable[[Sequence[str]], Awaitable[list[Done] | str]]
     ) -> list[Done | LoadedOutcome] | str:
-        """As `Children.gather`. That waits for the tasks of this cell, and so finds the deadlocks among them."""
+        """Wait for these tasks, and return their outcomes in order, or else the reason for a deadlock.
+
+        `gather_here` waits for the tasks of this cell, and so finds the deadlocks among them. The others are polled.
+        """
         kept = await self._kept(tasks)
-        states = await self._states([one for one in tasks if one not in kept])
-        here = [one for one, state in states.items() if state.task is not None and not is_moved(state)]
+        states = await self._states([task for task in tasks if task not in kept])
+        here = [task for task, state in states.items() if state.task is not None and not is_moved(state)]
         outcomes: dict[str, Done | LoadedOutcome] = dict(kept)
         deadlock = ""
 
@@ -155,12 +182,17 @@ class OtherSlots:
                 deadlock = ended
                 return
             outcomes.update(zip(here, ended, strict=True))
-            if movable := [one for one in here if slot_of_task(states[one]) != self._run.slot]:
-                await self._parked([partial(poll, one) for one in movable])
+            # A split may move a task of another slot away from ours. The poll also keeps a copy of its result.
+            movable = [task for task in here if slot_of_task(states[task]) != self._run.slot]
+            if movable:
+                await self._parked([partial(poll, task) for task in movable])
 
-        polls = [partial(poll, one) for one in sorted(states.keys() - here)]
-        await (self._parked([*polls, wait_here]) if polls else wait_here())
-        return deadlock or [outcomes[one] for one in tasks]
+        polls = [partial(poll, task) for task in sorted(states.keys() - here)]
+        if polls:
+            await self._parked([*polls, wait_here])
+        else:
+            await wait_here()
+        return deadlock or [outcomes[task] for task in tasks]
 
     def known_slot(self, task: str, state: TaskState) -> int | None:
         """The slot of a task that this cell knows, or that this task has spawned."""
@@ -176,10 +208,12 @@ class OtherSlots:
         return bool(await self._kept([task]))
 
     async def _parked(self, waits: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
+        """Run these waits at the same time, and hold no worker slot meanwhile."""
         async with parked(self._for_cells, self._run):
             await concurrently(waits)
 
     async def _poll(self, task: str, state: TaskState) -> LoadedOutcome:
+        """Ask the task's cell until the task has ended. Keep a copy of its result, and return its outcome."""
         if self._for_cells.ledger.read_only:  # a dry run ends here
             await self._steps.replay.before_new(None)
         noted = self._notes.get((Note.SPAWNED, task))
@@ -189,12 +223,15 @@ class OtherSlots:
         while True:
             async with self._polls:
                 check_run(self._run)
-                if slot is None and (found := await cells.locate(self._for_cells, task)) is not None:
-                    slot = found.slot
+                if slot is None:
+                    found = await cells.locate(self._for_cells, task)
+                    slot = None if found is None else found.slot
+                # Without an outcome, this is a bool that says whether the task's cell knows the task.
                 outcome = slot is not None and await cells.read_outcome.at(self._for_cells, slot, task)
                 if isinstance(outcome, LoadedOutcome):
                     break
-                if was_submitted and not outcome:
+                is_known_there = outcome
+                if was_submitted and not is_known_there:
                     raise NonRetryable(f"task {task!r} has expired in its cell: gather sooner, or raise its retention")
                 await anyio.sleep(pause_s)
             pause_s = min(1.5 * pause_s, POLL_S_MAX)

@@ -1,4 +1,9 @@
-"""What runs in place of the handler in a task that resends a skipped effect: see `features/effects/resends.py`."""
+"""What runs in place of the handler in a task that resends a skipped effect.
+
+A task may have skipped an in-doubt post and ended. If an operator then asks to resend that post, no handler is left to
+do so. A small task of its own sends the recorded body, under the original's idempotency key. See
+`features/effects/resends.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Between a handler and the engine: the handler's side asks, the engine answers when it can."""
+"""The parts of a replica that the code on the handler loop may use.
+
+Most of them belong to the engine thread, so that code calls them through the thread bridge, as in
+`await services.ask(lambda reply: reply(services.ledger.task(task)))`. `engine/wiring.py` puts them together.
+"""
 
 from __future__ import annotations
 
@@ -120,5 +124,7 @@ class HandlerServices(ThreadBridge):
     on_error: Callable[[Run, BaseException], None] = nothing
     """Called on the handler loop with whatever a handler raises, its cancellation included."""
     call_in_process: Callable[[Any, bytes], Awaitable[Any]] | None = None
-    """Takes the `Context` and the packed payload, if this run's handler belongs in a worker process. The simulator has
-    none, and calls every handler itself."""
+    """Set if this run's handler belongs in a worker process. It takes the attempt's `Calls` and the packed payload.
+
+    The simulator never sets it, and calls every handler itself.
+    """

@@ -1,7 +1,10 @@
-"""`ctx.signal`, and the reply to a call: steps of the runtime that write a signal.
+"""Sends the signal of `ctx.signal`, and the reply to an incoming call.
 
-Such a step may run again after a crash, so the signal's id must be the same in every run. It comes from the step's
-label, or from the key or the call that the handler names.
+Each is a step of the runtime that writes one entry. Such a step may run again after a crash, so the entry's id must be
+the same in every run: then a second write changes nothing. The id comes from the step's label, or from the key or the
+call that the handler names.
+
+Steps do not nest. Inside a step of the user, the entry is therefore written without a step of its own.
 """
 
 from __future__ import annotations
@@ -66,7 +69,8 @@ def signal(
         await services.wait(partial(services.barrier.when_all_read, run, heard_after=services.world.now()))
         return await sending.deliver(request)
 
-    return sending.perform(Step(SEND + name, key=None if key is None else _digest(task, key)), send, [task, packed])
+    step_key = None if key is None else _digest(task, key)
+    return sending.perform(Step(SEND + name, key=step_key), send, [task, packed])
 
 
 def reply_to(
@@ -125,16 +129,23 @@ class _Sending:
         return performed()
 
     def _check_input(self, operation: Operation) -> None:
-        """An exact agent has compared it already. A lenient one stops too, or it could refuse a call and then ship."""
+        """Raise `StepsChanged` if an earlier run has sent something else here.
+
+        An exact agent has compared the input already. Other agents need the check too: a replay could otherwise ship
+        an order although the first run has refused the call for it.
+        """
         replay = self.steps.replay
         record = operation.record
-        if record is None or record.id not in replay.history.sent or record.ran <= replay.history.accepted:
+        if record is None or record.id not in replay.history.sent:
+            return
+        if record.ran <= replay.history.accepted:  # an operator has accepted the differences since
             return
         if not (operation.may_differ or operation.has_own_input_of(record)):
             with replay.checking():
                 raise Divergence(f"{record.id!r} was sent with other input than this run gives it: {INPUT_CURE}")
 
     async def deliver(self, request: cells.SignalRequest) -> bool:
+        """Write the signal here or in its task's cell. Return False if that task has already ended."""
         for_cells = self.services.for_cells
         if for_cells.ledger.slots.cell:
             # The id of an unknown task does not show its slot, since it may be a turn of any conversation.
@@ -148,7 +159,11 @@ class _Sending:
         return await self.commit(request.value, write)
 
     async def _deliver_in_its_cell(self, request: cells.SignalRequest, for_cells: CellServices) -> bool:
-        """Another cell cannot take part in a proposal. So our note must be safe first, as an effect's intent is."""
+        """Send the signal by a request to the cell that has its task.
+
+        That cell cannot take part in this task's proposal to a majority. So the note that the signal was sent must be
+        safe before the request goes out, as the intent of an effect is.
+        """
         services, run = self.services, self.steps.run
         label = inside.get() or ""
 
@@ -173,7 +188,7 @@ class _Sending:
 
         def on_engine(stored: bytes, reply: Callable[[bool], None]) -> None:
             self._prepare()
-            results: list[bool] = []
+            results: list[bool] = []  # gets the one result of `write`, which `commit` calls at once
             services.commits.commit(run, lambda: results.append(write(stored)), lambda: reply(results[0]))
             if results[0]:
                 self._note_as_sent(label)
