@@ -114,7 +114,7 @@ class Children:
             if not self.gathers[run]:
                 del self.gathers[run]
             self.gather_ended.emit(run)
-            self._executor.unpark(run, then)
+            self._executor.waits.unpark(run, then)
 
         def stop(then: Callable[[], None] = nothing) -> None:
             for cancel_wait in cancel_waits:
@@ -141,7 +141,7 @@ class Children:
             parked = True
             self._awaited.put(waiter, tuple(tasks))
             self.gathers.setdefault(run, []).append(waiter)
-            self._executor.park(run)
+            self._executor.waits.park(run)
         return stop
 
     def _check_other_group(self, run: Run, tasks: Sequence[str], group: str) -> None:

@@ -224,7 +224,7 @@ class _Wait:
 
     def _park(self) -> None:
         self._parked = True
-        self._executor.park(self._run)
+        self._executor.waits.park(self._run)
 
     def _end(self, then: Callable[[], None], *, at_once: bool = False) -> None:
         """End the wait, and call `then`. A parked run first waits for a worker slot, unless `at_once` is set."""
@@ -233,7 +233,7 @@ class _Wait:
         self._over = True
         self._timer.cancel()
         if self._parked:
-            self._executor.unpark(self._run, nothing if at_once else then)
+            self._executor.waits.unpark(self._run, nothing if at_once else then)
         if at_once or not self._parked:
             then()
 

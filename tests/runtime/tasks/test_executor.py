@@ -298,7 +298,7 @@ def test_who_leaves_passes_its_tasks_on_to_one_that_comes_later() -> None:
         lab.put("endless")
         await lab.sure(lambda: len(engine.executor.running) == 2)
         engine.drain(idle.set)
-        await lab.sure(lambda: lab.state("endless/k").tries is not None and not engine.executor._left)
+        await lab.sure(lambda: lab.state("endless/k").tries is not None and not engine.executor.shutdown.left)
         lab.start("b")
         await lab.sure(lambda: handlers.attempts == [1, 2])
         assert not idle.is_set()

@@ -342,7 +342,7 @@ def test_who_has_tasks_that_wait_for_the_next_day_does_others_for_a_paused_repli
         work.do = spend_a_cent
         for number in range(30):
             lab.put("do", key=f"{number}")
-        await lab.sure(lambda: bool(lab.engine("b").executor.throttled))
+        await lab.sure(lambda: bool(lab.engine("b").executor.waits.throttled))
         engine.control.issue(Target(replica="a"), "pause", "", lambda ordered: None)
         for number in range(10):
             assert (await lab.outcome("other", key=f"{number}"))[0]

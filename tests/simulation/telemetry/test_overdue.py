@@ -280,7 +280,7 @@ async def test_a_suspect_of_a_crash_is_named_by_its_owner(lab, monkeypatch):
 
 @case()
 async def test_throttling(lab, monkeypatch):
-    lab.engine("a").executor.throttled.add("work")
+    lab.engine("a").executor.waits.throttled.add("work")
     put(lab, "work")
     await lab.lapse(LATE_S)
     assert named(lab) == {"throttled": 1}

@@ -77,7 +77,7 @@ def test_a_handler_that_takes_long_to_end_leaves_no_slot_behind() -> None:
         lab = Lab(agent)
         engine = await lab.form()
         safe = lab.put("parent")
-        await lab.sure(lambda: bool(safe) and len(engine.executor._parked) == 1)
+        await lab.sure(lambda: bool(safe) and len(engine.executor.waits.parked) == 1)
         engine.claims.hand_over("parent/k")
         await lab.sure(lambda: len(attempts) == 2)
         await turns()
@@ -199,7 +199,7 @@ def test_who_leaves_does_not_wait_for_handlers_that_only_wait() -> None:
         lab = Lab(agent, "ab")
         await lab.form()
         lab.put("parent")
-        await lab.sure(lambda: any(engine.executor._parked for engine in lab.live()))
+        await lab.sure(lambda: any(engine.executor.waits.parked for engine in lab.live()))
         [leaver] = [engine.me.name for engine in lab.live() if engine.executor.running]
         asked = lab.loop.time()
         await lab.leave(leaver)
@@ -228,7 +228,7 @@ def test_who_leaves_waits_for_what_a_handler_does_beside_its_wait() -> None:
         lab = Lab(agent, "ab")
         await lab.form()
         lab.put("parent")
-        await lab.sure(lambda: bool(calls) and any(engine.executor._parked for engine in lab.live()))
+        await lab.sure(lambda: bool(calls) and any(engine.executor.waits.parked for engine in lab.live()))
         [leaver] = [engine.me.name for engine in lab.live() if engine.executor.running]
         asked = lab.loop.time()
         await lab.leave(leaver)
@@ -252,7 +252,7 @@ def test_who_leaves_does_not_wait_for_a_sink_that_asked_for_an_hour(rests: bool)
             for _ in range(FAILURES_MAX):
                 breaker.failed(lab.loop.time(), "429", HOUR_S)
         lab.put("post", ["x"])
-        await lab.sure(lambda: any(engine.executor._long_waits for engine in lab.live()))
+        await lab.sure(lambda: any(engine.executor.waits.long_waits for engine in lab.live()))
         [leaver] = [engine.me.name for engine in lab.live() if engine.executor.running]
         asked = lab.loop.time()
         await lab.leave(leaver)
@@ -268,7 +268,7 @@ def test_who_leaves_waits_for_a_sink_that_will_be_back_in_time() -> None:
         lab = make_lab(Room(SinkRefused("429", LAN.drain_s / 2)), "ab")
         await lab.form()
         lab.put("post", ["x"])
-        await lab.sure(lambda: any(engine.executor._long_waits for engine in lab.live()))
+        await lab.sure(lambda: any(engine.executor.waits.long_waits for engine in lab.live()))
         [leaver] = [engine for engine in lab.live() if engine.executor.running]
         await lab.leave(leaver.me.name)
         [other] = lab.live()

@@ -146,7 +146,7 @@ class DryRuns:
                 if progress.calls is not None:
                     divergence = progress.calls.steps.replay.divergence
                     pins.update(progress.calls.steps.replay.history.pins)
-                experiment = divergence.trial if divergence else None
+                experiment = divergence.experiment if divergence else None
                 asks_for_restart = run.missing_blob or isinstance(progress.error, ReplayAttempt)
                 if divergence and _may_be_cured(divergence, pins):
                     pins.update(divergence.pins)
@@ -337,7 +337,7 @@ def _is_open(state: TaskState) -> bool:
 
 def _may_be_cured(divergence: Divergence, pins: dict[str, Pin]) -> bool:
     """Whether a replica would restart after this divergence, with an experiment on memory or a pin that is new."""
-    return divergence.is_accepted and bool(divergence.trial or divergence.pins.items() - pins.items())
+    return divergence.is_accepted and bool(divergence.experiment or divergence.pins.items() - pins.items())
 
 
 def _has_branches(replay: Replay) -> bool:

@@ -69,7 +69,7 @@ from actonce.model.outages import GAVE_UP, Outage
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_functions
 from actonce.tasks.values import check_reads
@@ -160,7 +160,7 @@ def _finish(services: HandlerServices, run: Run, ended: Finished, grace_ends_at:
         return
 
     if ended is CANCELLED and not run.revoked:  # see `SHUTDOWN_GRACE_S`
-        if services.executor.leaving:
+        if services.executor.shutdown.has_begun:
             services.steps.release_tentative(run)  # its calls were cancelled by the shutdown
             ended = Finished(None, again=True)
         elif services.world.now() < grace_ends_at:
@@ -323,7 +323,7 @@ async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) ->
             services.tell(partial(services.for_waits.waits.void_answer, run, divergence.voids))
         for subject, pin in divergence.pins.items():
             services.tell(partial(services.steps.write_note, run, Note.PINNED, subject, pack_value(int(pin))))
-        run.memory_experiment = divergence.trial
+        run.memory_experiment = divergence.experiment
         return RUN_AGAIN
     conflict = divergence.conflict if isinstance(divergence, Divergence) else None
     # If the conflict follows an operator's retry, the recorded errors that this retry has released stay released.

@@ -17,7 +17,7 @@ from actonce.features.chats.senders import Sender, find_origin, sender_of_remind
 from actonce.features.replay.operations import Operation
 from actonce.model.quotas import spent_notice_in
 from actonce.model.run import Run
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 from actonce_crdt import Task, pack_value
 
 FAILED = "I could not finish my answer. A part of what you asked for may have been done."

@@ -299,7 +299,7 @@ def _cannot_act(engine: Engine) -> Reason | None:
 def _no_room(engine: Engine, state: TaskState) -> Reason | None:
     """Why this replica does not start a task that it could claim, or has claimed."""
     assert state.task is not None
-    if state.task.kind in engine.executor.throttled:
+    if state.task.kind in engine.executor.waits.throttled:
         return Reason(
             Cause.THROTTLED,
             "other tasks of its kind wait for a quota here, or for a sink or a worker process. It starts when half "

@@ -141,7 +141,7 @@ async def run_errand(services: CellServices, run: Run, name: str, data: bytes) -
     """It holds no worker slot, and waits for whatever an operator or a deploy can mend."""
     errand = _BY_NAME[name]
     request = msgpack.decode(data, type=errand.request_type)
-    services.tell(partial(services.executor.park, run))
+    services.tell(partial(services.executor.waits.park, run))
     for number, pause_s in enumerate(pauses()):
         try:
             await errand.function(services, request)

@@ -101,13 +101,13 @@ def pauses() -> Iterator[float]:
 @asynccontextmanager
 async def parked(services: CellServices, run: Run) -> AsyncIterator[None]:
     """Wait without a worker slot."""
-    services.tell(partial(services.executor.park, run))
+    services.tell(partial(services.executor.waits.park, run))
     try:
         yield
     except BaseException:
-        services.tell(partial(services.executor.unpark, run, nothing))
+        services.tell(partial(services.executor.waits.unpark, run, nothing))
         raise
-    await services.wait(partial(services.executor.unpark, run))
+    await services.wait(partial(services.executor.waits.unpark, run))
 
 
 async def for_handler(services: CellServices, run: Run, call: Callable[[CellServices], Awaitable[_Answer]]) -> _Answer:

@@ -48,7 +48,7 @@ class Stopping:
             run = self._executor.running.get(task)
             if run is None:
                 self._claims.hand_over(task)
-            elif is_frozen or self._executor.idle_waits(run):
+            elif is_frozen or self._executor.waits.idle_waits(run):
                 self._stop(run)
 
     def step_recorded(self, run: Run, _: Step) -> None:

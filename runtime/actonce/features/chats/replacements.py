@@ -23,7 +23,7 @@ from actonce.storage.archive_rows import FAILED, subject
 from actonce.storage.ledger import Ledger
 from actonce.tasks.children import child_key
 from actonce.tasks.commands import TaskCommands
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 from actonce.tasks.intake.inbox import task_id
 from actonce.tasks.turns.queues import TurnQueues, was_said
 from actonce_crdt import NOTES_VERSION, Done, Note, Step, TaskState, is_erased, read_note

@@ -18,7 +18,7 @@ from actonce.model.agent import Agent
 from actonce.model.conversations import split_conversation
 from actonce.model.run import is_reminder
 from actonce.storage.ledger import Ledger
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 from actonce_crdt import Done
 
 SAMPLED_CHATS = 32

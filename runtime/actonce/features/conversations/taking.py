@@ -16,7 +16,7 @@ from actonce.features.steps.service import Steps, last_loose_number, write_loose
 from actonce.model.failures import is_success_or_merged
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import NO_BASE, Done, Note, Reopen, Step, TaskState, lineage, pack_value, read_note, unpack_value
 

@@ -98,7 +98,7 @@ class Doubts:
         Return a function that cancels the wait.
         """
         self._outbox.opened(run, key)
-        self._executor.park(run)
+        self._executor.waits.park(run)
         waiter = _Waiter(run, key, lambda: reply(None))
         self._waiters.append(waiter)
         self.changed()
@@ -106,7 +106,7 @@ class Doubts:
         def stop() -> None:
             if waiter in self._waiters:
                 self._waiters.remove(waiter)
-                self._executor.unpark(run, nothing)
+                self._executor.waits.unpark(run, nothing)
 
         return stop
 
@@ -122,7 +122,7 @@ class Doubts:
                 if run.revoked:
                     reply()
                 else:
-                    self._executor.unpark(run, reply)
+                    self._executor.waits.unpark(run, reply)
 
     def roster_recovered(self) -> None:
         """Put in doubt what a guarded run was about to send when it lost its majority, which may have sent it since.

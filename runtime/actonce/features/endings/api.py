@@ -197,17 +197,17 @@ async def _wait_for_actions(services: EndingServices, steps: StepRunner, task: s
     if not await services.ask(may_act):
         return False
     run.doing.add(activity := f"waits for the actions of {task}")
-    services.tell(partial(services.executor.park, run))
+    services.tell(partial(services.executor.waits.park, run))
     with steps.deadline.waiting():
         try:
             while await services.ask(may_act):  # noqa: ASYNC110
                 await anyio.sleep(POLL_S)
         except BaseException:
-            services.tell(partial(services.executor.unpark, run, nothing))
+            services.tell(partial(services.executor.waits.unpark, run, nothing))
             raise
         finally:
             run.doing.discard(activity)
-        await services.wait(partial(services.executor.unpark, run))
+        await services.wait(partial(services.executor.waits.unpark, run))
     return True
 
 

@@ -21,7 +21,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.cancel_answers import CancelReply
 from actonce.tasks.children import child_key
 from actonce.tasks.commands import TaskCommands
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 from actonce.tasks.intake.inbox import Inbox, task_id
 from actonce.tasks.readiness import Terms
 from actonce_crdt import Done, TaskState, is_skipped, pack_value, unpack_value

@@ -276,7 +276,7 @@ class Spending:
                     raise QuotaTimeout(f"waited {now - began:.1f} s for quota {name!r}: {why}")
                 if now >= parks:
                     parks = math.inf
-                    self._services.tell(lambda: self._services.executor.begin_long_wait(self._run))
+                    self._services.tell(lambda: self._services.executor.waits.begin_long_wait(self._run))
                 until = min(ends, parks, pool.next_change() if pool.heads(waiter) else math.inf)
                 if pool.spec.limit_per_user:
                     lacks_since = min(lacks_since, now) if pool.lacks_budget(waiter.amounts, self._scope) else math.inf
@@ -293,7 +293,7 @@ class Spending:
             waited_s = self._services.world.now() - began
             self._services.tell(lambda: self._services.quotas.waited(self, self._run.task, name, waited_s, why))
             if parks == math.inf:
-                self._services.tell(lambda: self._services.executor.end_long_wait(self._run))
+                self._services.tell(lambda: self._services.executor.waits.end_long_wait(self._run))
         return waiter
 
     def _why(self) -> str:

@@ -135,7 +135,7 @@ class Polls:
 
     def begin(self, run: Run, poll: Poll, reply: Callable[[Cursor | None], None]) -> None:
         """Reply with the cursor from which to poll, once that is allowed; or at once if the run is revoked."""
-        self._executor.park(run)
+        self._executor.waits.park(run)
         if not run.revoked and self._is_suspended(poll):
             self._suspended.append((run, poll, reply))
             return

@@ -13,7 +13,7 @@ from actonce.core.trace_context import Attributes, Span, TraceContext, current_t
 from actonce.features.telemetry.meters import OutcomeLabel
 from actonce.features.telemetry.service import Telemetry
 from actonce.model.run import Run
-from actonce.tasks.executor import Finished
+from actonce.tasks.finished import Finished
 
 BUILT_IN = "ctx."
 """Begins the names of the steps behind waits and `ctx.now`. They get spans, but would distort the step metrics."""

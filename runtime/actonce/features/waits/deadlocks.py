@@ -165,7 +165,7 @@ class Deadlocks:
     def _here(self, run: Run) -> Gathered:
         gathers = [one for one in self._children.gathers.get(run, ()) if not one.exits.has_limit()]
         tasks = dict.fromkeys(islice(chain.from_iterable(one.pending for one in gathers), TASKS_MAX))
-        is_certain = len(gathers) == 1 and gathers[0].exits.is_endless() and self._executor.idle_waits(run) == 1
+        is_certain = len(gathers) == 1 and gathers[0].exits.is_endless() and self._executor.waits.idle_waits(run) == 1
         return Gathered(tuple(tasks), is_certain)
 
     def _elsewhere(self, task: str, state: TaskState) -> Gathered:

@@ -380,7 +380,7 @@ class Trial:
         if not any(state.current_wait for state in states.values()):
             return set()
         runs = ((engine.executor, run) for engine in engines for run in engine.executor.running.values())
-        parked = {run.task for executor, run in runs if executor.idle_waits(run)}
+        parked = {run.task for executor, run in runs if executor.waits.idle_waits(run)}
         return parked | {task for task, state in states.items() if task_state(first, task, state) == "held"}
 
     def _facts(self) -> int:

@@ -187,4 +187,4 @@ class WaitDriver:
 
 def _is_quiet(engine: Engine) -> bool:
     is_written = engine.ledger.durable_clock == engine.ledger.next_clock and not engine.executor.committing
-    return is_written and all(map(engine.executor.idle_waits, engine.executor.running.values()))
+    return is_written and all(map(engine.executor.waits.idle_waits, engine.executor.running.values()))

@@ -108,7 +108,7 @@ class ProcessAttempt:
         def give_up_slot() -> None:
             nonlocal gives_up_slot
             gives_up_slot = True
-            services.tell(partial(services.executor.begin_long_wait, self._run))
+            services.tell(partial(services.executor.waits.begin_long_wait, self._run))
 
         timer = self._loop.call_later(SLOT_KEPT_S, give_up_slot)
         self._run.awaits_worker_since = services.world.now()
@@ -119,7 +119,7 @@ class ProcessAttempt:
             timer.cancel()
             self._run.awaits_worker_since = math.inf
             if gives_up_slot:
-                services.tell(partial(services.executor.end_long_wait, self._run))
+                services.tell(partial(services.executor.waits.end_long_wait, self._run))
 
     async def _begin(self, worker: WorkerProcess, payload: bytes) -> None:
         run = self._run
@@ -218,7 +218,7 @@ class ProcessAttempt:
             return False
         if self._loop.time() - heard_at < (CHECK_S if all(one.scope.is_alone for one in requests) else BRANCH_QUIET_S):
             return False
-        parked: int = await self._services.ask(lambda reply: reply(self._services.executor.idle_waits(self._run)))
+        parked: int = await self._services.ask(lambda reply: reply(self._services.executor.waits.idle_waits(self._run)))
         is_unchanged = heard_at == self._heard_at and not self._invocations
         return parked >= len(requests) and is_unchanged and self._pool.is_short
 

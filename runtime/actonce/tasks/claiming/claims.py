@@ -39,7 +39,8 @@ from actonce.tasks.claiming.merge_holds import MergeHolds
 from actonce.tasks.claiming.rescan import RescanTracker
 from actonce.tasks.claiming.sleepers import Sleepers
 from actonce.tasks.control_state import ActiveControls
-from actonce.tasks.executor import NEVER_BEGAN, Executor
+from actonce.tasks.executor import Executor
+from actonce.tasks.finished import NEVER_BEGAN
 from actonce.tasks.intake.awaited import AwaitedTasks
 from actonce.tasks.poison.deaths import Poison
 from actonce.tasks.poison.stall_holds import RECHECK_S, StallHolds
@@ -312,7 +313,7 @@ class Claims:
         kinds_of_full_pools = [pool.kinds for pool in self._queues if self._room(pool) <= 0]
         # While `free` is 0, peers delegate nothing to us anyway, so the full pools need not be named.
         named = kinds_of_full_pools if kinds_of_full_pools and self.free else ()
-        return self._executor.throttled.union(*named)
+        return self._executor.waits.throttled.union(*named)
 
     @property
     def free(self) -> int:
@@ -402,7 +403,7 @@ class Claims:
 
     def _is_held(self, kind: str) -> bool:
         """Whether a command or throttling holds a kind back. On standby we only delegate, so throttling is ignored."""
-        return self._controls.held(kind) or (kind in self._executor.throttled and not self._controls.on_standby)
+        return self._controls.held(kind) or (kind in self._executor.waits.throttled and not self._controls.on_standby)
 
     def abandon_if_evicted(self) -> bool:
         """Stop all runs if peers are evicting us as too slow. Return whether there were any."""
@@ -445,7 +446,7 @@ class Claims:
                 for task in ended:
                     del self._delegated_while_running[task]
                 self.changed(ended)
-        for task in self._executor.release_deferred():
+        for task in self._executor.shutdown.release_claims():
             self._delegated[task] = 0.0  # hand it on at once
         if self._delegated:
             self._take_delegated()

@@ -84,7 +84,7 @@ class Reads:
         attempt: int,
         has_versions: bool,
         load: Callable[[bytes], bytes],
-        trial: MemoryExperiment | None,
+        experiment: MemoryExperiment | None,
     ) -> None:
         """Take over the notes and the pins of earlier runs.
 
@@ -92,7 +92,7 @@ class Reads:
             reopened_epoch: the epoch up to which an operator has retried the task; negative if none has.
             has_versions: the mesh version allows notes of versions.
             load: reads a note that is a blob.
-            trial: the experiment that the previous run has handed on, if any.
+            experiment: the experiment that the previous run has handed on, if any.
         """
         self.has_versions = has_versions
         self.is_active = False
@@ -107,7 +107,7 @@ class Reads:
         """`settle` has let the run go on with other values than it has read before its earlier waits."""
         self.draws = Draws(is_reopened=reopened_epoch >= 0)
         self._pins = history.pins
-        self._experiment = trial or MemoryExperiment()
+        self._experiment = experiment or MemoryExperiment()
         self._notes = ReadNotes(history.reads, load)
         self._switch_pin = f"{_SWITCHED} {attempt}"
 
@@ -448,7 +448,7 @@ class Reads:
         self._has_settled = True
         return _subjects(_KEPT, tried)
 
-    def awaits_trial(self) -> bool:
+    def awaits_experiment(self) -> bool:
         """Whether an experiment is yet to decide on all values that have changed, so that a wait need not."""
         is_due = not self._has_settled and bool(self._suspects or self._experiment.names)
         return is_due and self._other_values <= self._suspects
@@ -552,7 +552,7 @@ class Reads:
         Args:
             cause: the divergence that other reads may explain. None at a wait, where the run has not diverged yet.
         """
-        if cause is not None and (cause.memory_pins or cause.trial is not None):  # it is such a restart already
+        if cause is not None and (cause.memory_pins or cause.experiment is not None):  # it is such a restart already
             return cause
         spared = self.draws.numbers() if cause is None else set()
         if (restart := self._keep((self._suspects | self._tried()) - spared)) is not None:
@@ -577,7 +577,7 @@ class Reads:
         # The count begins anew after the run that keeps all names.
         experiment = MemoryExperiment(restarts=(self._experiment.restarts + 1) % (RESTARTS_MAX + 1))
         why = "memory has changed since its steps ran"
-        return Divergence(why, memory_pins=pins, trial=experiment, is_accepted=True)
+        return Divergence(why, memory_pins=pins, experiment=experiment, is_accepted=True)
 
     def reuses(self) -> list[tuple[str, str]]:
         """Return each name from which the run has drawn what another task has drawn too, with a line for the log."""
@@ -651,7 +651,7 @@ def _has_hidden_input(operation: Operation) -> bool:
 
 def _next_run_of(experiment: MemoryExperiment) -> Divergence:
     """Return the restart that hands an experiment to its next run."""
-    return Divergence("memory has changed since its steps ran", trial=experiment, is_accepted=True)
+    return Divergence("memory has changed since its steps ran", experiment=experiment, is_accepted=True)
 
 
 def _subjects(kind: str, names: Collection[str]) -> list[str]:
