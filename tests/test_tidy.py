@@ -59,10 +59,10 @@ RUNTIME_ORDER = (
     "guards",
     "tasks",
     "features",
+    "engine",
     "channels",
     "matrix",
     "jetstream",
-    "engine",
     "server",
     "actonce",
     "integrations",
@@ -73,9 +73,6 @@ RUNTIME_ORDER = (
     "cli",
     "__main__",
 )
-
-# The one import against that order, as (package, module). A channel is handed a context, and may ask about it.
-UPWARD_IMPORT = ("channels", ADAPTER_API)
 
 # As RUNTIME_ORDER, for the packages in features/.
 FEATURE_ORDER = (
@@ -255,7 +252,7 @@ def runtime_order(root: Path) -> Iterator[str]:
             yield f"{module} is not in RUNTIME_ORDER (tests/test_tidy.py): say where it stands"
             continue
         for target, line in targets.items():
-            if row(target) > row(module) and (RUNTIME_ORDER[row(module)], target) != UPWARD_IMPORT:
+            if row(target) > row(module):
                 yield f"{module}:{line}: imports {target}, which stands after it"
 
 
@@ -543,15 +540,6 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
         runtime_order,
         {"runtime/actonce/core.py": "from .server import engine_thread", "runtime/actonce/server/engine_thread.py": ""},
         "actonce.core:1: imports actonce.server.engine_thread",
-    ),
-    (
-        runtime_order,
-        {
-            "runtime/actonce/channels/a.py": f"import {ADAPTER_API}\nimport actonce.engine.context",
-            "runtime/actonce/engine/handler/adapter_api.py": "",
-            CONTEXT: "",
-        },
-        "actonce.channels.a:2: imports actonce.engine.context",
     ),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `cli/` |\n| `core/` |"}, "lists ['cli', 'core']"),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `core/` |"}, "lists ['core']"),
