@@ -226,7 +226,7 @@ class Executor:
     # Beginning an attempt
 
     def start(self, task: str, epoch: int, fence: int, *, memory_experiment: object = None) -> None:
-        """Begin the attempt that the claim of this epoch is for.
+        """Begin a run under the claim of this epoch.
 
         Under the majority guard, two things may come first: a seal, which fixes what the run inherits from other
         processes, and the publication of what earlier runs have proposed (`runtime/docs/internals/history.md`).
@@ -505,7 +505,7 @@ class Executor:
     # The end of an attempt
 
     def finished(self, run: Run, finished: Finished) -> None:
-        """An attempt's handler has ended. The result of a revoked run is not written."""
+        """A run's handler has ended. The result of a revoked run is not written."""
         if self.running.get(run.task) is not run:
             return  # a later run of the task has superseded it
         del self.running[run.task]

@@ -1,4 +1,4 @@
-"""Carries out the posts and the child tasks of one attempt, so that a replay repeats none of them.
+"""Carries out the posts and the child tasks of one run, so that a replay repeats none of them.
 
 Suppose that a handler calls `ctx.post("mail", body)`, and its replica then dies. The replay makes the same call. So
 each call becomes an `Operation`, which `features/replay/` matches with the `Record` of an earlier run. If there is one,
@@ -51,7 +51,7 @@ _Result = TypeVar("_Result")
 
 
 class Actions:
-    """The posts and children of one attempt. Use it on the handler loop, unless a method says otherwise."""
+    """The posts and children of one run. Use it on the handler loop, unless a method says otherwise."""
 
     def __init__(self, services: HandlerServices, steps: StepRunner, messenger: Messenger) -> None:
         self._messenger = messenger
@@ -64,7 +64,7 @@ class Actions:
         self.unfinished: dict[object, str] = {}
         """Describes the calls that the handler has made, and that have not returned."""
         self._keys: dict[str, str | None] = {}
-        """The key of each post of this attempt -> the step that has made it."""
+        """The key of each post of this run -> the step that has made it."""
         self.raised: dict[tuple[str | None, str, bytes], str] = {}
         """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._payloads: dict[str, bytes] = {}
@@ -355,6 +355,7 @@ class Actions:
             if self.other_slots is not None:
                 check_reads(self._run)
                 check_key(packed)
+                # `spawn` submits only a child in another conversation. Any other is written here, below.
                 if is_known or await self.other_slots.spawn(task, kind, packed, terms):
                     return
             with Hold() as hold:  # keeps a large payload's blob until the child's entry refers to it

@@ -1,4 +1,4 @@
-"""Takes each call of `ctx` to the attempt's `Calls`, wherever the handler runs.
+"""Takes each call of `ctx` to the run's `Calls`, wherever the handler runs.
 
 `Calls` (`context_calls.py`) carries the calls out, and always lives in the replica's process. The handler may run there
 too, or in a worker process. So `Context` uses a `Backend`, as in `backend.call(Calls.patched, name)`. `LocalBackend`
@@ -91,7 +91,10 @@ class Backend(Protocol):
         """A durable wait."""
 
     def portable(self, value: object, pack: Callable[[object], bytes]) -> object:
-        """A value of the user as a plain argument. A worker sends it as `Packed`, since it may not be picklable."""
+        """Make a user's value, such as that of a signal, fit to be an argument of the calls above.
+
+        The value may not be picklable, so a worker returns `Packed(pack(value))`. `LocalBackend` returns it as it is.
+        """
 
     # Calls with functions or types, which stay in a worker
 
@@ -129,7 +132,9 @@ class LocalBackend:
             return self.step(name, fn, args, {}).perform_here()
 
         self.calls.steps.lead()
+        # The thread of a step's function may use this too, and `run_from_thread` refuses one whose call has timed out.
         self.run_async = partial(run_from_thread, run_async)
+        # A wait records its beginning and its end as steps, which a sync handler must perform in its own thread.
         self.sync_waits = SyncWaitRunner(self.calls.waits, step=step, run_async=run_async)
 
     def is_main_flow(self) -> bool:

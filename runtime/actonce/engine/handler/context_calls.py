@@ -1,7 +1,7 @@
-"""Carries out each call of `ctx` in the replica's process, and holds the state of one attempt that the calls share.
+"""Carries out each call of `ctx` in the replica's process, and holds the state of one run that the calls share.
 
 `ctx.post(...)` reaches `Calls.post` through a `Backend` (`backend.py`). Most methods only hand the call to the feature
-that implements it, together with the parts of the attempt that this feature needs. A worker process names a method in
+that implements it, together with the parts of the run that this feature needs. A worker process names a method in
 its request, and its arguments and results must then be picklable.
 """
 
@@ -72,7 +72,7 @@ from actonce_crdt.fields import KEY_BYTES_MAX as TASK_ID_BYTES_MAX
 
 
 class Calls:
-    """The calls of one attempt, wherever its handler runs. Create it in the attempt's asyncio task.
+    """The calls of one run, in whichever process its handler is. Create it in the run's asyncio task.
 
     A method without a docstring is documented at its namesake in `Context` or in `adapter_api.py`. One that is recorded
     notes its caller at once and returns a coroutine, so that concurrent calls are ordered as they are written. A wait

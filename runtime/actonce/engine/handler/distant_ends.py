@@ -32,6 +32,7 @@ class DistantEnds:
         self._found_slots: dict[str, int] = {}
         """The hash slot of each task that had to be sought in all cells."""
         self._requests = anyio.Semaphore(POLLS_MAX)
+        """Limits the requests of this wait alone. Those for outcomes have their own limit in `OtherSlots`."""
 
     async def poll(self) -> bool:
         """Tell the engine of the tasks that have ended, and return whether any has not."""
@@ -48,13 +49,17 @@ class DistantEnds:
             return
         async with self._requests:
             ended_ms = await self._read_end_ms(task, state)
-        if ended_ms is not None:
+        if ended_ms is not None:  # 0 is an end too
             await self._other_slots.keep_outcome(task, state)
             del self._unfinished[task]
             self._services.tell(partial(self._services.for_waits.task_ends.ended_elsewhere, self._run, task, ended_ms))
 
     async def _read_end_ms(self, task: str, state: TaskState) -> int | None:
-        """Return when the task has ended: None while it is open or unsubmitted, and 0 if its cell has forgotten it."""
+        """Return the unix milliseconds at which the task has ended, or None while it is open or not submitted yet.
+
+        If its cell has forgotten it, the time is unknown, and 0 stands for "long ago". A task that no cell knows and
+        whose slot is unknown may be forgotten or not submitted yet. Only our copy of its result tells the two apart.
+        """
         slot = self._found_slots.get(task, self._other_slots.known_slot(task, state))
         if slot is None:
             found = await cells.locate(self._for_cells, task)

@@ -1,4 +1,4 @@
-"""Runs one attempt of a task on the handler loop, and tells the executor how it has ended.
+"""Carries out one run of a task on the handler loop, and tells the executor how it has ended.
 
 `Executor.start` launches `run_handler`, which goes through three stages:
 
@@ -7,7 +7,8 @@
    `Finished`, which says whether the task has succeeded, has failed, or runs again.
 3. `_finish` runs on the engine thread. It waits until that end may be recorded, and then hands it to the executor.
 
-A run is *revoked* when this replica no longer has its task. The *gate* says whether the replica may act right now.
+A run is *revoked* when the engine has stopped it, because the task was taken over or suspended, for example. The *gate*
+says whether the replica may act right now.
 
 Invariant: once `run_handler` has begun, it reports exactly one end, even if it is cancelled. An error of the handler is
 part of that end, and is not raised.
@@ -132,7 +133,10 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
 
 
 def _outcome_is_effect(run: Run) -> bool:
-    """Whether recording the outcome counts as acting, so that it needs an open gate: under a guard, or with writes."""
+    """Whether recording the outcome counts as acting, so that it needs an open gate: under a guard, or with writes.
+
+    Otherwise a replica with stale contact could apply a handler's writes, although another has taken the task over.
+    """
     return run.spec.guard != "available" or bool(run.writes)
 
 

@@ -38,7 +38,7 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Messenger:
-    """What one attempt knows of its user."""
+    """What one run knows of its user."""
 
     def __init__(self, services: HandlerServices, run: Run) -> None:
         self._services = services

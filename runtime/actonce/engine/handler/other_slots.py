@@ -7,6 +7,10 @@ handler reaches it by requests (`runtime/docs/internals/cells.md`).
 Another cell does not keep a task for a parent that it does not know. So the parent stores a `Note.SPAWNED` with the
 slot of each such child, and keeps a copy of each result that it has fetched. A replay then neither submits the child
 again nor needs its cell to remember it.
+
+A *copy* of a result that belongs to a conversation must vanish when that conversation is erased. So it is stored as the
+outcome of a built-in task that never runs, which erasures reach (`features/cells/copies.py`). Any other copy is a
+`Note.RESULT`. A failure is not copied: `gathering.py` records it as the error of the call.
 """
 
 from __future__ import annotations
@@ -34,14 +38,14 @@ from actonce.tasks.readiness import Terms
 from actonce_crdt import Done, Note, TaskState, is_moved, pack_value, read_note, unpack_value
 
 POLLS_MAX = 16
-"""Tasks that one attempt polls at a time."""
+"""Tasks that one run polls for their outcomes at a time. Each `ctx.first` may ask about as many besides."""
 POLL_S = 0.02
 POLL_S_MAX = 2.0
 """The first and the longest pause between two requests for one task's outcome."""
 
 
 class OtherSlots:
-    """One attempt's dealings with the tasks of other hash slots. Use it on the handler loop."""
+    """One run's dealings with the tasks of other hash slots. Use it on the handler loop."""
 
     def __init__(self, services: HandlerServices, steps: StepRunner) -> None:
         self._services = services
@@ -70,7 +74,11 @@ class OtherSlots:
         return terms.conversation not in ("", self._run.conversation)
 
     async def has_child(self, task: str, terms: Terms) -> bool:
-        """Whether an earlier run has submitted a child that this cell does not know."""
+        """Find out whether an earlier run has submitted this child to another conversation.
+
+        Call it once the child was not found in this cell. If no note names the child, this may search all cells, waits
+        for any that is down, and writes the missing note if it finds the child.
+        """
         is_noted = (Note.SPAWNED, task) in self._notes
         is_dry_run = self._for_cells.ledger.read_only
         if not is_noted and self._is_in_other_conversation(terms) and not is_dry_run:
@@ -82,7 +90,11 @@ class OtherSlots:
         return (Note.SPAWNED, task) in self._notes
 
     async def spawn(self, task: str, kind: str, packed: bytes, terms: Terms) -> bool:
-        """Submit a new child if it belongs to another conversation, and return whether it does.
+        """Check the terms of a new child, and submit it if it belongs to another conversation.
+
+        Returns:
+            True if the child is submitted. False if it shares its parent's slot: the caller must then write its entry
+            in this cell, as it does in a mesh without cells.
 
         Raises:
             PayloadInvalid: it depends on a task that a split could move to another cell than its own.
@@ -90,6 +102,7 @@ class OtherSlots:
         services = self._services
         terms = replace(terms, parent=self._run.task)
         slot = slot_of(terms.conversation) if terms.conversation else self._run.slot
+        # `cancel_with_parent` and `after` act on the entries of one cell, so both tasks must stay together.
         if terms.with_parent and self._is_in_other_conversation(terms):
             why = "a child in another conversation may be in another cell"
             raise PayloadInvalid(f"{why}, so it cannot have cancel_with_parent: use ctx.cancel, as in a failure hook")
@@ -139,6 +152,7 @@ class OtherSlots:
         kept = {}
         for task in tasks:
             copy = copies[copy_id(self._run.task, task)].done
+            # A copy is written as a success. One that is not `ok` is the stub that an erasure or a move has left.
             stored = copy.result if copy and copy.ok else self._notes.get((Note.RESULT, task))
             if stored is not None:
                 kept[task] = LoadedOutcome(True, stored)
@@ -151,6 +165,7 @@ class OtherSlots:
         """
         conversation = ""
         if self._for_cells.ledger.mesh_version >= ERRANDS_VERSION:
+            # The task's cell may run an earlier release, which cannot answer this. The copy is then a note.
             with suppress(NeedsUpgrade):
                 conversation = await cells.read_conversation.at(self._for_cells, slot, task)
         stored = await self._services.values.store(result, self._run)
@@ -164,11 +179,14 @@ class OtherSlots:
     ) -> list[Done | LoadedOutcome] | str:
         """Wait for these tasks, and return their outcomes in order, or else the reason for a deadlock.
 
-        `gather_here` waits for the tasks of this cell, and so finds the deadlocks among them. The others are polled.
+        `gather_here` waits for the tasks of this cell, and returns their outcomes, or a text if they are deadlocked.
+        The other tasks are polled at the same time. A deadlock does not stop those polls, so it is returned only after
+        the polled tasks have ended.
         """
         kept = await self._kept(tasks)
         states = await self._states([task for task in tasks if task not in kept])
         here = [task for task, state in states.items() if state.task is not None and not is_moved(state)]
+        # `poll` and `wait_here` run concurrently, and leave what they find in these two.
         outcomes: dict[str, Done | LoadedOutcome] = dict(kept)
         deadlock = ""
 
@@ -208,7 +226,10 @@ class OtherSlots:
         return bool(await self._kept([task]))
 
     async def _parked(self, waits: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
-        """Run these waits at the same time, and hold no worker slot meanwhile."""
+        """Run these waits at the same time, and hold no worker slot meanwhile.
+
+        Calls may nest. The executor counts a run's waits, and takes a worker slot again only when the last has ended.
+        """
         async with parked(self._for_cells, self._run):
             await concurrently(waits)
 
@@ -221,16 +242,18 @@ class OtherSlots:
         was_submitted = noted is not None or state.task is not None
         pause_s = POLL_S
         while True:
+            # The pause is inside the limit too, so a gather of thousands makes only `POLLS_MAX` requests in each pause.
             async with self._polls:
                 check_run(self._run)
                 if slot is None:
                     found = await cells.locate(self._for_cells, task)
                     slot = None if found is None else found.slot
-                # Without an outcome, this is a bool that says whether the task's cell knows the task.
+                # This is the outcome, or True if the task is still open, or False if no cell has it.
                 outcome = slot is not None and await cells.read_outcome.at(self._for_cells, slot, task)
                 if isinstance(outcome, LoadedOutcome):
                     break
                 is_known_there = outcome
+                # A task that we have never seen may yet be submitted, so its absence is no error.
                 if was_submitted and not is_known_there:
                     raise NonRetryable(f"task {task!r} has expired in its cell: gather sooner, or raise its retention")
                 await anyio.sleep(pause_s)

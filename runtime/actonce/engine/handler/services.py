@@ -124,7 +124,7 @@ class HandlerServices(ThreadBridge):
     on_error: Callable[[Run, BaseException], None] = nothing
     """Called on the handler loop with whatever a handler raises, its cancellation included."""
     call_in_process: Callable[[Any, bytes], Awaitable[Any]] | None = None
-    """Set if this run's handler belongs in a worker process. It takes the attempt's `Calls` and the packed payload.
+    """Set if this run's handler belongs in a worker process. It takes the run's `Calls` and the packed payload.
 
     The simulator never sets it, and calls every handler itself.
     """
