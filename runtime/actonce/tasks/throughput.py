@@ -51,7 +51,8 @@ class Throughput:
                 outcomes.append(done)
         for done in outcomes:
             self._newest[done.author] = max(done.stamp, self._newest.get(done.author, 0))
-            number = min(self._number(stamp_wall_s(done.stamp)), self._current + 1)  # its author's clock may be ahead
+            # Its author's clock may be ahead. Count it no later than in the next interval, the last that `tick` keeps.
+            number = min(self._number(stamp_wall_s(done.stamp)), self._current + 1)
             if number <= self._current - INTERVALS:
                 continue
             # Only tasks that their handler ended, or that were set aside, count. The others did not run to an end:
@@ -66,7 +67,7 @@ class Throughput:
         current = self._number(self._wall())
         if current != self._current:
             self._current = current
-            window = range(current - INTERVALS, current + 2)
+            window = range(current - INTERVALS, current + 2)  # up to `current + 1`, which `changed` may have filled
             self._intervals = {number: interval for number, interval in self._intervals.items() if number in window}
         self._interval(current).unfinished = self._unfinished()
 

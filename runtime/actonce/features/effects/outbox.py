@@ -24,6 +24,11 @@ the *resolution* here:
 Of two such entries, the one with the higher *round* counts (`rounds.py`). Within a round, "sending" ranks lowest, then
 "open", "resend", "refused" and the final ones. So it takes a new round to go back to a lower one.
 
+A post reports each try in this order: `prepare`, `leaving` once it has passed the gate, and then `done` for a receipt
+or `refused` for a certain refusal. Any other end leaves the try counted as unknown. `leaving` and `refused` only count
+in RAM. So `deferred` and `given_up` write down what the count shows, before the post waits or stops: otherwise a
+successor would find an intent without a receipt, and an effect that never happened would be in doubt.
+
 Not promised: exactly-once delivery. No protocol closes the gap between the sink acting and us learning of it.
 `features/effects/api.py` asks the sink or follows the kind's policy, and whatever remains is listed.
 """
@@ -361,7 +366,7 @@ class Outbox:
 
     def leaving(self, run: Run, key: str) -> None:
         """The effect is past the gate: from here on its outcome is unknown until the sink answers."""
-        if self._notes() > max(SWEEP_MIN, 2 * self._swept):
+        if self._item_count() > max(SWEEP_MIN, 2 * self._swept):
             self._sweep()
         self._tried[key, run.epoch] += 1
         self._guards.of(run.spec.kind).leaving(run)
@@ -370,7 +375,7 @@ class Outbox:
         """Sweep after many effects have left the state."""
         effects = len(self._ledger.state.effects)
         self._effects_peak = max(self._effects_peak, effects)
-        if 2 * effects < self._effects_peak and self._notes() > SWEEP_MIN:
+        if 2 * effects < self._effects_peak and self._item_count() > SWEEP_MIN:
             self._sweep()
 
     def _sweep(self) -> None:
@@ -383,15 +388,15 @@ class Outbox:
             forgotten = [(key, epoch) for key, epoch in table if key not in effects]
             for item in forgotten:
                 table.pop(item)
-        self._swept = self._notes()
+        self._swept = self._item_count()
         self._effects_peak = len(effects)
 
-    def _notes(self) -> int:
+    def _item_count(self) -> int:
         """Count the items in the tables that `_sweep` cleans."""
         return len(self._tried) + len(self._adopted) + len(self._resends)
 
     def refused(self, run: Run, key: str) -> None:
-        """Record that the sink certainly did not perform the last send. Earlier unknown sends stay unknown."""
+        """Note in RAM that the sink certainly did not perform the last send. Earlier unknown sends stay unknown."""
         self._tried[key, run.epoch] -= 1
 
     def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None:
@@ -476,7 +481,10 @@ class Outbox:
         return effect is not None and effect.receipt is not None
 
     def is_answered(self, key: str) -> bool:
-        """Whether the effect has a receipt, or a resolution by an operator or a policy."""
+        """Whether the effect has a receipt, or a resolution by an operator or a policy.
+
+        That includes "resend", so an answered effect may still lack an outcome. A refusal is no answer.
+        """
         effect = self._ledger.state.effects.get(key)
         resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
         return resolution in ("skipped", "posted", "resend") or (effect is not None and effect.receipt is not None)
@@ -489,7 +497,8 @@ class Outbox:
     def dismiss(self, run: Run, key: str, error: Step | None) -> None:
         """Record an effect as skipped without a health warning, because its handler is told what happened.
 
-        The entry takes the stamp of the note with that error, so that a seal ignores both or neither.
+        The entry takes the stamp of the note with that error, so that a seal ignores both or neither. (A *seal* fixes
+        which entries of earlier claims count for a guarded task: see `tasks/sealing.py`.)
         """
         self._forget(run, key)
         effect = self._ledger.state.effects.get(key)

@@ -41,7 +41,7 @@ class Stalls:
         self._membership = membership
         self._note = note
         self._unsent: dict[str, list[Run]] = {}
-        """Effects whose first intent is ours and that never passed the gate, with the attempts that prepared them."""
+        """Effects whose first intent is ours and that never passed the gate, with the runs that prepared them."""
         self._intended_until = 0
         """The stamp of the newest intent that `watch` has seen."""
 
@@ -85,7 +85,7 @@ class Stalls:
         is_superseded = task.standing is not None and task.standing.epoch > first_run.epoch
         is_task_open = task.task is not None and task.done is None
         if is_task_open and not is_superseded:
-            return  # another attempt under the same claim may send it
+            return  # another run under the same claim may send it
         del self._unsent[key]
         effect = self._ledger.view_of(first_run.task).effects.get(key)
         if effect is None or effect.receipt is not None:

@@ -188,7 +188,7 @@ class Claims:
         elif state.task is not None:
             self.open[task] = None
             self.awaited.put(task, state.task.after)
-            is_asleep = self.sleepers.holds(task, state)
+            is_asleep = self.sleepers.holds(task, state)  # this also files the task as asleep or awake
             if state.turn is not None and self._turns.place(task) is not None:
                 self.changed(self._turns.set_asleep(task, is_asleep or self.sleepers.only_waits(task, state)))
             is_behind = state.turn is not None and self._is_behind(task, state, state.task.kind)
@@ -353,8 +353,9 @@ class Claims:
         """Whether we rank first for a `placement_key` among the eligible members, under every declared placement.
 
         A replica on standby keeps owning unguarded tasks and delegates them, because ownership must not depend on who
-        has read the control command. For guarded kinds it may, since the guard decides who acts. The same holds for a
-        replica whose handler loop is blocked.
+        has read the control command: two replicas that disagree about it could each rank first, and both run the task.
+        For guarded kinds it may, since the guard decides who acts. The same holds for a replica whose handler loop is
+        blocked.
         """
         me = self._membership.me
         placements, able = self._contenders.of(kind)
@@ -398,7 +399,10 @@ class Claims:
                     self._executor.finished(run, NEVER_BEGAN)
 
     def _may_take(self, kind: str) -> bool:
-        """Whether we may claim a task of this kind now, provided that a worker slot is free."""
+        """Whether we may claim a task of this kind now, provided that a worker slot is free.
+
+        This is asked before a claim, and `_may_start` after it. A grant takes time, in which the answer may change.
+        """
         return self._guards.of(kind).may_ask() and not self._is_held(kind)
 
     def _is_held(self, kind: str) -> bool:
@@ -623,7 +627,11 @@ class Claims:
                     self._write(task, state, next_owner)
 
     def _waits(self, task: str, state: TaskState) -> bool:
-        """Whether to defer the task, because its retry is due later or another replica may return. Sets a timer."""
+        """Defer the claim of a ready task if need be, and return whether it is deferred.
+
+        Its retry may be due later, a preferred replica or its claimant may return, or it may have frozen its claimant.
+        The caller then leaves it out of the ready queue, and the timer that is set here scans it again.
+        """
         now = self._world.now()
         wait_s = self._retry_wait_s(task, state, now)
         if wait_s <= 0 or state.cancel is not None:  # a cancelled task only needs its outcome

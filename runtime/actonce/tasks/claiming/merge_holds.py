@@ -23,7 +23,7 @@ class MergeHolds:
         """Task -> when its takeover was first deferred."""
 
     def defers(self, task: str, claimants: frozenset[Member], now: float) -> bool:
-        """Whether this task, which we are about to claim, must wait."""
+        """Whether this task, which we are about to claim, must wait. The first yes starts its time limit."""
         settings = self._membership.settings
         peers = [peer for member in claimants for peer in self._membership.returning_with(member)]
         if not peers:

@@ -74,7 +74,7 @@ class RescanTracker:
         return batch
 
     def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
-        """The open tasks that need a scan.
+        """Begin a rescan, and return the open tasks that need a scan. The next rescan is compared with this one.
 
         The cost is proportional to their number, or to all tasks if the replicas changed or a start time has come.
         """

@@ -102,7 +102,7 @@ class Sleepers:
         """Whether none of a suspended task's own conditions holds yet.
 
         A turn that was suspended early, to let other turns run, has the further condition `OTHER_TURNS`. It is ignored
-        here.
+        here. That condition always holds, so such a turn is never a sleeper, although its handler has nothing to do.
         """
         conditions = state.suspended.waits if state.suspended is not None and state.cancel is None else []
         return bool(conditions) and not any(

@@ -19,13 +19,32 @@ For a delegated task, the delegate's process counts.
 
 A handler usually starts before its claim is on disk, so a very fast crash would leave no trace. Tasks that were open
 when a process died or this one restarted, and those that arrive soon after, are therefore *suspects*: their handlers
-start only once the claim is on disk and read by every replica in play. At most one death goes uncounted, for a task
+start only once the claim is on disk and read by every replica in play. At most one death goes unnoticed, for a task
 that kills its process within a millisecond. Ownership relies on this too: see `runtime/docs/internals/ownership.md`.
 
 Innocent tasks die with the poison one, so no count alone convicts a task. Only its third or a later counted death does,
 and only during its *trial*, which is while no other likely killer runs in its process. Such a death is *explained*, and
 is not counted against the other tasks of that process. To bring a trial about, this module names the *leads*, the tasks
 that most likely caused a death, and `trials.py` starts them one at a time.
+
+For a task that kills at its start, the deaths go like this:
+
+1. Process a dies. Replica b counts one death for each of its tasks, and resumes them together. There are no leads.
+2. Process b dies. Replica c counts the second death, and starts the leads one at a time. A lead that has two deaths and
+   runs alone is on trial.
+3. Process c dies. If the killer was on trial, the next replica convicts it. If an earlier lead was still running, there
+   was no trial. The next replica then starts the killer first, since c claimed it last, and the fourth death convicts.
+
+A `Passed` entry *covers* the claims up to its epoch: no further death is counted for them. It either counts a death
+(`taken_over`), or excuses one in advance (`waiting`, `leaving`). The questions about a claim build on each other:
+
+    _died               Is its process dead, and not merely silent?
+    _died_with          That, and may the task's code have run there?
+    counts              Would a death count against the task, whether or not the process has died?
+    _is_death_to_count  Both of the last two, unless the death convicts another task.
+
+`Claims.pump` must call `scan`, then `take_leads`, and only then take tasks over. Otherwise `_explained` would be stale,
+and a death that convicts one task would also count against its neighbours.
 """
 
 from __future__ import annotations
@@ -119,18 +138,21 @@ class Poison:
         return not self._membership.others_in_play() and any(not peer.leaving for peer in peers)
 
     def take_leads(self, tasks: Iterable[str]) -> list[str] | None:
-        """The leads among these open tasks, the likeliest killer first.
+        """Examine the latest deaths, and return the leads among these open tasks, the likeliest killer first.
 
-        Returns None unless a process has died, or this one has started, since the last call.
+        Returns None unless a process has died, or this one has started, since the last call. Otherwise it also finds
+        out which deaths are explained, on which `taken_over`, `needs_trial`, `deaths` and `is_explained` depend.
         """
         if not self._must_find_leads:
             return None
-        # If running replicas have left a dead process's tasks to a newcomer, they had a reason to hold them back.
-        is_left_to_us = self.is_newcomer and not self._membership.is_all_restarted
+        # Survivors normally take a dead process's tasks over at once. If we have just started beside a survivor and
+        # still find such tasks, it may be holding them back as leads, as the last replica that is up does. They must
+        # then be leads here too. After a restart of all replicas there is no survivor, and this rule does not apply.
+        may_be_held_back = self.is_newcomer and not self._membership.is_all_restarted
         self._must_find_leads = False
         self.is_newcomer = False
 
-        # Split the tasks of dead processes by whether the death counts against them.
+        # The death counts against the `counted` tasks. The `advanced` ones made progress, or their claim is covered.
         counted: list[tuple[TaskState, Claim]] = []
         advanced: list[Claim] = []
         for state in map(self._ledger.task, tasks):
@@ -145,21 +167,23 @@ class Poison:
         self._explained = {Member(*claim.claimant) for state, claim in counted if self._convicts(state, claim)}
         if self._explained:
             return []  # the killer is found
-        leads = self._stuck_leads(counted, is_left_to_us=is_left_to_us)
-        # With this death, a task may be just one death short of a conviction.
+        leads = self._stuck_leads(counted, may_be_held_back=may_be_held_back)
+        # `state.deaths` does not include this death yet. From its second death on, a task may go on trial, and the
+        # advanced tasks must then not start beside it.
         may_go_on_trial = any(state.deaths + 1 >= DEATHS_MAX - 1 for state, _ in counted)
         if may_go_on_trial:
             leads += self._advanced_leads(advanced)
         return leads
 
-    def _stuck_leads(self, orphans: list[tuple[TaskState, Claim]], *, is_left_to_us: bool) -> list[str]:
+    def _stuck_leads(self, orphans: list[tuple[TaskState, Claim]], *, may_be_held_back: bool) -> list[str]:
         """The leads among the tasks that made no progress: those that their process claimed shortly before it died.
 
-        If this death is the first for all of them, there are no leads and all resume together, unless `is_left_to_us`.
+        If this death is the first for all of them, there are no leads, unless `may_be_held_back`. One plain `kill -9`
+        must not make every task of that process wait for the others to start.
         """
         recent = [(state, claim) for state, claim in orphans if not self._was_outlived(claim, claim.stamp)]
         died_before = {claim.key for state, claim in recent if self._has_died_before(state, claim)}
-        if not recent or not (died_before or is_left_to_us):
+        if not recent or not (died_before or may_be_held_back):
             return []
         # If the dead process started its leads one at a time, it died while it tried the one that it claimed last.
         claimed_last = max((claim for _, claim in recent), key=lambda claim: claim.stamp).key
@@ -190,21 +214,28 @@ class Poison:
         return peer.wall_s - stamp_wall_s(stamp) > OUTLIVED_S
 
     def _has_died_before(self, state: TaskState, claim: Claim) -> bool:
-        """Whether the task lost a process before that of this claim, even if that death was not counted."""
+        """Whether the task lost a process before that of this claim.
+
+        Its count may not show that. A task that finishes a step and then kills has made progress under that claim, so
+        its first death does not count. It must be a lead after its second all the same.
+        """
         earlier_claims = [
             other for other in self._claims(claim.key) if other.epoch < claim.epoch and other.claimant != claim.claimant
         ]
         previous = max(earlier_claims, key=lambda other: other.epoch, default=None)
-        has_uncounted_death = (
-            previous is not None and self._died_with(state, previous) and not self._is_passed(state, previous)
+        lost_previous_process = (
+            previous is not None and self._died_with(state, previous) and not self._is_covered(state, previous)
         )
-        return state.deaths > 0 or has_uncounted_death
+        return state.deaths > 0 or lost_previous_process
 
     def _claims(self, task: str) -> list[Claim]:
         return [record for record in self._ledger.state.history(task) if isinstance(record, Claim)]
 
     def _advanced_at(self, task: str) -> int:
-        """The stamp of the task's first claim, or of its latest step, intent or receipt."""
+        """The stamp of the task's first claim, or of its latest step, intent or receipt, under any claim.
+
+        It only serves to choose and order the leads. `_made_progress` decides whether a death counts.
+        """
         view = self._ledger.state
         effects = [view.effects[key] for key in view.effects_of(task)]
         # The runtime stores its own notes as `Step` entries too. For a real step, `read_note` finds no type of note.
@@ -227,11 +258,11 @@ class Poison:
         """Count the death of the process behind `claim`, if it counts. Call it just before we claim the task."""
         self._suspects.add(task)
         state = self._ledger.tasks.resident[task]
-        if self._is_uncounted_death(state, claim):
+        if self._is_death_to_count(state, claim):
             if self._convicts(state, claim):
                 replica, _ = claim.claimant
                 self._convicted[task] = replica
-            self._pass(task, state, claim.epoch, deaths=1)
+            self._cover(task, state, claim.epoch, deaths=1)
 
     def verdict(self, task: str, state: TaskState) -> str | None:
         """Why the task is quarantined, or None."""
@@ -249,16 +280,16 @@ class Poison:
     def needs_trial(self, state: TaskState) -> bool:
         """Whether the death of the task's claimant counts against it, and has convicted nobody."""
         claim = state.standing
-        return claim is not None and self._is_uncounted_death(state, claim) and not self._explained
+        return claim is not None and self._is_death_to_count(state, claim) and not self._explained
 
     def deaths(self, state: TaskState) -> int:
-        """How many deaths the task will have if we claim it now."""
+        """How many deaths the task will have if we claim it now. `state.deaths` has only those recorded so far."""
         claim = state.standing
-        has_new_death = claim is not None and self._is_uncounted_death(state, claim)
+        has_new_death = claim is not None and self._is_death_to_count(state, claim)
         return state.deaths + (1 if has_new_death else 0)
 
-    def _is_uncounted_death(self, state: TaskState, claim: Claim) -> bool:
-        """Whether this claim's process died without progress on the task, and the death is not yet counted."""
+    def _is_death_to_count(self, state: TaskState, claim: Claim) -> bool:
+        """Whether this claim's process has died, and whoever takes the task over must add that death to its count."""
         if not self._died_with(state, claim) or not self.counts(state, claim):
             return False
         # An explained death counts only against the task that it convicts.
@@ -266,9 +297,9 @@ class Poison:
 
     def counts(self, state: TaskState, claim: Claim) -> bool:
         """Whether a death of this claim's process would count against the task."""
-        return not self._is_passed(state, claim) and not self._made_progress(claim)
+        return not self._is_covered(state, claim) and not self._made_progress(claim)
 
-    def _is_passed(self, state: TaskState, claim: Claim) -> bool:
+    def _is_covered(self, state: TaskState, claim: Claim) -> bool:
         """Whether a `Passed` entry covers this claim: its death is counted already, or is excused."""
         return state.passed is not None and state.passed.epoch >= claim.epoch
 
@@ -299,7 +330,12 @@ class Poison:
         return latest_subject == TRIAL_BEGINS
 
     def _made_progress(self, claim: Claim) -> bool:
-        """Whether an attempt failed, a step was finished, or an effect intended, under this claim."""
+        """Whether an attempt failed, a step was finished, or an effect intended, under this claim.
+
+        Unlike in `_advanced_at`, a note counts too if it has the claim's epoch, as the recorded error of a step does.
+        Loose notes have the epoch 0, and so never count. Otherwise a task that kills inside a step would be excused by
+        the note that this step began.
+        """
         view = self._ledger.state
         replica, _ = claim.claimant
         records: list[Try | Step | Intent | None] = [self._ledger.task(claim.key).tries]
@@ -309,14 +345,17 @@ class Poison:
         return any(record is not None and (record.epoch, record.author) == (claim.epoch, replica) for record in records)
 
     def waiting(self, task: str) -> None:
-        """Record that the handler is waiting, so that our death meanwhile is not counted against the task."""
+        """Write a `Passed` entry for a handler that begins to wait, so that our death is not counted against its task.
+
+        The entry covers the whole claim, and so also excuses a death after the wait has ended.
+        """
         state = self._ledger.task(task)
         claim = state.standing
-        if claim is not None and not self._is_passed(state, claim):
-            self._pass(task, state, claim.epoch, deaths=0)
+        if claim is not None and not self._is_covered(state, claim):
+            self._cover(task, state, claim.epoch, deaths=0)
 
     def still_leaving(self, tasks: Iterable[str]) -> None:
-        """During a slow shutdown, record that our being killed must not count against these tasks."""
+        """Call it repeatedly during a shutdown. After `LEAVES_LONG_S`, it excuses these tasks as `waiting` does."""
         self._leaving_since = min(self._leaving_since, self._now())
         if self._now() - self._leaving_since >= LEAVES_LONG_S:
             for task in tasks:
@@ -325,15 +364,18 @@ class Poison:
                     self.waiting(task)
 
     def leaving(self, tasks: Iterable[str]) -> None:
-        """On a graceful exit, record that we pass on those of these tasks that we claimed."""
+        """On a graceful exit, write a `Passed` entry for each of these tasks that we have claimed.
+
+        A successor that has not heard us leave would otherwise count our exit as a death.
+        """
         me = self._membership.me
         for task in tasks:
             state = self._ledger.tasks.resident[task]
             claim = state.standing
             if claim is not None and Member(*claim.claimant) == me:
-                self._pass(task, state, claim.epoch, deaths=0)
+                self._cover(task, state, claim.epoch, deaths=0)
 
-    def _pass(self, task: str, state: TaskState, epoch: int, deaths: int) -> None:
+    def _cover(self, task: str, state: TaskState, epoch: int, deaths: int) -> None:
         """Write a `Passed` entry that covers the claim of this epoch, and adds `deaths` to the task's count."""
         known = state.passed.deaths if state.passed is not None else 0
         self._ledger.write(Passed(task, self._ledger.stamp(), self._membership.me.name, epoch, known + deaths))

@@ -200,6 +200,7 @@ class EngineStalls:
 def progress_epoch(ledger: Ledger, task: str) -> int:
     """The epoch of the latest claim under which a step finished or an effect was intended; 0 for none."""
     state = ledger.state
+    # Loose notes have the epoch 0, and so show no progress. Nor does a `BOUND` note, which only assigns a step's label.
     epochs = [step.epoch for step in state.steps_of(task) if read_note(step)[0] is not Note.BOUND]
     intents = (state.effects[key].intent for key in state.effects_of(task))
     return max([*epochs, *(intent.epoch for intent in intents if intent is not None)], default=0)

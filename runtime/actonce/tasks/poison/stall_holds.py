@@ -71,7 +71,10 @@ class StallHolds:
         """Peers whose connection outlasted `HOST_UP_S` of silence -> the `gone_at` of that silence."""
 
     def defers(self, task: str, state: TaskState) -> bool:
-        """Whether this task, which we are about to claim, must wait. Ask again after `RECHECK_S`."""
+        """Whether this task, which we are about to claim, must wait. Ask again after `RECHECK_S`.
+
+        Unlike `reason`, this also notes the task for `warnings`.
+        """
         if self.reason(task, state) is None:
             self.drop(task)
             return False
@@ -177,7 +180,8 @@ class StallHolds:
     def _is_awake(self, peer: Peer) -> bool:
         """Whether a silent peer has answered again for long enough to have reported a stall.
 
-        It may still be out of play, if it is too slow to be readmitted.
+        It may still be out of play, if it is too slow to be readmitted. The time counts from the first call that sees
+        it answer.
         """
         if peer.echoed <= peer.gone_at or Condition.LOOP_STUCK in peer.condition:
             return False

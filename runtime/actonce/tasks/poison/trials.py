@@ -137,7 +137,7 @@ class Trials:
         return list(self.leads)
 
     def next_lead(self) -> str | None:
-        """The lead whose turn may begin now."""
+        """The lead whose turn may begin now. Once the turns have used up their time, this drops the remaining leads."""
         if self._lead or self._held_until is not None:
             return None
         if self._turns_s >= self.turns_s_max:
@@ -202,7 +202,10 @@ class Trials:
     # Tasks that start apart
 
     def defers(self, task: str, state: TaskState) -> bool:
-        """Whether this ready task must wait until `release` or `end_hold` returns it."""
+        """Whether this ready task must wait until `release` or `end_hold` returns it.
+
+        Call it just before a claim: it also enters the task in `waiting`, or removes it from there.
+        """
         if self.holds(task) and state.cancel is None:
             return True
         deaths = self._poison.deaths(state)
@@ -266,7 +269,11 @@ class Trials:
         self._review()
 
     def _review(self) -> None:
-        """Record who is on trial, if that has changed."""
+        """Record who is on trial, if that has changed.
+
+        It must run before another suspect's handler starts. If that one killed the process while the last note still
+        said "begins", the task on trial would be convicted in its place.
+        """
         if not self._lead and not self.leads:
             self._running_leads.clear()
             self._unstarted_leads.clear()

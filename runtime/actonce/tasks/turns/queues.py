@@ -125,7 +125,7 @@ def placement_key(task: str, state: TaskState) -> str:
 
 
 def is_message(state: TaskState) -> bool:
-    """Whether a turn is a message that has not been retried by an operator."""
+    """As `was_said`, but False for a turn that was reopened, as by an operator's retry."""
     return state.reopen is None and was_said(state)
 
 
@@ -305,13 +305,17 @@ class TurnQueues:
         return interrupted
 
     def jump_position(self, terms: Terms) -> int:
-        """The position at which a new turn jumps the queue (`Policy.position`), or 0 if it queues at the end."""
+        """The position at which a new turn jumps the queue (`Policy.position`), or 0 if it queues at the end.
+
+        This may load the conversation's dormant turns.
+        """
         if terms.goes_first and terms.conversation:
             return FRONT
         self.load(terms.conversation)
         head = self._queues.get(terms.conversation, TurnHeap()).head if terms.interrupts else None
         if head is None:
             return 0
+        # A child must not cancel the turn that spawns it, and a turn that is not due must not cancel any.
         is_child_of_head = self.head(terms.conversation) == terms.parent
         is_delayed = terms.not_before_ms or terms.after
         if is_child_of_head or is_delayed:
@@ -333,7 +337,10 @@ class TurnQueues:
         return is_delegated or state.turn.conversation in self._ran_elsewhere or bool(self.begun_beside(state.turn.key))
 
     def new_turn(self, task: str, conversation: str, stamp: int) -> Turn:
-        """Make the entry that puts a task behind all turns that are known here, even if our clock is behind."""
+        """Make the entry that puts a task behind all turns that are known here, even if our clock is behind.
+
+        This loads the conversation's dormant turns. The caller writes the entry.
+        """
         self.load(conversation)
         queue = self._queues.get(conversation, TurnHeap())
         during = self._addressee(conversation)
@@ -358,7 +365,10 @@ class TurnQueues:
         return min(max(stamp, newest + 1), STAMP_MAX)
 
     def _addressee(self, conversation: str) -> str:
-        """The turn that a new message may answer: the one that has asked last, or else the one that runs."""
+        """The turn that a new message may answer: the one that has asked last, or else the one that runs.
+
+        It is stored in the message as `Turn.during`, which `messages` and `interrupter_of` read.
+        """
         party = self.party(conversation)
         asked_ms = {task: asked_at(state, [AWAITS_MESSAGE]) for task, state in party.items()}
         asking = [task for task in party if asked_ms[task]]
