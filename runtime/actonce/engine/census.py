@@ -1,7 +1,9 @@
-"""Keeps the tasks in RAM sorted into groups, so that a status report costs the same with any backlog.
+"""Keeps the tasks in RAM sorted into groups, so that a status report need not examine each task of a backlog.
 
 With 100,000 queued tasks of one kind, a report that examined each would stall the engine. But such tasks all count
 alike. So each resident task (one that is in RAM) belongs to one `Group`, and a report needs only the group's size.
+Two reads still grow with the backlog, though each is one call of a builtin over a dict: `resident` copies one for
+listings, and `queued_since_s` takes a minimum for the metrics.
 
 A task is classified again only after its entries, its sleep or its place in a conversation have changed, its start time
 has come, or it has become overdue. A change merely marks the task as *dirty*. Ticks classify dirty tasks in batches,
@@ -56,12 +58,12 @@ class Group(NamedTuple):
     """Empty if the submission is missing."""
     ok: bool = False
     how: str = ""
-    """With `ok`, the outcome of ended tasks."""
+    """With `ok`, the fields of `Done` that say how ended tasks have ended. It is "" if their handler decided that."""
     sources: frozenset[str] = frozenset()
-    """What sleepers wait for."""
+    """The types of the waits of sleepers, such as "signal"."""
     is_overdue: bool = False
     is_limited: bool = False
-    """Whether an overdue task lacks the ticket for its concurrency limit."""
+    """Whether an overdue task has a concurrency limit, and has not been given the `Ticket` that lets it start."""
     is_blocked: bool = False
     """Whether an overdue task must not run here: see `Ledger.is_blocked`.
 
@@ -150,6 +152,7 @@ class Census:
         count = len(self._dirty) if limit is None else min(limit, len(self._dirty))
         for _ in range(count):
             task = self._dirty.pop()
+            # `before` and `after` are the task's group and position. None means that it was not, or is not, resident.
             before = self._places.get(task)
             if before is not None:
                 old_group, old_position = before
@@ -222,7 +225,7 @@ class Census:
         if overdue_ms > wall_ms:
             self._alarms.put(task, overdue_ms)
             return group
-        is_limited = bool(group_in(state)) and state.ticket is None
+        is_limited = bool(group_in(state)) and state.ticket is None  # that is a concurrency group, not a `Group`
         return group._replace(is_overdue=True, is_limited=is_limited, is_blocked=self._ledger.is_blocked(task))
 
 

@@ -49,7 +49,10 @@ class Backlog:
 
 
 def backlog(engine: Engine) -> Steps[Backlog]:
-    """Count the backlog. Each kind is given as the value of its label in the metrics."""
+    """Count the backlog. Each kind is given as the value of its label in the metrics.
+
+    This is a generator, as `Steps` says: at each `yield` the engine may do other work, and `return` gives the result.
+    """
     yield from engine.census.catch_up()
     ledger = engine.ledger
     wall_s = engine.world.wall()
@@ -73,7 +76,7 @@ def backlog(engine: Engine) -> Steps[Backlog]:
     label = engine.telemetry.meters.kind_label
     found = Backlog()
     for (kind, row_state), count in archived.items():
-        if row_state == OPEN:
+        if row_state == OPEN:  # an open task that is not resident is dormant, and so waits for a time or an event
             found.open[label(kind), Phase.HELD] += count
     for (kind, outcome), count in dead.items():
         found.dead[label(kind), outcome] += count

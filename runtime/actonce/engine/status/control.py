@@ -1,4 +1,11 @@
-"""Control commands, as `status`, `explain` and the control commands of the CLI show them."""
+"""Control commands, as `status`, `explain` and the control commands of the CLI show them.
+
+A command is stored as a `Switch` entry, with a target (the agent, a kind or a replica) and a mode. The *emergency stop*
+is the mode "halt". The mode "stop" is milder: it gives running tasks time before it cancels them.
+
+Only a halt must be confirmed, and an `Ordered` says how far that has got. Replicas have `confirmed` it, are still
+`missing`, or are `beyond` reach: these have fallen silent, and may be dead or still acting across a partition.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +24,7 @@ CONSEQUENCES = {
     "stop": "No task starts there, and running ones are cancelled.",
     "halt": "No task runs there, and no effect is sent.",
 }
+"""What an operator is told of each mode. `tasks/control_state.py` has the rules."""
 RESUME = "Run `actonce resume` for the same target to continue."
 
 
@@ -69,7 +77,11 @@ def held(controls: ActiveControls, state: TaskState, owner: str) -> str | None:
 
 
 def result(controls: ActiveControls, control: Control, ordered: Ordered) -> ControlResult:
-    """The outcome of a control command."""
+    """The outcome of a control command.
+
+    `open` counts the tasks that a drain of its target still has to finish. `also` lists the other commands in force.
+    After a resume that includes those for the same target, so that the operator sees if one still holds it back.
+    """
     target = target_of(ordered.switch.key)
     is_resume = ordered.switch.mode == "run"  # a resume ends only the commands that its replica had read
     others = [switch for switch in controls.all if is_resume or switch.key != target.key]

@@ -4,6 +4,15 @@ A *diagnostic note* is a `Step` entry that is written for an operator. It says t
 a call ended (with its duration, tokens and error), or it holds the traceback of a failed attempt. The notes are written
 before the entry that they explain. For example, a step leaves `CALL_BEGAN`, `CALL_ENDED` and then its result. This
 module joins the two notes into one `Diagnosis`, which the timeline shows at that result.
+
+The notes hold these values. `features/steps/diagnostics.py` writes the two lists, to which a later release may append.
+
+    CALL_BEGAN  [number of the call, label of the step in which it runs, whether it is that step's own function, input]
+    CALL_ENDED  [number of the call, duration in seconds, tokens, error, traceback, whether it was interrupted]
+    TRACEBACK   the text
+
+A note and its entry are matched by their writer, which is an author and the epoch of its claim. The notes are loose, so
+they have that epoch in `base_epoch`. A result or a failure has the same number in `epoch`.
 """
 
 from __future__ import annotations
@@ -63,7 +72,7 @@ class Diagnoses:
 
     def _add_note(self, record: Step) -> None:
         content: Any = unpack_value(record.result)
-        writer = (record.author, record.base_epoch)
+        writer = (record.author, record.base_epoch)  # `add` finds the same pair as (author, epoch)
         match read_note(record)[0]:
             case Note.TRACEBACK:
                 self._failures[writer] = Diagnosis(record=record, traceback=str(content))
@@ -106,7 +115,7 @@ class Diagnoses:
 def _is_handler_failure(record: Record) -> TypeGuard[Try | Done]:
     """Whether the entry says that the handler has failed, in one attempt or for good."""
     if isinstance(record, Done):
-        return not record.ok and not record.how
+        return not record.ok and not record.how  # with a `how`, something else has ended it, such as a cancellation
     return isinstance(record, Try)
 
 
@@ -121,6 +130,11 @@ def without_diagnostics(records: Iterable[Record]) -> list[Record]:
 
 
 def _is_failed_call(step: Step) -> bool:
+    """Whether this note holds the error of one call of an effect's function.
+
+    `Note.DOUBTED` serves for two errors. Under the effect's key, it says why the effect is in doubt. Under
+    `FAILED_CALL` and that key, it says why one call failed, whether or not a doubt followed.
+    """
     return read_note(step)[0] is Note.DOUBTED and step.name.startswith(FAILED_CALL)
 
 

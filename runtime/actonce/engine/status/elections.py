@@ -5,6 +5,16 @@ the set of voters, and each change makes a new `roster.Version` of it. A voter i
 of its journal, so a replica that loses its data folder loses its vote. The names given with `--roster` are *declared*.
 The *autopilot* adapts the roster as replicas come and go, but adds no replica whose vote an operator has taken.
 
+Three properties of `Electorate` look alike:
+
+    has_majority  A majority of the voters is in fresh contact right now. A voter that is catching up does not count.
+    can_decide    A majority can grant claims, or will in a moment. A voter that is catching up counts. One that has
+                  long failed to take up the current roster does not, even if it is in contact.
+    is_stable     `has_majority`, and no change of the roster is under way.
+
+So `has_majority` decides whether this is the minority side. The advice to recover the roster needs `can_decide` to be
+false, so it is not given while voters merely catch up.
+
 Each warning gives the fact, the consequence and the action. The rules themselves are in `guards/`.
 """
 
@@ -56,6 +66,7 @@ def degraded(engine: Engine) -> list[str]:
     facts = minority(engine)
     version = electorate.version
     guarded = _guarded(engine)
+    # A replica that has not caught up cannot judge this yet.
     is_stuck = not electorate.can_decide and engine.membership.settled is not None
     if facts:
         facts = [_minority_warning(engine, facts[0], is_stuck=is_stuck)]
@@ -233,7 +244,8 @@ def roster_facts(engine: Engine) -> RosterStatus:
 def indispensable(engine: Engine) -> list[str]:
     """Return the replicas that cannot stop without holding up work.
 
-    These are each replica that is the only one to run some kind of task, and the voters of a bare majority.
+    These are each replica that is the only one to run some kind of task, and the voters of a bare majority: with two of
+    three voters up, stopping either ends the majority. While the roster is not stable, no voter is taken to be spare.
     """
     electorate = engine.electorate
     kinds_by_replica = _kinds_by_replica(engine)
@@ -250,7 +262,7 @@ def indispensable(engine: Engine) -> list[str]:
         ]
         has_no_vote_to_spare = len(live_voters) <= electorate.version.majority
         if has_no_vote_to_spare or not electorate.is_stable:
-            needed.update(live_voters or kinds_by_replica)
+            needed.update(live_voters or kinds_by_replica)  # if no voter is live, every replica is named
     if not replicas_per_kind:  # no live replica runs any task
         return sorted(kinds_by_replica)
     return sorted(needed)
@@ -312,10 +324,11 @@ def waits(engine: Engine, state: TaskState) -> str | None:
     fallback = "no majority has granted it yet. It starts once one has. See the votes in `actonce explain`."
     if engine.electorate.version is None:
         fallback = "no roster is known here yet. It cannot start without one. Check `actonce roster`."
-    if engine.electorate.has_majority:
+    if engine.electorate.has_majority:  # the votes can come, so no warning explains the wait
         return fallback
     if minority_lines := minority(engine):  # `degraded` would count all waiting tasks again for each task
         return f"{minority_lines[0]}. It cannot start here. {RESTORE}"
+    # There is no roster, or this is a follower. A warning, such as that on how to get a roster, then says more.
     return next(iter(degraded(engine)), fallback)
 
 

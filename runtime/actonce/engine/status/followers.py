@@ -54,14 +54,15 @@ def _out_of_touch(dissemination: Dissemination, now: float) -> list[str]:
 def begin(engine: Engine) -> str:
     """Advise how to start a mesh when there is no replica to sync with.
 
-    --new alone is not enough on a journal with other replicas' entries: those replicas may be alive but unreachable,
-    and a stray --new would repeat their work. `engine.begins` says that no replica has acted on this journal.
+    This is part of the warning of any replica that has not caught up, follower or not. `engine.begins` says that no
+    replica has acted on this journal. On any other journal --new alone is not enough: the replicas that wrote it may be
+    alive but unreachable, and a stray --new would repeat their work.
     """
-    if engine.cell.founding.is_founder:
+    if engine.cell.founding.is_founder:  # it is to start a cell, and waits only for the directory of cells
         return "It first needs the directory."
-    if engine.witness is not None and not engine.agent.tasks:
+    if engine.witness is not None and not engine.agent.tasks:  # a witness without the agent's code
         return "Start a replica that runs the agent, and name its address in --join."
-    if engine.begins and engine.gossip.sessions:
+    if engine.begins and engine.gossip.sessions:  # it has links, but to no replica that it could sync with
         return "Wait for the replicas that it has reached. If none has --new or --bootstrap-expect, give one --new."
     if engine.begins:
         return "If this is the first replica of a mesh, start it with --new."
@@ -77,7 +78,12 @@ def waits(state: TaskState) -> str | None:
 
 
 def facts(engine: Engine) -> OverlayStatus:
-    """Describe the overlay: the links with a follower on at least one side. Ages are in seconds."""
+    """Describe the overlay: the links with a follower on at least one side. Ages are in seconds.
+
+    `known` counts the addresses of followers that could become neighbours. `hops` is the distance to a member, and
+    `word_age_s` the age of the latest news from one. The `eager` neighbours are sent every update, while the others are
+    only told what there is to fetch.
+    """
     views = engine.dissemination.views
     now = engine.world.now()
     age_s = views.age_s(now)

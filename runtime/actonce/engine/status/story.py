@@ -8,6 +8,8 @@ A `Step` entry holds either the result of a step, under its *label*, or a *note*
 
 Compaction keeps every step, but may keep only the latest of a task's retries, suspensions and failed attempts. So waits
 are read from their steps, and the story of an old task may lack some of its retries.
+
+Here a *retry* is a `Reopen` entry, which opens an ended task again, and not the next attempt after a failure.
 """
 
 from __future__ import annotations
@@ -107,7 +109,10 @@ _ROUTINE_DOUBTS = {"refused": Routine("refusal"), "sending": Routine("resend")}
 
 
 def story(engine: Engine, task: str) -> Steps[list[StoryLine]]:
-    """What has happened to a task, oldest first. Long repetitions are counted instead of listed."""
+    """What has happened to a task, oldest first. Long repetitions are counted instead of listed.
+
+    This is a generator, as `Steps` says: at each `yield` the engine may do other work, and `return` gives the result.
+    """
     records = engine.ledger.view_of(task).history(task)
     evidence = _Evidence()
     for batch in slices(records):
@@ -131,7 +136,10 @@ def story(engine: Engine, task: str) -> Steps[list[StoryLine]]:
 
 
 class _Evidence:
-    """The facts on which the meaning of an entry depends, and which may stand in a later entry."""
+    """The facts on which the meaning of an entry depends, and which may stand in a later entry.
+
+    The runtime gives some entries that belong together the same stamp. That is how the two sets of stamps link them.
+    """
 
     def __init__(self) -> None:
         self.diagnoses = Diagnoses()
@@ -159,7 +167,10 @@ class _Evidence:
                     self.error_stamps.add(record.stamp)
 
     def may_lack_suspension(self, claim: Claim) -> bool:
-        """Whether compaction may have removed this claim's waits, and so the entry that gave the claim up."""
+        """Whether compaction may have removed this claim's waits, and so the entry that gave the claim up.
+
+        Compaction keeps the latest `Waiting` entry. So it may have if this claim has none, and a later claim has one.
+        """
         return claim.epoch not in self.waiting_epochs and any(epoch > claim.epoch for epoch in self.waiting_epochs)
 
 
@@ -190,7 +201,7 @@ class _Narrator:
 
     def add(self, record: Record, *, is_takeover: bool) -> None:
         if isinstance(record, Claim | Try | Done):
-            self._under_way.clear()
+            self._under_way.clear()  # the run is over, so the lines that say what it began must stay
         match record:
             case Task(parent=""):
                 self._say(record, "the task was submitted")
@@ -272,6 +283,10 @@ class _Narrator:
     # Steps and waits
 
     def _add_step(self, step: Step) -> None:
+        """Tell of a `Step` entry: a note, the beginning or end of a wait, or a result.
+
+        The entry may also carry the record that an operation began, which is told first.
+        """
         note, label, _ = read_note(step)
         if (step.epoch, step.author) in self._rewinds:  # a copy of a note that has been told already
             return
@@ -356,6 +371,7 @@ class _Narrator:
                 key = subject.removeprefix(FAILED_CALL)
                 self._call_errors[key] = step.result
                 self._say(step, f"a call of {self._action(key)} failed: {_error_text(step.result)}", _ERROR)
+            # The error that leaves an effect in doubt is told only if the case above has not told it already.
             case Note.DOUBTED if subject in self._intents and step.result != self._call_errors.get(subject):
                 self._say(step, f"{self._action(subject)} has no outcome: {_error_text(step.result)}", _ERROR)
             case Note.SUPPLIED:

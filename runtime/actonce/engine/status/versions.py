@@ -19,7 +19,10 @@ UNTIL_RAISED = {
     5: "what a cut-off replica writes for a guarded task can still count after the heal",
     6: "tasks have no attributes, and cannot take calls or use ctx.first",
 }
-"""What a mesh lacks at each earlier version."""
+"""Mesh version -> what a mesh lacks while it stays there, as the end of the sentence "Until it rises, ...".
+
+`_held_back` needs an entry for every version below the highest, so add one with each new version.
+"""
 
 
 def upgrade(ledger: Ledger, versions: Versions) -> UpgradeStatus:

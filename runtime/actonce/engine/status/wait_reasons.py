@@ -7,7 +7,8 @@ may apply at once. Each function checks them in a fixed order, and gives the fir
 The *owner* of a task is the live replica that ranks first for it. Its *holders* have claimed it, or have asked its
 guard for a claim. A member is *in play* while it is live, or *lingering*: silent, but not yet declared dead.
 
-For `explain`, the module also describes the members' views, and picks the engine's notes that may concern a task.
+For `explain`, the module also describes the members' views, and picks the engine's notes that may concern a task. These
+are no `Step` entries, but the lines of text in `engine.notes`, a short log in RAM of events such as a peer's silence.
 """
 
 from __future__ import annotations
@@ -48,7 +49,10 @@ NOTED = (
     " is a member ",
     " is excluded ",
 )
-"""In the engine's notes about another replica, one of these follows that replica's name."""
+"""In the engine's notes about another replica, one of these follows that replica's name, as in "b is silent: ...".
+
+The notes are plain text, so these and `OURS` must match the wording with which they are written.
+"""
 OURS = ("settled: ", "slept for ")
 """The engine's notes about this replica itself begin with one of these."""
 
@@ -101,7 +105,11 @@ UNKNOWN = Reason(Cause.UNKNOWN, "no cause is known. If this lasts, restart this 
 
 
 def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> str | None:
-    """Why an open task does not run, as far as this replica can tell; None if it runs or has ended."""
+    """Why an open task does not get on, as far as this replica can tell. `owner` is None if none is known.
+
+    Returns None if the task has ended, is at work here, is held by another live replica, or has nothing in its way.
+    """
+    # These three come first, because they can hold up a handler that has already begun.
     if pending := person(engine, task) or sink(engine, task) or blobs.wait_reason(engine, task):
         return pending
     if engine.follow:
@@ -287,6 +295,10 @@ def _at_owner(engine: Engine, owner: Member) -> Reason:
 
 
 def _cannot_act(engine: Engine) -> Reason | None:
+    """Explain why this replica may start no task at all, if that is so.
+
+    It is also used before this replica has caught up, when no owner is known.
+    """
     if missing := list(_missing(engine)):
         return Reason(
             Cause.CANNOT_ACT,
@@ -321,7 +333,10 @@ def _no_room(engine: Engine, state: TaskState) -> Reason | None:
 
 
 def person(engine: Engine, task: str) -> str | None:
-    """The wait reason of a task with an in-doubt effect that a person must resolve, or None."""
+    """The wait reason of a task with an in-doubt effect that a person must resolve, or None.
+
+    It gives the command for the first such effect. A paused task may also ask its service again, which may resolve it.
+    """
     pending = engine.doubts.of(task)
     if not pending:
         return None
@@ -359,6 +374,7 @@ def _deferral(engine: Engine, state: TaskState) -> Reason | None:
             f"its preferred replica is gone and has {left_s:.0f} s more to return. Another replica then takes "
             "it. Restart that replica, or wait.",
         )
+    # After a partition, a holder may be about to be in play again: see `tasks/claiming/merge_holds.py`.
     if any(any(engine.membership.returning_with(member)) for member in engine.claims.holders(state)):
         return Reason(Cause.TAKEOVER, "its claimant is about to be a member again, and keeps it. No action is needed.")
     if engine.executor.must_wait(state):
@@ -399,6 +415,7 @@ def _promise(engine: Engine, peer: Peer | None, member: Member) -> str:
     """Say what is wrong with the promise that this replica needs from a member to act, or return "" if nothing is.
 
     A member promises by answering a recent heartbeat with a view that lists this replica: see `core/ownership.py`.
+    Without that, it may have declared this replica dead and taken its tasks over. The text follows the member's name.
     """
     if peer is None or peer.member != member or not peer.linked:
         return "is not linked"
