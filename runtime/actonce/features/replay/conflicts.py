@@ -3,7 +3,7 @@
 Suppose that a task has paid with the effect "pay" and then failed, and that a fix has renamed the effect to "charge".
 In an agent with `replay="exact"`, the retry does not send "charge", since that may be the same payment. It fails with a
 `Conflict` that names both. The operator answers with `actonce dead retry --same` or `--unrelated`, which is stored as a
-`Ruling`. `repairs.py` and `exact.py` find the conflicts.
+`Ruling`. `repairs.py` and `exact.py` find the conflicts, and `features/steps/stops.py` stores and words them.
 
 An *action* is a post, an effect or a child. It is *finished* if it has happened or may have, and *refused* if it is
 known not to have happened.
@@ -34,7 +34,7 @@ class NewAction(NamedTuple):
     type: str
     target: str
     place: str
-    """Identifies the action from run to run, since it has no id yet: see `Operation.place`."""
+    """Identifies the action from run to run, since it has no id yet. It is a digest of its target and position."""
     input: bytes
     """The digest of its data."""
     body: bytes
@@ -49,7 +49,12 @@ class Conflict(NamedTuple):
     """The keys of the earlier actions, the most similar first."""
     new: NewAction | None
     follows_retry: bool
-    """Whether an operator has retried the task since the first of the `earlier` actions was made."""
+    """Whether an operator has retried the task since the first of the `earlier` actions was made.
+
+    A retry lets the steps run again whose errors the handler had caught. After most divergences, the next retry raises
+    those errors again instead, to get back to the recorded path. Here that would undo the repair that the operator is
+    in the middle of, so `engine/handler/job.py` does not mark such a conflict as a divergence.
+    """
 
 
 class Placed(Protocol):

@@ -1,12 +1,19 @@
-"""Gives each new operation of a handler an id that no recorded operation has. Pure.
+"""Gives each new operation of a handler an id that no recorded operation has.
 
 A step, an effect or a wait gets a *label*: the first call of "fetch" is `fetch`, the next `fetch#2`, and so on. A post
 or a child gets the next number within its *scope*, which is the step around it, or the handler. An operation that has
-found its record keeps the recorded id instead, since services remember the keys that are made from it.
+found its record keeps the recorded id instead, since services remember the keys that are made from it. The callers are
+`features/steps/api.py`, `features/effects/functions.py` and `engine/handler/actions.py`.
 
-Releases before 0.4.0 stored a plain step's outcome without a record, under its label and a *fingerprint* of the steps
-before it (see `legacy.py`). A first run numbers as they did, so its label also leads a step to such an outcome. The
-last part of this module checks those *positional* outcomes.
+The last part of this module serves tasks that began under a release before 0.4.0. Those stored a plain step's outcome
+without a record. A first run numbers as they did, so its label also leads a step to such an outcome. The words for it:
+
+- A *fingerprint* is a digest of the names of the steps before a step. The variables that hold one are named `before`.
+- A *positional* outcome has no record, so only its label and its fingerprint say which call it belongs to.
+- An outcome is *provisional* if it followed an error that this run may not get, because the failed step runs again.
+- A *moment* says when an entry was written. Later moments compare greater.
+
+The module does no I/O. Only `Labels.check_position` changes the `History`, which is this run's own copy.
 """
 
 from __future__ import annotations
@@ -22,9 +29,16 @@ from actonce.features.replay.records import Group, Record, bounded, numbered
 
 
 class Labels:
-    """The labels of one attempt. The arguments are as in `Matcher`."""
+    """The labels and numbers that are taken in one run of a handler."""
 
     def __init__(self, history: History, *, waived_epoch: float, keeps_results: bool) -> None:
+        """
+        Args:
+            history: what earlier runs of the task have stored.
+            waived_epoch: if the run does not fit the outcomes of claims up to this epoch, its steps run again, and the
+                task does not fail. An operator's retry or the task's `on_changed` allows that.
+            keeps_results: the task has `on_changed="keep"`, so a step takes its label's outcome wherever it comes.
+        """
         self._history = history
         self._waived_epoch = waived_epoch
         self._keeps_results = keeps_results
@@ -65,18 +79,24 @@ class Labels:
         return numbered(name, self._calls[name])
 
     def skip(self, ids: list[str]) -> None:
-        """Use up the labels of a finished block. An id comes twice if a failed post was repeated."""
+        """Use up the ids of a finished block, such as a tool call, so that no later call gets one of them.
+
+        An id comes twice if the block has repeated a failed post. `engine/handler/actions.py` labels such repeats
+        "ID again", "ID again#2" and so on, with `next_call`. So that count must move on as if the block had run.
+        """
         for operation_id in ids:
             if operation_id in self.skipped:
-                self.next_call(f"{operation_id} again")
+                self.next_call(f"{operation_id} again")  # only to count the repeat
             self.skipped.add(operation_id)
 
     def peek(self, name: str, *, fits_key: bool = False, before: str | None = None) -> str:
         """Return the first free label of this name, without taking it.
 
         Args:
-            fits_key: the label becomes part of an effect's key, so a long one is shortened.
-            before: skip the labels of positional outcomes that have another fingerprint than this.
+            fits_key: the label is for an effect inside a step, and `name` is "STEP/EFFECT". The label becomes part of
+                the effect's key, so a long one is shortened.
+            before: the fingerprint of a parallel step. Labels whose positional outcome has another fingerprint do not
+                count as free, or this step would get the result of another one of the same name.
 
         Raises:
             KeyReused: a step of another name has that label, as one named "fetch#2" would.
@@ -86,13 +106,19 @@ class Labels:
             count += 1
             label = bounded(numbered(name, count)) if fits_key else numbered(name, count)
             if label not in self._names:
-                if before is None or self._positional.get(label, before) == before:
-                    return label
-            elif self._names[label] != name and not fits_key:
+                has_outcome_of_other_step = before is not None and self._positional.get(label, before) != before
+                if has_outcome_of_other_step:
+                    continue
+                return label
+
+            # The record of an effect names it without "STEP/", so with `fits_key` even its own name would differ.
+            is_taken_by_other_name = self._names[label] != name and not fits_key
+            if is_taken_by_other_name:
                 raise KeyReused(
                     f"two steps would be called {label!r}, as a name that comes again is: give each its own name"
                 )
-            elif count == self._taken_up_to[name] + 1:
+            are_all_taken_so_far = count == self._taken_up_to[name] + 1
+            if are_all_taken_so_far:  # the next search can begin here, so a long loop does not take quadratic time
                 self._taken_up_to[name] = count
 
     def take(self, label: str, name: str) -> str:
@@ -103,14 +129,32 @@ class Labels:
     # Outcomes and intents that earlier releases have stored without a record
 
     def is_next_entry(self, label: str, before: str, operation: Record) -> bool:
-        """Whether the call that would get this label has its outcome or intent stored, and so needs no record."""
+        """Whether an outcome or an intent is stored under this label, and belongs to this call.
+
+        The caller then uses that, and does not search the records for the call.
+
+        Args:
+            label: the label that the call would get as a new one.
+            before: the call's fingerprint.
+            operation: the call, in the form in which it would be recorded.
+        """
         outcome = self._history.recorded.outcomes.get(label)
         if outcome is None:
             return self._history.intent_of(label) is not None
-        return operation.has_key or outcome.is_kept or outcome.before == before
+        # The label of a call with a key holds that key. An outcome `is_kept` if it has outlasted a restart of the
+        # steps because it led up to a question. The steps before it may have changed since.
+        is_label_enough = operation.has_key or outcome.is_kept
+        return is_label_enough or outcome.before == before
 
     def check_position(self, label: str, before: str) -> None:
-        """Note that the run has come to this step, after the steps whose fingerprint is `before`.
+        """Check that a step comes where it was stored, note that the run has come to it, and drop a stale outcome.
+
+        Suppose that an earlier release ran "fetch", which raised, then "fallback" and "save", and that the attempt
+        failed. Now "fetch" succeeds, so "save" has another fingerprint. Its outcome is provisional, so that is no
+        divergence. But it was made from the fallback's data, so it is dropped, and "save" runs again.
+
+        Args:
+            before: the step's fingerprint in this run.
 
         Raises:
             Divergence: an earlier release has recorded other steps up to here.
@@ -123,11 +167,15 @@ class Labels:
             is_waived = all(epoch <= self._waived_epoch for epoch in epochs)
             raise Divergence(why, restarts=True, is_accepted=is_waived)
         self._positional.pop(label, None)
-        if outcome is not None:
-            self._reached = max(self._reached, outcome.moment)
-            is_positional = label not in self._history.records and not label.startswith(WAITS)
-            if is_positional and outcome.before != before and recorded.is_provisional(outcome.moment):
-                del recorded.outcomes[label]  # it belongs to another path, which an earlier run took after an error
+        if outcome is None:
+            return
+        self._reached = max(self._reached, outcome.moment)
+
+        # A step with a record has been judged by that. A wait cannot simply run again, since it has used its answer up.
+        is_positional_step = label not in self._history.records and not label.startswith(WAITS)
+        is_of_other_path = is_positional_step and outcome.before != before and recorded.is_provisional(outcome.moment)
+        if is_of_other_path:
+            del recorded.outcomes[label]  # only this run forgets it, and the stored entry stays
 
     def saw(self, subject: str) -> None:
         """Note that the run has come to the post or effect with this id."""
@@ -136,7 +184,10 @@ class Labels:
             self._unseen.pop(intent.key, None)
 
     def has_entries_ahead(self) -> bool:
-        """Whether such an outcome or intent is later than all that the run has come to. Any thread may call this."""
+        """Whether an earlier release has got further than this run, as an outcome or intent without a record shows.
+
+        `ctx.patched` then chooses the old code. Any thread may call this.
+        """
         outcomes = self._history.recorded.outcomes
         # Both dicts are copied, since the handler loop may change them meanwhile.
         moments = [outcomes[label].moment for label in list(self._positional)]
