@@ -5,7 +5,10 @@ by the time that has passed, so the clock *explains* the difference, and the pos
 explain "Checked at 15:00".
 
 Values are compared in *parts*: their scalars, where an ISO timestamp inside a text is a part of its own. A *figure* is
-a word with a digit, or a symbol that belongs to a number: see `contents.py`.
+a word with a digit, or a symbol that belongs to a number, such as "$".
+
+`matching.py` and `approvals/questions.py` use this to decide whether a post has changed. A *guess* is a rule that can
+be wrong, and `docs/internals/replay.md` lists all guesses by name.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ that came before the replay, tells two calls apart as any other data does.
 A replay cannot know what the present was in the first run. So that run stores a *mark*, which lists its readings. The
 digests of the whole input stay as they are: a time from `ctx.now` is a reading only in the first run, and must still
 match.
+
+An *adapter* runs an agent framework inside a handler. `features/steps/numbering.py` stores and compares its marks.
 """
 
 from __future__ import annotations

@@ -12,6 +12,9 @@ same call, whereas "Reminder for Bob at 9:00" is another one. The functions here
 | figure | Any word with a digit, the sign of a number, a currency symbol or a percent sign | `$` |
 
 A record does not hold its input. It holds *word digests*: short hashes of the input's first texts and words.
+`matching.py` compares those, and `approvals/` compares the figures of a post with those of the sent one.
+
+A *guess* is a rule that can be wrong. `docs/internals/replay.md` lists all guesses by name.
 """
 
 from __future__ import annotations
@@ -35,7 +38,8 @@ IDS = range(100, 2**64)
 """The integers that may be ids.
 
 With `NAME_CHARS_MAX`, this makes the guess `small_number_is_no_id`: a smaller number is taken for an hour or a count,
-and a longer text is taken not to be a name. Neither counts as a member.
+and a longer text is taken not to be a name. Neither counts as a member. So a step for order 8 may get the result for
+order 7.
 """
 _WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
 """An address, a date or a time is one word."""

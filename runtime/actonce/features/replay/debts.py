@@ -8,6 +8,10 @@ A key that the program itself has chosen says that a call may be left out, but a
 marks its calls with a `Debt`: the replay still *owes* them. An agent run is *missing* while the replay has not come to
 its first step. This module finds the missing runs that have made an *action*, which is a post, an effect or a child.
 `features/steps/numbering.py` matches the calls within a run by their *slots*, which are their recorded numbers.
+`features/steps/attempt.py` holds a new action until the missing runs are back, and otherwise fails the task.
+
+A record is *binding* if it has an outcome or has acted. The *policy* is the task's `on_changed`. An *exact* agent has
+`replay="exact"`.
 
 **Invariant: no new action goes out while an earlier one that it could replace is unaccounted for.**
 """
@@ -71,7 +75,8 @@ class Debts:
         for record in self._history.records.values():
             if not (record.debt and record.is_binding):
                 continue
-            # If both sides of a partition have made the call, each had its own input, and the slot binds neither.
+            # A record has `own_inputs` if both sides of a partition have made the call. Each side had its own input, so
+            # the slot binds neither.
             is_owed = self._is_owed(record) and not record.own_inputs
             is_refused = record.has_acted and record not in self._acted
             # A refused effect keeps only its own slot, so the tool calls around it may start anew.
@@ -105,7 +110,7 @@ class Debts:
         return debt
 
     def repeats_arguments(self, action: Operation) -> bool:
-        """Return whether an earlier effect may have had the arguments of this one."""
+        """Return whether an earlier effect may have had the arguments of this one. Without a slot, any may have."""
         if action.debt is None or not action.debt.slots:
             return True
         arguments = _digest_of_arguments(action.debt)

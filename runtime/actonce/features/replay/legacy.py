@@ -8,7 +8,10 @@ A task may have begun under such a release, and be replayed under this one. Thos
 - Before that, a post has only its *intent*, the entry that is written before it is sent.
 
 This module turns the notes and intents into records without a version, which are called *legacy*. Plain steps get no
-record: `misfit` checks them by their fingerprints.
+record: `misfit` checks them by their fingerprints. `history.py` takes the records, and `labels.py` calls `misfit`.
+
+A *note* is a `Step` entry that holds no result, and its *subject* is the id of the operation that it is about. A
+*label* is the id of a step, such as `fetch#2`. A *branch* is an asyncio task of the handler.
 """
 
 from __future__ import annotations
@@ -104,6 +107,9 @@ def posts_without_notes(task: str, intents: Mapping[str, Intent], known: Contain
 
 def misfit(recorded: Recorded, label: str, before: str, positional: Mapping[str, str]) -> str:
     """Say why the step with this label does not fit the recorded fingerprints. Returns "" if it does.
+
+    An outcome is *provisional* if it followed an error whose step runs again. The handler may rightly take another path
+    then, so such an outcome is never a misfit.
 
     Args:
         before: the fingerprint of the steps that this run has made before it.

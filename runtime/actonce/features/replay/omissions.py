@@ -2,7 +2,9 @@
 
 Suppose that a first attempt fails and posts "Sorry", and that the retry succeeds and posts no such thing. That is
 harmless, but a refund that the retry leaves out looks just the same. So each omission is reported to the operator, and
-none fails the task.
+none fails the task. `features/steps/attempt.py` makes the reports.
+
+A record is *unused* if no call of this run has taken it. The *scope* of a call is the step whose function makes it.
 """
 
 from __future__ import annotations
@@ -50,10 +52,14 @@ def _is_accounted_for(record: Record, matcher: Matcher, skipped: set[str]) -> bo
     work, for which a replay has no time.
     """
     debt = record.debt
-    if debt is not None and debt.within:  # the record names the framework's work around it
+    # A framework's adapter records a `debt` with the work around a call: `run` is the call of the framework's agent,
+    # and `within` has its nodes or tool calls. It has `slots` only if the adapter has made up the call's key.
+    if debt is not None and debt.within:
         if not debt.slots and call_of(record) not in matcher.new_actions:
             return True  # the action has its own key, and its node may have finished under another id
         return not skipped.isdisjoint((debt.run, *debt.within))
+    # A spare record ran beside other work, and this run has made its call too. It looks like a heartbeat if it came
+    # after a sleep, or if its input is that of another round.
     is_heartbeat = matcher.is_spare(record) and (record.follows_pause or matcher.has_used_input_of(record))
     return record.is_skippable or (is_heartbeat and debt is None)
 

@@ -4,6 +4,10 @@ An *operation* is a step, effect, post, child or wait that a handler makes throu
 called (`Group`), where in the run (`Position`), by which source text (`statement`) and with which data (`input`). It
 holds digests of that data, and not the outcome, which is stored separately. `matching.py` compares these fields.
 
+A *label* is the id of a step, an effect or a wait, such as `fetch#2`. A *branch* is an asyncio task or a thread of the
+handler. An *adapter* runs an agent framework such as LangGraph inside a handler, and an *agent run* is one call of that
+framework's agent. A *moment* says when an entry was written, and later moments compare greater.
+
 **Invariant: the stored format only grows at its end**, since replicas of other releases read the same records.
 """
 
@@ -66,7 +70,10 @@ class Position(NamedTuple):
 
 
 class Slot(NamedTuple):
-    """The number that an agent framework's adapter has given a call. See `features/steps/numbering.py`."""
+    """The number that an adapter has given a call, and from which it makes the call's key.
+
+    If parallel calls come in another order in a replay, `features/steps/numbering.py` gives each its old number.
+    """
 
     place: str
     """Names the calls that are numbered together."""
@@ -79,7 +86,11 @@ class Slot(NamedTuple):
 
 
 class Debt(NamedTuple):
-    """Marks a call whose key an adapter has made up, so that a replay still owes the call. See `debts.py`."""
+    """Marks a call whose key an adapter has made up, so that a replay still owes the call.
+
+    A replay may leave out a call with a key that the program has chosen. But a made-up key may just have changed, and
+    the call would then be made twice. `debts.py` prevents that.
+    """
 
     run: str = ""
     """The label of the first step of its agent run, if a replay could give that run another name."""
@@ -184,7 +195,7 @@ class Record:
 
     @property
     def is_legacy(self) -> bool:
-        """Whether a release before 0.4.0 has made it: see `legacy.py`."""
+        """Whether a release before 0.4.0 has made it. Those recorded no statement and no position."""
         return not self.version
 
     @property

@@ -12,8 +12,12 @@ An *action* is a post, an effect or a child. It is *finished* if it has happened
 known not to have happened. A run has *reached* it once a call has taken its record, or once the run has skipped it
 together with finished work around it.
 
-An operator's retry waives the checks of `matching.py`, and so does a released error for the records after it. Neither
-waives the checks here.
+An operator's retry waives the checks of `matching.py`. So does a caught error whose step runs again, for the records
+after it. Neither waives the checks here, which `features/steps/attempt.py` makes before each action.
+
+An *exact* agent has `replay="exact"`. A record is *unused* until a call of this run takes it. A call's *scope* is the
+step or effect whose function makes it, its *statement* is its source text, its *position* is its asyncio task and the
+operation that it follows, and its *item* stands for the variables of the `for` loops around it.
 """
 
 from __future__ import annotations
@@ -56,7 +60,7 @@ class Repairs:
         self._matcher = matcher
         self._skipped_work = skipped_work
         self.admitted: set[str] = set()
-        """The ids of the actions that this run has let go out."""
+        """The ids of the actions that this run has let go out. The caller fills this and `running_steps`."""
         self.running_steps: dict[str, Operation] = {}
         """By label, the steps whose functions this run has called."""
         self._calls_at = Counter[tuple[Group, Position]]()
@@ -127,20 +131,24 @@ class Repairs:
         if is_heartbeat:
             return True
         debt = outer.debt
-        if debt is not None:  # an adapter has recorded the agent run and the nodes or tool calls around the action
+        if debt is not None:
+            # A framework's adapter has recorded the work around the action: `run` is the call of the framework's agent,
+            # and `within` has its nodes or tool calls. The action is skipped if one of them is.
             if not self._skipped_work().isdisjoint((debt.run, *debt.within)):
                 return True
             is_run_missing = self._history.records.get(debt.run) in self._matcher.unused
             if debt.within or is_run_missing:
                 return False
-        # Nothing names the work around the action. That work has stayed finished, unless `--from` went back behind it.
+        # Nothing names the work around the action. If a framework may skip that work, it is taken to have done so,
+        # unless an operator's `--from` has made the task run again from an earlier step.
         return outer.is_skippable and (outer.has_outcome or outer.ran > self._history.rewound)
 
     def _is_unreached(self, finished: Record, new: Operation) -> bool:
         """Whether the run has not come to a finished action, as this new one sees it.
 
-        An accepted difference may have shifted a loop by one item, so that another item has taken the action's record.
-        For a new action with that record's very input, it then still counts as unreached.
+        Suppose that Ann was paid, the loop now begins with Bob, and an operator has accepted that difference. Bob's
+        call takes Ann's record, and Ann's call is new. So for a new action with the record's very input, the record
+        still counts as unreached, or Ann would be paid twice.
         """
         is_displaced = self._taken_by_others.get(new.input) is finished
         return is_displaced or not (self._is_reached(finished) or self._is_skipped(finished))

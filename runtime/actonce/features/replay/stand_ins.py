@@ -5,6 +5,9 @@ that the two are one action. The new call then gets the key and the outcome of t
 
 An *action* is a post, an effect or a child, and is *finished* if it has happened or may have. A ruling is either about
 the one new action that the operator was shown, which it knows by its `place`, or about all the actions of a name.
+The place is a digest of the action's target and of what it follows, and the *target* is its sink, name or kind.
+
+`repairs.py` asks for the candidates when a new action is about to go out.
 """
 
 from __future__ import annotations

@@ -5,7 +5,10 @@ Without a guard, both sides of a partition may run a task. Suppose that one side
 Where it cannot, it fails with `StepsChanged`, or in the default mode may go on with a warning.
 
 After a partition, a task goes on with the steps of one side, its *lineage*. The *other side* is known by its claims,
-whose steps the run does not inherit. Those steps are *abandoned*.
+whose steps the run does not inherit. Those steps are *abandoned*. A *note* is a `Step` entry that holds no result, and
+a *loose* one counts for both sides. A *branch* is an asyncio task of the handler.
+
+`features/waits/api.py` calls `Approvals.check_yes` before it gives the handler a yes.
 """
 
 from __future__ import annotations
@@ -77,6 +80,7 @@ class OtherSide:
             note, subject, _ = read_note(step)
             claim = (step.epoch or step.base_epoch, step.author)  # a loose note has its writer's epoch as its base
             is_left_out = step.epoch != LOOSE_EPOCH and step.key not in inherited
+            # An operator's `--from` leaves steps out too, but those are not of another side.
             if is_left_out and moment_of(step) > last_rewind:
                 self._abandoned[claim].append(step)
             if packed := packed_record(step):
@@ -142,6 +146,11 @@ class Approvals:
     """The approvals of one run of an unguarded task, from their questions to their answers."""
 
     def __init__(self, history: History, *, may_ask_again: bool, is_exact: bool) -> None:
+        """
+        Args:
+            may_ask_again: the mesh version allows discarding an answer to ask again.
+            is_exact: the agent has `replay="exact"`, so it fails where others go on with a warning.
+        """
         self._history = history
         self._may_ask_again = may_ask_again
         self._is_exact = is_exact
@@ -177,7 +186,7 @@ class Approvals:
         Raises:
             Divergence: the question is asked again, or the task fails.
         """
-        if other_side.has_acted_on(answer.labels[-1]):
+        if other_side.has_acted_on(answer.labels[-1]):  # it is too late, since no new answer could undo that action
             return ""
         why = f"two sides of a partition have asked {asked.wait.id!r} differently"
         differing = [post for post in asked.posts if other_side.has_sent_otherwise(post)]

@@ -4,9 +4,19 @@ A handler posts "Book for 500?" and waits for an approval. A deploy raises the p
 950?". The rules of matching may give that post the old record, and send nothing. The yes to 500 would then book for
 950. **An answer counts only for what was asked**, so this module compares what was sent with what this run would show.
 
-A *question* is what leads up to a wait for an answer: posts, an approval event, or the text that a chat has streamed.
-A *label* is the id of a wait. A post is *differing* if it was sent with other content than this run gives it. The
-checks come at three times:
+The words used here:
+
+- A *question* is what leads up to a wait for an answer: posts, the text that a chat has streamed, or an *approval
+  event*, which is an event in the task's stream that asks for a yes or no.
+- A post is *differing* if it was sent with other content than this run gives it.
+- A *figure* is a word with a digit, a sign, or a currency or percent symbol. It is *unseen* if only this run shows it.
+- A *label* is the id of a wait, and a *branch* is an asyncio task of the handler.
+- The *round* of a post or a wait is the last operation before it that is no post. So consecutive posts share a round.
+- An *exact* agent has `replay="exact"`, and any other runs in the *default mode*.
+- A *guess* is a rule that can be wrong. `docs/internals/replay.md` lists all guesses by name.
+
+`features/steps/attempt.py` reports the waits and the actions, and `features/waits/api.py` the answers. The checks come
+at three times:
 
 1. At the wait (`Questions.ask`), the run fails if the answer would belong to another question. If only the question of
    an approval has changed, that is merely noted as a `Change`.
@@ -67,10 +77,14 @@ class Change:
     is_by_app: bool = False
     """Only the app's version tells this change from content that differs in every run.
 
-    So it does not fail a run in which the answer has already been acted on.
+    The post may hold a random number, and the deploy may have nothing to do with it. So such a change does not fail a
+    run in which the answer has already been acted on.
     """
     is_firm: bool = True
-    """It fails a run that cannot ask again. If it is not firm, only an action that holds a new value does."""
+    """Whether it fails a run that cannot ask again, as another amount directly before the wait does.
+
+    A change that is not firm, such as another request id, fails the run only at an action that holds the new value.
+    """
 
 
 @dataclass(slots=True)
@@ -95,10 +109,14 @@ class Questions:
     """The questions of one replay."""
 
     def __init__(self, history: History, matcher: Matcher, exact: Exactness | None, *, may_ask_again: bool) -> None:
+        """
+        Args:
+            exact: the further checks of an exact agent, or None in the default mode.
+            may_ask_again: the task's `on_changed` and the mesh version allow discarding an answer to ask again.
+        """
         self._history = history
         self._matcher = matcher
         self._exact = exact
-        """None in the default mode."""
         self._may_ask_again = may_ask_again
         self._unapproved = Unapproved()
         self._posts: dict[str, list[Operation]] = defaultdict(list)
@@ -116,7 +134,7 @@ class Questions:
         self._approvals: dict[str, _Approval] = {}
         """By label, until they are answered."""
         self._outrun: list[tuple[_Approval, Change]] = []
-        """The changed approvals that have lost a `ctx.first`. Their questions are still before the person."""
+        """The changed approvals that have lost a `ctx.first`, a race of waits. The person may still answer them."""
         self._unused_answer: tuple[Answer, Operation] | None = None
         """An answer and its question, which a deploy has reworded, until an action or a wait follows them."""
         self.answered_otherwise: list[str] = []
@@ -126,6 +144,7 @@ class Questions:
         """Note that the run has come to a post."""
         self._posts[post.position.branch].append(post)
         if post.record is None or not post.has_input_of(post.record):
+            # If "Book B?" has taken the record of "Book A?" by order, it has also got the answer that was meant for A.
             record = self._matcher.mistaken_for(post)
             if record is not None and record.id in self._asked:
                 self._asked_before[post] = record
@@ -180,7 +199,7 @@ class Questions:
             change = change or Change(why, may_ask_again=True, post=post)
 
         is_new_wait = wait.record is None or not wait.record.has_outcome
-        if is_new_wait:
+        if is_new_wait:  # the person is asked anew, so actions are no longer checked against the branch's older posts
             branch = wait.position.branch
             self._differences = [known for known in self._differences if known.post.position.branch != branch]
             self._check_no_open_question(wait)
@@ -221,7 +240,8 @@ class Questions:
     def _question_among(self, posts: list[Operation], wait: Operation) -> Operation | None:
         """Return the post that may be sent again to repeat the question, or None.
 
-        That is the post directly before the wait. In the default mode, it must be the only one since a step or a wait.
+        That is the post directly before the wait. In the default mode, it must be the only one since a step or a wait:
+        after "It costs 500" and "Book?", sending only "Book?" again would not show the new price.
         """
         if not posts:
             return None
@@ -243,7 +263,7 @@ class Questions:
 
         Without a deploy, only an exact agent asks again, and only once, since the question may differ in every run.
         """
-        # Asking again releases the outcome of the wait.
+        # Asking again discards the outcome of the wait, which puts its label into `released`.
         is_first_time = self._is_exact(record) and wait.id not in self._history.recorded.released
         return self._may_ask_again and (is_first_time or self._matcher.is_deployed(record))
 
@@ -266,7 +286,8 @@ class Questions:
                 yield post, _other_answer(wait, post, "its content has changed with a step that ran again")
             if post is not posts[-1]:
                 continue
-            # A match by order that nothing has confirmed may mean that a deploy has added this post.
+            # The post has its record only because it comes in that record's turn, and no later match has confirmed
+            # that. So a deploy may have added it, and the old question may still follow.
             may_be_added = record in matcher.unconfirmed
             if may_be_added or matcher.is_other_member(post, record):
                 to_resend = None if may_be_added else post
@@ -277,7 +298,10 @@ class Questions:
             yield from self._replacements(wait, wait.record, posts)
 
     def _follows_redone_step(self, post: Operation, record: Record) -> bool:
-        """Whether a post may depend on a step that has run again, or for the first time, since the post was sent."""
+        """Whether a post may depend on a step that has run again, or for the first time, since the post was sent.
+
+        If a model has written its draft anew, the yes to the old draft must not publish the new one.
+        """
         is_same_run = (record.version, record.attempt) == (post.version, post.attempt)
         may_be_redone = not is_same_run or record.is_provisional or self._matcher.is_waived(record)
         has_newer_step = post.newest > record.ran
@@ -286,7 +310,11 @@ class Questions:
     def _replacements(
         self, wait: Operation, wait_record: Record, posts: list[Operation]
     ) -> Iterator[tuple[Operation | None, str]]:
-        """As `_changes`, for a post or a step that led up to the recorded wait, and that this run has replaced."""
+        """Yield a reason for each post or step that led up to the recorded wait, and that this run has replaced.
+
+        The answer was to the old post, or to what the old step had made. Each reason comes after the post that would
+        have to be sent again, or after None if that would not help.
+        """
         has_later_post = any(post.record is None or post.record.began > wait_record.began for post in posts)
         for record in self._matcher.unused:
             if record.began > wait_record.began:  # they are in the order in which they began
@@ -326,7 +354,10 @@ class Questions:
                 _add_change(approval, post, why, is_firm=is_firm)
 
     def _check_no_open_question(self, wait: Operation) -> None:
-        """Raise `Divergence` if edited code waits before it has come to an older question, whose answer it may take."""
+        """Raise `Divergence` if edited code waits before it has come to an older question, whose answer it may take.
+
+        "Refund?" is open, and a deploy inserts "Close the account?" before it. The yes to the refund would go to that.
+        """
         for record in self._matcher.unexplained():
             has_same_name = record.group.target.removesuffix(IN_BRANCH) == wait.group.target.removesuffix(IN_BRANCH)
             is_post_without_wait = record.group.type == POST and record.sealed_by is None
@@ -386,7 +417,10 @@ class Questions:
         return bool(self._new_figures(wait, said, current)) or (is_reworded and self._is_exact(wait.record))
 
     def _new_figures(self, wait: Operation, sent: str, current: str) -> list[str] | None:
-        """Return what `Clock.changed_figures` finds in these two texts, and add it to the `event_figures`."""
+        """Return the figures that only the current text has, and add them to the approval's `event_figures`.
+
+        Return None if the figures are equal, except for timestamps that have moved with the clock.
+        """
         assert wait.record is not None
         figures = self._history.clock_since(wait.record.ran).changed_figures([sent], [current])
         self._approvals[wait.id].event_figures += figures or []
@@ -425,7 +459,7 @@ class Questions:
     def stands(self, label: str) -> bool:
         """Note that the wait with this label has timed out, or has got a no.
 
-        That outcome stands even if the question has changed. Return whether it has.
+        That outcome approves nothing, so it stands even if the question has changed. Return whether it has.
         """
         approval = self._approvals.get(label)
         if approval is None:
@@ -476,6 +510,7 @@ class Questions:
         actions = (
             record for record in self._records_after(answer) if record.has_acted and record.group.type in ACTIONS
         )
+        # A further post to the person who was asked, such as "Thanks", does not count as acting on the answer.
         was_acted_on = any(change.post is None or not goes_to_same_sink(action, change.post) for action in actions)
         if change.may_ask_again and (asking := self._asking_again(answer, change.post)) is not None:
             raise asking
@@ -514,6 +549,9 @@ class Questions:
 
     def check_action(self, action: Operation) -> None:
         """Check an effect, a post or a child that is about to be made.
+
+        "Ship to Berlin?" was sent and approved, but this run would ask "Ship to Paris?". No figure differs, so the run
+        may have gone on. An effect that is given "Paris" is caught here.
 
         Raises:
             Divergence: it holds a value that this run has put into a question, and that the sent one lacks. The task

@@ -5,7 +5,11 @@ to 950 meanwhile. The first post cannot be sent again, so the figure 950 stays *
 person has not seen it. The run goes on, since it may never use that price. **It fails with `StepsChanged` before a new
 effect, post or child that may rely on something unseen.**
 
-In the default mode, that is one which holds an unseen number. In an exact agent, it is any.
+In the default mode, that is one which holds an unseen number. In an agent with `replay="exact"`, it is any.
+`questions.py` finds the differences, and calls `Unapproved.check` before each such *action*.
+
+A *figure* is a word with a digit, a sign, or a currency or percent symbol. A *guess* is a rule that can be wrong, and
+`docs/internals/replay.md` lists all guesses by name.
 """
 
 from __future__ import annotations
@@ -40,7 +44,10 @@ class Unapproved:
         self._granted: list[Unseen] = []
         """The differences that a yes has followed. `check` judges by these."""
         self._not_granted: list[Unseen] = []
-        """Those of approvals without a yes. They count from the next yes on, which may follow a mere reminder."""
+        """Those of approvals without a yes. They count from the next yes on, which may follow a mere reminder.
+
+        If "Book for 500?" times out and "Still there?" gets a yes, that yes is for the price that was sent.
+        """
 
     def __iter__(self) -> Iterator[Unseen]:
         """Yield the differences on which an action could still rely."""

@@ -5,7 +5,8 @@ its value, as for an invoice number. Suppose that a task pops voucher A and wait
 task succeeds, so another task pops A meanwhile. If the replay were given its old memory, both would have that voucher.
 
 So `reads.py` lets a replay draw anew where it can. Where a finished operation has used the old draw, the replay keeps
-it, and the operator is told.
+it, and the operator is told. `features/memory/transaction.py` reports the draws. A *name* is that of a list or a
+counter in memory, and a *member* is the id of one item in a list.
 """
 
 from __future__ import annotations
@@ -38,7 +39,10 @@ class Draws:
         self._moves[name] = by
 
     def _counters(self) -> set[str]:
-        """Return the counters that this run and other tasks have moved in the same direction."""
+        """Return the counters that this run and other tasks have moved in the same direction.
+
+        If both have added 1 to a counter that stood at 41, both would use the number 42.
+        """
         return {name for name, by in self._moves.copy().items() if by * self.added[name] > 0}
 
     def numbers(self) -> set[str]:

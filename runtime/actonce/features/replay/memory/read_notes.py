@@ -1,10 +1,14 @@
 """Packs a run's reads of `ctx.memory` into notes, and unpacks the notes of earlier runs. Pure.
 
-`reads.py` decides what a replay does with them. This module knows only their format. Each note belongs to an operation.
-Its subject names its `Place` and the `tag` of that operation's id. Its content is a list of `[[name, what], value]`.
+`reads.py` decides what a replay does with them. This module knows only their format.
+
+A *note* is a stored entry with a subject and a content, and belongs to an operation. Its subject names its `Place` and
+the *tag*, or short digest, of that operation's id. Its content is a list of `[[name, what], value]`, where `name` is
+that of a structure in memory, and `what` is the aspect that was read, such as `TOTAL`.
 
 In the note of a wait, each value is what the handler has read. In any other, it is a list of *versions*, each with the
-number of the first read that got it: `[(0, old), (3, new)]` means that the fourth read was the first to get `new`.
+number of the first read that got it: `[(0, old), (3, new)]` means that the fourth read was the first to get `new`. A
+version is enough to read a structure as it was, such as the latest stamp of each writer.
 
 A text has a note to itself, so all tasks that read it share one blob. A task stores each text only once, and its later
 notes hold the tag of that text, as bytes.

@@ -12,9 +12,21 @@ two cases the handler starts again, and then gets what an earlier run has read:
 - The run still leaves its recorded path before a wait. It then gets the *values* that were read before that wait, and
   may not overwrite newer ones.
 
-A *name* is that of a list, a counter or another structure in memory. A *version* is enough to read that structure as it
-was, such as the latest stamp of each writer. A *pin* is a stored note that makes either decision hold for later runs.
-The handler starts again when this module raises a `Divergence` that is *accepted*.
+`features/memory/transaction.py` reports each read and write here, and asks what to return. `features/steps/attempt.py`
+reports the operations, and stores the notes. The words used here:
+
+- A *name* is that of a list, a counter or another structure in memory. A read is known by the name and by `what` it
+  reads of it, such as a length or a total.
+- A *version* is enough to read a structure as it was, such as the latest stamp of each writer.
+- A *note* is a stored entry that lists reads. It belongs to an operation, which it names by a short digest, or *tag*.
+- A *pin* is a stored entry that makes either decision above hold for later runs.
+- A *finished* operation has an outcome or has acted, so a replay does not make it again. Its record `is_binding`.
+- A *draw* is something that only one task should get: a popped item, or a number from a counter. Old memory would give
+  a replay the invoice number that another task has used since, so draws are kept only if nothing else helps.
+- A `Divergence` that is *accepted* fails nothing. It only makes the handler start again.
+
+In the example, the list is *changed* once the replay has read it. It is *outdated*, and a *suspect*, once the step that
+sums it up gets other input. Before the run does anything new, `Reads.settle` either has each suspect kept or clears it.
 
 A handler that fails with kept names may be waiting for newer memory. So its attempt may *switch* a name three times:
 
@@ -89,7 +101,9 @@ class Reads:
         """Take over the notes and the pins of earlier runs.
 
         Args:
+            history: what earlier runs of the task have stored.
             reopened_epoch: the epoch up to which an operator has retried the task; negative if none has.
+            attempt: the number of the current attempt. Switches hold only within one attempt.
             has_versions: the mesh version allows notes of versions.
             load: reads a note that is a blob.
             experiment: the experiment that the previous run has handed on, if any.
@@ -100,7 +114,10 @@ class Reads:
         self.unwritten: deque[tuple[str, bytes]] = deque()
         """The notes that must be written before the next operation runs."""
         self.round = 0
-        """How many waits the run has come to. An approval of what was made from pinned memory does not count."""
+        """How many waits the run has come to. A text is read anew in each round, so that a loop can poll it.
+
+        An approval of what was made from old memory does not count, since the yes is for what the old text has led to.
+        """
         self.has_replayed_step = False
         """The run has replayed a finished step since the last wait."""
         self.renews_values = False
@@ -144,7 +161,7 @@ class Reads:
         self._changed: set[str] = set()
         """The names of which the run has seen newer versions."""
         self._harmless: set[str] = set()
-        """The changed names of which it has only read single values."""
+        """The changed names of which it has only read single values. A retry should get a refreshed token."""
         self._outdated: set[str] = set()
         """The changed names that a finished operation may have been given."""
         self._suspects: set[str] = set()
@@ -175,7 +192,7 @@ class Reads:
         self._values = self._notes.values(after_epoch=reopened_epoch)
         self._with_reads = self._notes.has(Place.INSIDE)
         follow_reads = self._notes.has(Place.BEFORE)
-        # Nothing has come of the operations after the last binding one, so their reads need not be repeated.
+        # Nothing has come of the operations after the last finished one, so their reads need not be repeated.
         records = history.records.values()
         last_binding = max((record.began for record in records if record.is_binding), default=BEGINNING)
         tags = {record: tag(record.id) for record in records if record.began <= last_binding}
@@ -192,7 +209,7 @@ class Reads:
             what: which aspect of the name is read.
             current: its current version.
             is_blind: a write asks, and the handler sees nothing. That write keeps its first version without a restart,
-                unless the handler has seen a newer one.
+                unless the handler has seen a newer one. So a replayed `clear` spares what other tasks have added since.
         """
         key = (name, what)
         self.is_active = True
@@ -200,7 +217,8 @@ class Reads:
         number = counts[key]
         counts[key] += 1
 
-        # The next note with this key lists its versions, each with the number of the first read that got it.
+        # The next note with this key lists its versions, each with the number of the first read that got it. With
+        # `[(0, old), (3, new)]`, the first three reads since the last operation get `old`, and all further ones `new`.
         recorded = next((noted[key] for noted in self._notes_ahead() if key in noted), ())
         earlier = next((version for first_read, version in reversed(recorded) if first_read <= number), None)
         if earlier is not None:
@@ -253,7 +271,10 @@ class Reads:
         return bool(self._pins) and self._has_pin(name) and not self.is_released(name)
 
     def is_released(self, name: str) -> bool:
-        """Whether this attempt has failed with the recorded versions of the name, and so reads it anew."""
+        """Whether this attempt has failed with the recorded versions of the name, and so reads it anew.
+
+        The first and the third switch release a name, and the second takes that back.
+        """
         return self._switches(name) % 2 == 1
 
     def _switches(self, name: str) -> int:
@@ -284,6 +305,8 @@ class Reads:
 
     def last_read(self, name: str, what: str, *, spans_waits: bool = True) -> Any:
         """Return the recorded version on which the run's work rests, or None. A removal takes no more than that.
+
+        If a finished step has read two notes and the handler then clears the list, a third note must survive.
 
         Args:
             spans_waits: a read by a replayed step counts even if a wait has come since.
@@ -356,7 +379,10 @@ class Reads:
                 self._last_reads.pop(key, None)
 
     def _carry_versions_forward(self) -> None:
-        """Keep, for `begins`, all items that the run has popped so far, and the first version of each other read."""
+        """Keep, for `begins`, all items that the run has popped so far, and the first version of each other read.
+
+        A replayed operation writes no note, so the reads before it can only be noted with the next one that runs.
+        """
         for key, versions in self._take_versions().items():
             if key[1] == TAKEN:
                 self._replayed.setdefault(key, []).extend(versions)
@@ -365,7 +391,11 @@ class Reads:
                 self._replayed[key] = [(0, first_version)]
 
     def _pass(self, operation: Operation, record: Record) -> None:
-        """Remove a record from those ahead, with the earlier ones that the run has left out or a framework skips."""
+        """Remove a record from those ahead, with the earlier ones that the run has left out or a framework skips.
+
+        `version` uses the first note ahead. So a record that stayed there would give its old version to all later
+        reads. Beside parallel work, the earlier records do stay, since a slower asyncio task may yet come to them.
+        """
         self._ahead.pop(record, None)
         is_in_order = record.position.branch == MAIN and not record.is_parallel
         for earlier in list(takewhile(lambda other: other.began < record.began, self._ahead)):
@@ -410,10 +440,11 @@ class Reads:
         is_exempt = record.group.type == WAIT or operation.is_built_in or operation.may_differ
         if is_exempt or not record.is_binding:
             return False
-        if record.group.type == STEP and operation.has_key:
+        if record.group.type == STEP and operation.has_key:  # its record has no input, so its note holds the digest
             noted = self._notes.versions.get((Place.BEFORE, tag(record.id)), {})
             return noted.get(_INPUT) != ((0, operation.keyed_input),)
         if record.group.type in (STEP, EFFECT):
+            # Equal digests prove nothing if memory may be in a list that a lambda has captured, which they leave out.
             has_same_objects = operation.surrounding_words == record.surrounding_words
             return not (operation.is_all_data and has_same_objects and operation.has_input_of(record))
         return not operation.has_input_of(record)
@@ -430,6 +461,7 @@ class Reads:
             Divergence: the handler must start again, as the next run of an experiment or with pinned names.
         """
         tried = self._tried()
+        # Without proof, old memory is the safe choice: with current memory, the third note could be lost.
         is_unproven = self._has_settled or not self._is_testable or self._experiment.has_new_objects(self._inputs)
         if is_unproven:
             self._pin((self._suspects | tried) - self.draws.numbers())
@@ -455,6 +487,10 @@ class Reads:
 
     def _advance_experiment(self, tried: set[str]) -> None:
         """Return if the run may go on with the memory that it has had. Otherwise raise `Divergence` to start again.
+
+        An experiment's first run reads current memory, and its second old memory. If the inputs fit the records then,
+        old memory stays. If not, they may hold the time too, so a third run with current memory shows which of their
+        words vary by themselves.
 
         Args:
             tried: the names that this run has kept without a pin.
@@ -491,7 +527,7 @@ class Reads:
         """Return those of these names that are pinned now.
 
         Names are pinned together, so that a list and its total agree. But the task may do with a new draw, so the names
-        of contested draws are left out, unless there are no others.
+        from which another task has drawn since are left out, unless there are no others.
         """
         return (names - self.draws.contested()) or names
 
@@ -508,6 +544,9 @@ class Reads:
     def replaces(self, name: str) -> None:
         """Note that the run replaces or removes a part of this name.
 
+        A finished step has summed up two notes, the replay sees three, and now it clears the list. That would lose the
+        third, so the handler starts again with the list as the step saw it.
+
         Raises:
             Divergence: that could lose something which no finished operation has handled.
         """
@@ -522,6 +561,9 @@ class Reads:
     def reduces(self, name: str) -> None:
         """Note that the run takes something out of this name.
 
+        A released name shows items that no finished step has handled, so taking them out is a risk. The handler's error
+        may have been a passing one, so it first gets another try with the old version.
+
         Raises:
             Divergence: the name has been released once, and the handler must first fail again with its old version.
         """
@@ -531,6 +573,8 @@ class Reads:
 
     def release(self) -> None:
         """Note that the handler has failed. It may be waiting for the newer memory that was hidden from it.
+
+        A handler that raises until a list has three items would fail for ever if it were always shown the old two.
 
         Raises:
             Divergence: the handler starts again, and reads anew the kept names that it has not reduced.
@@ -605,7 +649,7 @@ class Reads:
         return value
 
     def read_each(self, name: str, what: str, items: Iterator[Any]) -> Iterator[Any]:
-        """As `read`, for as many items as the handler takes."""
+        """Yield each item that the handler takes, or the one that was recorded at its index, as a read of its own."""
         for index in count():
             if (item := self.read(name, f"{what} {index}", next(items, None))) is None:
                 return
@@ -622,7 +666,13 @@ class Reads:
     def wait_begins(
         self, wait: str, is_written: Callable[[str], bool], *, is_approval: bool
     ) -> list[tuple[str, bytes]]:
-        """Return the note, if any, for the values since the last wait. What the handler replaces is left out."""
+        """Return the subject and the content of each note for the values that were read since the last wait.
+
+        Args:
+            wait: the id of the wait that begins.
+            is_written: whether the handler has replaced or removed a part of a name. Such names are left out.
+            is_approval: the wait is for an approval.
+        """
         values = {key: value for key, value in self._new_values.copy().items() if not is_written(key[0])}
         approves_old_memory = is_approval and self._served
         if not approves_old_memory:

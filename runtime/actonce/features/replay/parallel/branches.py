@@ -8,7 +8,8 @@ step first. Ann's record is still unused. Her branch may only be slower this tim
 `steps/attempt.py` may hold an operation until such a record is *due*. Each record says which operation it followed, and
 after what delay. It is due once that delay has passed again, with a margin.
 
-Times that end in `_s` are those of the handler loop's clock.
+Times that end in `_s` are those of the handler loop's clock. A *moment* is the epoch and the timestamp of a stored
+entry. A branch also has a *legacy* digest, by which the records of releases before 0.4.0 know it.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ An operation whose outcome is decided takes a *ticket*, and waits for its turn. 
 - no short call to the engine is under way, which might end in an older ticket (`busy`);
 - the handler has *settled*: its tasks have had time to react to the previous outcome (`settle`); and
 - the ticket is *due*: it waits for no operation that the handler has yet to begin (`earliest_s`).
+
+`features/steps/attempt.py` takes the tickets. A *moment* says when an outcome was recorded, and `NOW` is later than all
+recorded ones. A *turn of the event loop* is one pass over its ready callbacks.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ enters that block again, and would get another 60 s. So it moves the timer forwa
 Such timers exist only in RAM, and no library lists them. But a suspended coroutine refers to its open `with` blocks and
 its local variables, and `gc.get_referents` shows those. So this module follows a task's chain of awaits, and looks for
 timers in each coroutine that is not Actonce's own.
+
+`features/steps/api.py` and `features/steps/caught.py` call it. A *stamp* is the timestamp of a stored entry, and a
+*moment* is a pair of an epoch and a stamp. A *label* is the id of a step or a wait.
 """
 
 from __future__ import annotations
