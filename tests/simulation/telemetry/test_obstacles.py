@@ -13,7 +13,7 @@ from tests.simulation.followers.flocks import run as run_flock
 from actonce.core.placement import Traits
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.engine.status import elections
+from actonce.engine.status import elections, wait_reasons
 from actonce.engine.status.reporting import explain
 from actonce.tasks.control_state import Target
 
@@ -105,6 +105,20 @@ def test_an_owner_out_of_contact_says_whose_promise_it_lacks() -> None:
         assert all(why.startswith("this replica owns it but may not act: a has not answered for 1.") for why in owned)
         others = {facts["waits"] for facts in stories if facts["owner_now"] == "a"}
         assert others == {"a owns it. Only the owner starts it. Run `actonce explain` there for the reason."}
+
+    scenario(do)
+
+
+def test_a_replica_that_has_not_caught_up_claims_to_own_nothing() -> None:
+    async def do(lab: Lab) -> None:
+        lab.put("work", name="c")
+        await running(lab, "work/k")
+        await pass_s(lab, 0.05)
+        lab.network.cut({"c"}, {"a", "b"})
+        restarted = lab.restart("c")
+        reason = wait_reasons.of_overdue(restarted, lab.state("work/k", "c"))
+        assert reason.text.startswith("this replica may not act: ")
+        assert "it has not caught up since its start" in reason.text
 
     scenario(do)
 

@@ -299,13 +299,14 @@ def _cannot_act(engine: Engine) -> Reason | None:
 
     It is also used before this replica has caught up, when no owner is known.
     """
-    if missing := list(_missing(engine)):
-        return Reason(
-            Cause.CANNOT_ACT,
-            f"this replica owns it but may not act: {'; '.join(missing)}. It starts once that clears. If this "
-            "lasts, check `actonce status`.",
-        )
-    return None
+    missing = "; ".join(_missing(engine))
+    if not missing:
+        return None
+    subject = "this replica" if engine.membership.settled is None else "this replica owns it but"
+    return Reason(
+        Cause.CANNOT_ACT,
+        f"{subject} may not act: {missing}. It starts once that clears. If this lasts, check `actonce status`.",
+    )
 
 
 def _no_room(engine: Engine, state: TaskState) -> Reason | None:
