@@ -36,6 +36,14 @@ def is_plain_signal(stored_name: str) -> bool:
     return stored_name[:1] not in _MEANINGS
 
 
+def sender_key(signal_id: str) -> str:
+    """Return the key that the sender of a keyed signal gave.
+
+    The id of such a signal is "=" and the key. One "+" comes first for each earlier signal with that key that is void.
+    """
+    return signal_id.partition("=")[2]
+
+
 def describe(stored_name: str) -> str:
     """Name it for a person, as in "signal 'paid'" or "the answer to call 'add'"."""
     if is_plain_signal(stored_name):

@@ -121,6 +121,8 @@ def test_a_fixed_key_answers_again_and_explain_says_why(shop):
         assert task.signal("approval", True, key="order-1")
         assert not task.signal("approval", True, key="order-1")
         assert (len(bot.posts()), shop.charged) == (3, [605])
+        story = str(Queries(bot._replica.engine).explain(task.id)).replace("\\", "")
+        assert story.count("(key 'order-1')") == 3
 
 
 def send_twice(bot, task):

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Literal
 
+from actonce.core.signal_names import sender_key
 from actonce.engine.engine import Engine
 from actonce.engine.status.paging import Match, Page, Source, read_page, resident_among
 from actonce.engine.status.selection import Cursor, Selection
@@ -126,7 +127,7 @@ class ChatTurn:
     @property
     def signal_keys(self) -> set[str]:
         """The keys that the senders of its signals have given."""
-        return {_key_of(signal) for signal in self.signals if signal.keyed}
+        return {sender_key(signal.id) for signal in self.signals if signal.keyed}
 
     @cached_property
     def decisions(self) -> dict[str, bool]:
@@ -143,7 +144,7 @@ class ChatTurn:
         question_keys = {question.key for question in self.asked}
         decisions: dict[str, bool] = {}
         for signal in answers:
-            key = _key_of(signal)
+            key = sender_key(signal.id)
             if key not in question_keys:  # a program, unlike the chat's page, answers without the question's key
                 key = self._latest_question_key(signal)
             if key:
@@ -235,11 +236,6 @@ def list_turns(
         link=conversation_link(conversation),
     )
     return read_page(engine.ledger, selection, source, matches)
-
-
-def _key_of(signal: Signal) -> str:
-    """Return the key that the sender gave. The id of a keyed signal is "=" followed by that key."""
-    return signal.id[1:]
 
 
 def _chat_kind(state: TaskState) -> str:
