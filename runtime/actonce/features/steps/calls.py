@@ -1,8 +1,11 @@
-"""Describes one call of `ctx.step` (`Call`), and keeps track of those that an attempt has under way (`OpenCalls`).
+"""Describes one call of `ctx.step` (`Call`), and keeps track of those that a run has under way (`OpenCalls`).
 
 A replay tells parallel calls of one name apart by their keys, or else by a digest of their arguments. That fails for
 two calls with the same key, and for two whose arguments differ only in objects that are no data, such as two clients. A
 replay could swap their results, so the later call is refused with `KeyReused`.
+
+`api.py` makes both for each *run*, which is one call of the handler. The *main flow* is the handler's own asyncio task
+or thread, and a *branch* is any other. A step is *built in* if the runtime makes it for itself, such as `ctx.now`.
 """
 
 from __future__ import annotations
@@ -34,8 +37,11 @@ class Origin:
     is_main_flow: bool
     branch: Branch
     identity: Identity | None = None
+    """The digests of the call's function and arguments."""
     statement: bytes = b""
+    """The digests of the call's source text."""
     item: bytes = b""
+    """The digest of the current items of the `for` loops around it."""
     is_handling_error: bool = False
     has_timer: bool = False
     """The handler has put a time limit of its own around the call."""
@@ -59,6 +65,7 @@ class Call:
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     returns: Any
+    """The type as which the handler gets the result."""
     operation: Operation
     """The call as the rules of replay see it."""
     is_part: bool = False
@@ -67,6 +74,7 @@ class Call:
     is_per_branch: bool = False
     """Calls from different tasks or threads are different calls, even with equal arguments."""
     relayed: Origin | None = None
+    """Set if the call was made in a worker process."""
     refusal: ActonceError | None = None
     """An error that the call raises when it begins."""
     is_identified: bool = False
@@ -161,7 +169,7 @@ class OpenCalls:
             if not mine.is_interchangeable(twin.identity):
                 twin.ambiguous = True
                 call.ambiguous = True
-                if call.branch and call.branch == twin.branch:
+                if call.branch and call.branch == twin.branch:  # neither their order nor their branches tell them apart
                     call.refusal = KeyReused(
                         f"two steps {call.name!r} at once, and their arguments do not tell them apart: "
                         f"give each a key, as in Step({call.name!r}, key=...)"

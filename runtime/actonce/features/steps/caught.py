@@ -7,6 +7,9 @@ and it succeeded, the handler would take another path, and the customer would ha
 
 An error that ends the attempt is different, since the retry should make that call again. Such an error is *released*.
 `service.py` says when errors are written, and "Caught errors" in `runtime/docs/internals/replay.md` lists all cases.
+
+`api.py` reports each error here, and `Context` reports the one that ends the attempt. A *run* is one call of the
+handler, and a call's *label* is its id within the task. `errors.py` turns an error into data and back.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ class _Raised(NamedTuple):
 
 
 class CaughtErrors:
-    """The errors of one attempt's calls, each under the label of its call."""
+    """The errors of one run's calls, each under the label of its call."""
 
     def __init__(
         self,
@@ -55,6 +58,13 @@ class CaughtErrors:
         replay: Replay,
         timers: ResumedTimers,
     ) -> None:
+        """
+        Args:
+            bridge: reaches the engine thread, where `steps` writes the errors.
+            deadline: the attempt's timeout. A cancellation by that is not the handler's own, and is not replayed.
+            replay: has the recorded errors, and delivers each in its recorded order.
+            timers: moves the handler's own time limits forward, so that they cancel a call again.
+        """
         self._bridge = bridge
         self._steps = steps
         self._run = run
@@ -103,7 +113,9 @@ class CaughtErrors:
         outcome = history.recorded.outcomes.get(label)
         if outcome is not None and outcome.raised:
             rebuilt = rebuild_error(outcome.packed, self.home)
-            if not rebuilt.is_complete:  # the handler may take another path, so the later records are provisional
+            # Without one of the error's attributes, the handler may take another path. So the later records become
+            # *provisional*: they are used where they fit, and are no reason to fail where they do not.
+            if not rebuilt.is_complete:
                 history.distrust(label)
             if rebuilt.is_catchable:  # otherwise the call runs again
                 await self._replay.deliver_recorded(operation, history.end_of(label))
@@ -136,10 +148,13 @@ class CaughtErrors:
             del replay.parked[operation]
 
         cancelled_in_epoch, _ = history.end_of(label)
-        if label in history.cancelled_after_s and cancelled_in_epoch > replay.waived_epoch:
+        # Without the note on its timing, the wait above may have been too short, so the handler is not to blame.
+        has_timing = label in history.cancelled_after_s
+        is_waived = cancelled_in_epoch <= replay.waived_epoch
+        if has_timing and not is_waived:
             with replay.checking():
                 raise Divergence(f"the handler has cancelled {operation.id!r} before, and no longer does: {CURE}")
-        history.distrust(label)
+        history.distrust(label)  # the later records become provisional
 
     def release_if_uncaught(self, error: BaseException, label: str) -> None:
         """Have the call run again if this error, or one that was raised from it, ends the attempt."""
@@ -159,20 +174,34 @@ class CaughtErrors:
         # were only being handled when it was raised.
         cause_ids = {id(cause) for cause in related(error, implicit=True)}
         causes = [raised for raised in self._errors if id(raised.error) in cause_ids]
-        if causes:  # the retry is for those calls, and not for earlier errors on which the handler has acted
-            acted_on = [label for label, count in self._actions_before.items() if count < self._replay.actions]
-            self._bridge.tell(partial(self._steps.keep, self._run, acted_on))
-
         stated_ids = {id(cause) for cause in related(error, implicit=False)}
+        if causes:
+            self._keep_errors_acted_on()
+        self._name_failed_calls(stated_ids)
+        self._release(causes, stated_ids)
+
+    def _keep_errors_acted_on(self) -> None:
+        """Have the retry get those errors again after which the handler has made a post, an effect or a child.
+
+        Suppose that it has caught the error of A and posted "Sorry", and that B has then failed. The retry is for B.
+        """
+        acted_on = [label for label, count in self._actions_before.items() if count < self._replay.actions]
+        self._bridge.tell(partial(self._steps.keep, self._run, acted_on))
+
+    def _name_failed_calls(self, stated_ids: set[int]) -> None:
+        """Note in the `Run` which call has ended the attempt, and which others have failed before."""
         failed_labels = [label for error_id, label in self._labels.items() if error_id in stated_ids]
         if failed_labels:
             self._run.failed_step = failed_labels[0]
         caught_labels = [label for label in self._labels.values() if label != self._run.failed_step]
         self._run.caught_steps = tuple(caught_labels[-CAUGHT_STEPS_MAX:])
 
+    def _release(self, causes: list[_Raised], stated_ids: set[int]) -> None:
+        """Have the retry make the calls again whose errors have ended the attempt."""
         latest_commitments = max((cause.commitments for cause in causes), default=0)
         for cause in causes:
-            # If a fallback has acted on an error before another call has failed, the retry takes that fallback again.
+            # Suppose that a card payment has failed, and that its `except` block has sent an invoice before another
+            # call failed. The retry must get the card's error again, or the customer would pay in both ways.
             has_led_to_fallback = cause.commitments < latest_commitments
             if id(cause.error) in stated_ids or not has_led_to_fallback:
                 self._bridge.tell(cause.if_uncaught)

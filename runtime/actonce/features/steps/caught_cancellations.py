@@ -8,6 +8,9 @@ function's place.
 **Invariant: a replay gives the handler the outcome that it has seen before.** A step must not catch cancellations just
 because it has a recorded outcome. A replay runs at another pace, so a cancellation may reach an earlier step of a loop
 than it did before, and must still end that loop.
+
+`api.py` is the caller. A *note* is an entry of the task that holds no result, and a step is *noted* if it has this one.
+A cancellation that the function does not catch belongs to `caught.py`.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ _Result = TypeVar("_Result")
 
 
 class CaughtCancellations:
-    """The cancellations that the steps of one attempt catch. Used on the handler loop."""
+    """The cancellations that the steps of one run catch. Used on the handler loop."""
 
     def __init__(self, *, run: Run, deadline: AttemptDeadline, replay: Replay, timers: ResumedTimers) -> None:
         self._run = run

@@ -3,7 +3,7 @@
 An `Observation` wraps one call, such as that of a step's function or of a model. It reports `Began` and `Ended` to the
 run's `CallLog`, which writes each as a note of the task. So this data is replicated, archived and erased with its task.
 No replay depends on it, and nothing waits for it. An input is written when its call begins, since that call may hang or
-end its process.
+end its process. `engine/status/diagnostics.py` reads the notes for `actonce explain`.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ TRACEBACK_BYTES_MAX = 8_192
 TRACEBACK_ATTEMPTS_MAX = 10
 """Of the attempts after these, only one that ends the task keeps its traceback."""
 RUN_BYTES = 262_144
+"""How much one run of a handler records in full."""
 SHORT_BYTES_MAX = 2_048
 """The limit of each input and traceback once a run has recorded `RUN_BYTES`."""
 WORKER_TRACEBACK = "_actonce_worker_traceback"

@@ -5,6 +5,9 @@ same message and attributes. Rebuilding unpickles nothing and does not call the 
 class among those that this process has loaded, makes an empty instance, and sets the recorded attributes. If that
 fails, it makes a *stand-in*: a new class with the original's name and message, which derives from its loaded bases.
 
+`caught.py` uses this for the errors of steps, `features/effects/functions.py` for those of effects, and
+`server/process/errors.py` to pass an error between processes.
+
 The *record* of an error is a dict with these keys:
 
 - "classes": the module and name of its class, and then of each base.
@@ -52,6 +55,7 @@ ERROR_BYTES_MAX = 96 * 1024
 """An error is stored inline, so that it travels in one update with the result that follows it."""
 TEXT_CHARS_MAX = 16_000
 DEPTH_MAX = 9
+"""An attribute whose containers, objects and inner errors are nested more deeply is left out."""
 LOCAL_CLASSES_MAX = 16
 """Bounds the classes of one name that are considered. A function that defines a class makes a new one in each call."""
 
@@ -116,6 +120,7 @@ def pack_error(error: Exception) -> bytes:
     try:
         record = _describe(error, depth=0)
         attributes = record["attributes"]
+        # Drop the largest attributes until the record fits.
         by_size = sorted(attributes, key=lambda name: len(pack_value(attributes[name])))
         while len(packed := pack_value(record)) > ERROR_BYTES_MAX and by_size:
             largest = by_size.pop()
@@ -318,6 +323,7 @@ class _Builder(Decoder):
                 if has_recorded_message:
                     return error
 
+        # Make a stand-in that derives from all loaded classes, so that the same `except` clauses catch it.
         self.is_complete &= bool(own_classes)
         while loaded:
             with suppress(Exception):
@@ -347,6 +353,7 @@ class _Builder(Decoder):
             members = [self.decode(member) for member in encoded_members]
             error: Exception = BaseExceptionGroup.__new__(cls, message, members)
         else:
+            # A `__new__` in Python may need arguments or do anything, so the nearest one in C makes the instance.
             native = next(base for base in cls.__mro__ if not _has_own_new(base))
             error = native.__new__(cls)
             BaseException.__setattr__(error, "args", (record["text"],))  # a frozen dataclass refuses assignments
@@ -370,7 +377,7 @@ class _Builder(Decoder):
         return error
 
     def _decode_part(self, encoded: Any) -> Any:
-        """Decode one attribute. Each was encoded on its own, and so numbers its objects anew."""
+        """Decode one attribute. Each was encoded on its own, and so numbers its objects anew in `Decoder._made`."""
         outer, self._made = self._made, {}
         try:
             return self.decode(encoded)

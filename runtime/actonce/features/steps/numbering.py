@@ -10,10 +10,17 @@ first gives the other branches time to take their numbers.
 `replay/debts.py` has the same rule for whole agent runs, and "Parallel work" in `runtime/docs/internals/adapters.md`
 lists the limits of both.
 
+An adapter (`integrations/`) gets the run's `Numbering` from `engine/handler/adapter_api.py`. It makes a `Claim` for
+each call, waits for that claim's slot, and has the slot stored in the call's record.
+
 The words used here:
 
+- A *run* is one call of the handler. The *main flow* is the handler's own asyncio task or thread.
 - A *slot* (`Slot`) is a recorded number with the digests of its call. A *place* names the calls that are numbered
   together. A slot is *excused* if it no longer binds the run, as after an operator has accepted the differences.
+- A slot is *free* while no call of the current try has taken it, and *owed* if it is free and not excused.
+- *Work* is a numbered call that is no effect, such as a subgraph. Its input may differ in a replay, and the effects
+  in it have slots of their own.
 - A *claim* (`Claim`) is one call on its way to a slot. It has nothing to do with a replica's claim to a task.
 - A *try* (`Try`) is one execution of a handler, a graph's node or a tool.
 - A *branch* is an asyncio task or a thread, known by a digest of its plain arguments. Its *siblings* are the other
@@ -66,15 +73,17 @@ UNSEEN_WAIT_S = 1.0
 """How long a call waits for a branch of which there is no sign. The program may have a timeout around it."""
 ORDER_CURE = f"take what varies in their input from a step, or start them in a fixed order; {ACCEPT}"
 _MAIN_RUNS = "runs"
+"""The place of the agent runs in the main flow: see `Numbering.ordered`."""
 _TIMED_RUNS = "timed runs"
+"""The place of the parallel agent runs whose input holds the current time: see `Numbering.name_timed_run`."""
 _TIMED_BRANCHES = "timed branches"
-"""With the two above: the places of agent runs. See `Numbering.ordered` and `Numbering.name_timed_run`."""
+"""The same, for an adapter that finds an agent run by its branch."""
 _NAMELESS = ("task", identity.THREAD_BRANCH.digest)
 """The digests of branches that have no plain arguments."""
 
 _attempts: WeakKeyDictionary[asyncio.Task[Any], Branches] = WeakKeyDictionary()
-"""For each asyncio task that has made a call, the `Branches` of its attempt. The tasks of a failed attempt may live on,
-and must not count as siblings in the next one."""
+"""For each asyncio task that has made a call, the `Branches` of its run. The tasks of a failed attempt may live on,
+and must not count as siblings in the next run."""
 
 
 host_time_s = time.time
@@ -89,6 +98,7 @@ class Past(NamedTuple):
     unnumbered: set[str]
     """The labels of the effects that release 0.7.0 has made, which have no slot."""
     is_rerun: bool
+    """Whether the run is a replay."""
     is_cleared: bool
     """Whether an operator or the policy has let the task depart from its records."""
     abandoned: frozenset[Slot] = frozenset()
@@ -124,6 +134,7 @@ class Try:
     """One execution of a handler, a node or a tool. Within a try, each number is taken only once."""
 
     started_s: float
+    """When it began, by the handler loop's clock."""
     outsiders: set[asyncio.Task[Any]] | None
     """The other asyncio tasks that existed as the try began, and so are not its own. They are noted only for a node or
     a tool that may have run before, and are otherwise None."""
@@ -141,6 +152,7 @@ class Try:
     failed: list[Claim] = field(default_factory=list)
     """The effects that have raised, and that the next try of a tool makes anew."""
     started_host_s: float = field(default_factory=host_time_s)
+    """When it began, by the clock that the program reads. Only a later time in an input can be a reading."""
 
     def fresh(self, failed: Iterable[Claim] = ()) -> Try:
         """Return a try with the same start, in which only the numbers of the `failed` calls are taken."""
@@ -151,7 +163,7 @@ class Try:
 
 
 class Numbering:
-    """The slots of one attempt.
+    """The slots of one run.
 
     Adapters use them only if `is_active`, which holds in an exact agent that pauses for in-doubt effects.
     """
@@ -189,11 +201,11 @@ class Numbering:
         self.excused = {slot for slot, is_binding in past.slots if not is_binding}
         self._branches = Branches(is_rerun=False, now_s=0)
         self._ordered: dict[int, Slot] = {}
-        """By number, the agent runs that this attempt has given to `ordered`."""
+        """By number, the agent runs that this run has given to `ordered`."""
         self.handler = Try(now(), None, started_host_s=started_host_s)
         """The try of the handler itself."""
         self.new_marks: set[bytes] = set()
-        """The marks that this attempt has made. Their calls come again when a node or a tool is retried, so their
+        """The marks that this run has made. Their calls come again when a node or a tool is retried, so their
         readings count from the start of that try, and not from the start of the handler."""
         self._closures: dict[Callable[..., Any], bytes] = {}
         """The digest of each effect function's closure, as of its first call."""
@@ -215,6 +227,7 @@ class Numbering:
             is_retry: the node or tool may have run before, even if the handler has not.
             runs_here: it runs in the current asyncio task. Otherwise it gets a new one.
         """
+        # Only a call that may find recorded slots ever waits, and only it must know which asyncio tasks are the try's.
         may_wait = self.is_active and (is_retry or self.past.is_rerun) and current_task() is not None
         own = {current_task()} if runs_here else set()
         return Try(self.now(), outsiders=asyncio.all_tasks() - own if may_wait else None)
@@ -229,7 +242,7 @@ class Numbering:
         return Caller(self._branches.of_task(task).digest, task)
 
     def siblings(self, caller: Caller, *, without: Iterable[object] = ()) -> list[str]:
-        """Return the branches of this attempt that run the same function as `caller`, except the tasks `without`."""
+        """Return the branches of this run that execute the same function as `caller`, except the tasks `without`."""
         branches = self._branches
         tasks = siblings_of(caller.task).difference(without)
         return [branches.of_task(task).digest for task in tasks if _attempts.get(task, branches) is branches]
@@ -251,7 +264,8 @@ class Numbering:
         `name` is hexadecimal. The slot's first digest is the name under which the run goes on, which may be an earlier
         one.
         """
-        digests = (bytes.fromhex(name), identity.of_input(input)[1], b"")
+        without_times_and_uuids = identity.of_input(input)[1]
+        digests = (bytes.fromhex(name), without_times_and_uuids, b"")  # for `EQUAL`, `SIMILAR` and `BY_ORDER`
         return await self.claim("agent run", place, digests, kind="work", within=self.handler).wait()
 
     async def name_timed_run(
@@ -276,9 +290,8 @@ class Numbering:
             has_reading = len(digests) > _MARK
             if not has_reading:  # the clock has no part in the name
                 return name, None
-            if is_found_by_branch and any(
-                map(claim.repeats, slots_of_branch)
-            ):  # the adapter will find the earlier run itself
+            adapter_finds_earlier_run = is_found_by_branch and any(map(claim.repeats, slots_of_branch))
+            if adapter_finds_earlier_run:
                 return name, None
         slot = await claim.wait()
         return slot.digests[EQUAL].hex(), Debt(slots=(slot,))
@@ -290,6 +303,9 @@ class Numbering:
 
     def ordered(self, number: int, input: object) -> Debt:
         """Return the tag of an agent run in the main flow, which is matched by its number alone.
+
+        Suppose that the first run has asked about Ann and then about Bob, and that the replay begins with Bob. His
+        agent run takes number 1, as if only its prompt had varied. That shows to be wrong when Ann's comes as number 2.
 
         Raises:
             StepsChanged: its input was recorded under another number, which a run with other input has already taken.
@@ -311,6 +327,7 @@ class Numbering:
         those.
         """
         call = identity.of_call(function, (given,), {}, packs=True)
+        # The digests for `EQUAL` (the whole call), `SIMILAR` (its arguments) and `BY_ORDER` (nothing).
         digests = (identity.of_value((call.digest, call.surrounding_words)), identity.of_value(given), b"")
         timed = TimedInput(identity.text_of(given, function), called_s=host_time_s())
         if timed.has_stamps:
@@ -331,8 +348,10 @@ class Claim:
     """Names the call in an error."""
     place: str
     digests: tuple[bytes, ...]
+    """The digests of its input for `EQUAL`, `SIMILAR` and `BY_ORDER`, and then its mark if it has one."""
     caller: Caller
     came_s: float
+    """When the call was made, by the handler loop's clock."""
     may_differ: bool
     """Whether the call is made under `ctx.may_differ()`."""
     kind: Literal["effect", "work"]
@@ -343,11 +362,14 @@ class Claim:
     cure: str = INPUT_CURE
     """The advice in the error for other input."""
     is_retry: bool = False
+    """Whether it may be a framework's retry of failed work, and so may take that work's slot from `Try.released`."""
     timed: TimedInput | None = None
+    """Its input as text, in which readings of the clock can be found."""
     closeness: int = EQUAL
     """How close the call is to the slot that it has taken."""
     is_decided: bool = False
     is_new: bool = False
+    """Whether its slot was made for it, and not recorded before."""
     slot: Slot = field(init=False)
 
     async def wait(self) -> Slot:
@@ -463,12 +485,18 @@ class Claim:
         return slot.branch == self._branch and slot.branch not in _NAMELESS
 
     def _siblings(self) -> set[str]:
-        """Return the branches of its try that may still come for their slots."""
+        """Return the branches of its try that may still come for their slots.
+
+        One that is waiting for a slot does not count, or two waiting calls would each leave a slot to the other.
+        """
         absent = [*(self.within.outsiders or ()), *(claim.caller.task for claim in self.within.waiting)]
         return set(self.numbering.siblings(self.caller, without=absent)) - {self.caller.branch}
 
     def _is_due(self, slot: Slot) -> bool:
-        """Return whether the call may take this slot now, because no call with a better claim to it is expected."""
+        """Return whether the call may take this slot now, because no call with a better claim to it is expected.
+
+        Otherwise Bob's call would take Ann's number just because it is similar and has come first.
+        """
         if self not in self.within.waiting:  # only a call in `wait` takes a slot that is not equal
             return False
         rivals = (claim for claim in self.within.waiting if claim.place == self.place and claim._fits(slot))
@@ -477,7 +505,7 @@ class Claim:
         if self.repeats(slot) and any(rival._rank(slot) == self._rank(slot) for rival in self._earlier_calls()):
             return False  # calls that differ only in the time take their slots in the order in which they have come
         if self._has_branch_of(slot) and (self.kind == "effect" or self._resembles(slot)):
-            return True
+            return True  # the slot was made by this very branch, so no other call is more likely its own
 
         # The slot's own call may yet come. Wait for a multiple of its recorded delay, up to a limit that is higher if a
         # sibling with the slot's branch exists.
@@ -511,6 +539,10 @@ class Claim:
     def _may_act(self, free: list[Slot], siblings: set[str]) -> bool:
         """Return whether a new effect may go out now, because it replaces the effect of none of the `free` slots.
 
+        Suppose that the first run has mailed the code 123, and that the replay comes to a mail with the code 456. If
+        that got a new number, the customer would have two codes. It may go out once another call has taken the slot of
+        123.
+
         Raises:
             StepsChanged: no call has come for such a slot in time.
         """
@@ -525,7 +557,10 @@ class Claim:
         return False
 
     def _check_not_mistaken(self, closeness: int) -> None:
-        """Raise `StepsChanged` if another call has taken a slot that fits this call better than `closeness`."""
+        """Raise `StepsChanged` if another call has taken a slot that fits this call better than `closeness`.
+
+        That other call has got this one's outcome by a guess, and its own work has not been done.
+        """
         for other in self.within.taken[self.place].values():
             is_guessed = other.closeness != EQUAL and other.slot not in self.numbering.excused
             # The slot must also be closer to this call than to the one that has taken it.

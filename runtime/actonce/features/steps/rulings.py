@@ -8,7 +8,7 @@ The operator's answer is a *ruling*. With `--same`, the finished action stands f
 With `--unrelated`, the new one goes out. `features/replay/repairs.py` applies the rulings.
 
 The key of a finished action answers for one pair: that action, and the new one of the stop. The name of a sink, an
-effect or a kind answers for all its finished actions.
+effect or a kind answers for all its finished actions. `rewinds.py` calls `plan_rulings`, and writes the result.
 """
 
 from __future__ import annotations
@@ -44,9 +44,10 @@ class Stop(NamedTuple):
 def current_stop(history: History) -> Stop | None:
     """Return the conflict over which the task has stopped, unless it has been retried or has gone on since."""
     note = history.latest_stop
-    if note is None or note.base_epoch <= history.reopened:
+    if note is None:
         return None
-    if any(record.ran > moment_of(note) for record in history.records.values()):
+    is_retried = note.base_epoch <= history.reopened  # in such a note, `base_epoch` is the epoch of its writer
+    if is_retried or any(record.ran > moment_of(note) for record in history.records.values()):
         return None
     return Stop(*unpack_value(note.result)[: len(Stop._fields)])  # a later release may append fields
 
@@ -109,7 +110,10 @@ def _ruling_on_pair(history: History, key: str, stop: Stop, *, is_same: bool) ->
 
 
 def _standing_rulings(history: History, *, without: Container[str]) -> list[tuple[str, Ruling]]:
-    """Return the rulings by name that the last retry has given. They last while one stop follows another."""
+    """Return the rulings by name that the last retry has given. They last while one stop follows another.
+
+    Otherwise an operator who answers the second stop would have to repeat the answer to the first.
+    """
     any_place = ""
     return [
         (key, by_place[any_place])

@@ -2,7 +2,8 @@
 
 The *state* is the object that a framework gives to all tools of a run, such as PydanticAI's `deps`. Suppose that a tool
 adds an item to `deps.cart`. A replay skips the finished tool, so the item would be missing. `RunState` therefore
-records the change with the tool's step, and makes it again.
+records the change with the tool's step, and makes it again. The adapters in `integrations/` get one from
+`Context.run_state`. An *agent run* is one call of the framework's agent, and a *call* here is one of a tool or a model.
 
 Nothing shows which of two overlapping calls has made a change. So their changes form one *batch*, together with their
 results (`changes/watch.py`). A batch is *closed* when no call is running any more, when one raises, or after
@@ -12,7 +13,7 @@ results (`changes/watch.py`). A batch is *closed* when no call is running any mo
 each step carries every unconfirmed batch. The record is a dict that is given to the step's function, and travels as a
 change to that argument. So it is kept with an error or a cancellation too. It has these keys:
 
-- "text": the batches and the adapter's notes, as JSON.
+- "text": the batches, and the *notes* in which an adapter keeps its own data on the call, as JSON.
 - "digest": if that text is large, the key of the substep that holds it.
 - "clock": orders the records, so that a replay restores them in the same order.
 - "after": the calls without a step that must have run again before the record is restored.
@@ -74,13 +75,21 @@ class RunState:
         mesh_version: Callable[[], int],
         warn: Callable[[str], None],
     ) -> None:
+        """
+        Args:
+            name: what the framework calls the state, such as "deps". Errors and warnings use it.
+            cure: the advice in those, for a change that cannot be recorded.
+            warn: tells the operator of such a change.
+        """
         self._context = context
         self._mesh_version = mesh_version
-        shared = Shared(run, run.spec.handler, state)
+        shared = Shared(run, run.spec.handler, state)  # the objects that outlive the run, which a replay leaves alone
         self.watch = Watch(name, state, shared, warn=warn, cure=cure, is_exact=run.spec.is_exact)
-        if (watching := watcher.get()) is not None:
+        """Compares the state with its snapshots, knows which calls are running, and makes and restores the batches."""
+        if (watching := watcher.get()) is not None:  # the detector must not report these changes as lost
             watching.states.append(state)
         self._unconfirmed: list[Batch] = []
+        """The closed batches that no finished step carries yet."""
         self._waiting: list[anyio.CancelScope] = []
         """The waits of the calls that are in `_await_closing`."""
         self._closings = 0
@@ -124,7 +133,7 @@ class RunState:
             try:
                 return await self._call(call, body, notes)
             except BaseException as error:
-                may_wait = isinstance(error, Exception)
+                may_wait = isinstance(error, Exception)  # anything else is a cancellation
                 raise
             finally:
                 carried.extend(self._unconfirmed)
@@ -173,6 +182,8 @@ class RunState:
         Args:
             are_given_it: the effects can reach the state, whatever their arguments.
         """
+        # `effect_changes` tells an effect what to watch. Inside a tool of an outer agent run, it is already the
+        # `partial` that is set below. Its *roots* are the watched states by name.
         outer = effect_changes.get()
         watch, roots = outer.args if isinstance(outer, partial) else (self.watch, {})
         # Nested runs may call their states the same, so each level adds a prefix.
@@ -188,6 +199,7 @@ class RunState:
     async def _call(self, call: str, body: Callable[[], Awaitable[Any]], notes: dict[str, Any]) -> Any:
         """Make a call inside its step. If it may have changed the state, return once its batch is closed."""
         watch = self.watch
+        # A call must not start on a state that is half restored, or whose last batch is still being recorded.
         async with self._entry:
             while self._committing or self._restoring:
                 await _until(lambda: not (self._committing or self._restoring))
@@ -213,6 +225,8 @@ class RunState:
         if not watch.running:
             self._close(call)
         elif before.changes():
+            # The change may be that of a call which is still running. If it were recorded now and the replica died,
+            # a replay would restore it, and that call would run again and make it a second time.
             await self._await_closing(call)
         watch.check()
         return result

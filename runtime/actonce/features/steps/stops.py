@@ -6,6 +6,10 @@ finished action other input, leaves it out, or comes to a new action that may re
 
 The run stores its stop in a note. The task's error, `dead retry --dry-run` and the dashboard are all made from that
 note, so they show the same actions and choices. `rewinds.py` ties the operator's answer to it.
+`engine/handler/job.py` calls `record_stop` when the run fails, and `engine/commands.py` calls `past_of` for the
+operator.
+
+An action is *finished* if it has happened, *refused* if it is known not to have, and otherwise *in doubt*.
 """
 
 from __future__ import annotations
@@ -111,7 +115,8 @@ def record_stop(ledger: Ledger, steps: Steps, run: Run, conflict: Conflict) -> s
     history = history_of(ledger, task, run.spec)
     stop = _stop_of(conflict)
     known = current_stop(history)
-    # A held task stops again whenever a replica starts. Its input may hold the time, and is no reason for another note.
+    # Under `on_changed="hold"`, a task stops again whenever a replica starts. Its input may hold the time, and is no
+    # reason for another note.
     is_stored = known is not None and known._replace(new_digest=stop.new_digest, new_input=stop.new_input) == stop
     if not is_stored:
         steps.write_note(run, Note.STOPPED, "", pack_value(list(stop)))
@@ -207,7 +212,7 @@ def _show(history: History, stop: Stop, actions: dict[str, ShownAction]) -> Show
     new = None
     if stop.new_type:
         new = ShownAction(id=None, type=stop.new_type, target=stop.new_target, state="new", input=stop.new_input)
-    advice = ""
+    advice = ""  # why `--same` is not offered, if the closest finished action cannot stand for the new one
     closest = next((action for action in history.finished_actions() if history.key_of(action) == stop.earlier[0]), None)
     if stop.situation == Situation.NEW_ACTION and closest is not None:
         advice = objection(history, closest, stop.new_type, stop.new_target)

@@ -3,6 +3,9 @@
 The thread of a pool does not know in which step it runs, so the runtime cannot tell whether its write belongs to a step
 or to the handler. If it belongs to a step, a replay skips it together with the step's function. So each such write is
 noted for all steps that are running. A replay that ends without a write to the same name fails with `StepsChanged`.
+
+`features/memory/transaction.py` calls `check` before such a write, and `engine/handler/conclusion.py` calls
+`check_none_lost`.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from actonce_crdt import Note, pack_value
 
 
 class ThreadWrites:
-    """The writes that unknown threads make during one attempt."""
+    """The writes that unknown threads make during one run of a handler."""
 
     def __init__(self, *, run: Run, calls: OpenCalls, replay: Replay) -> None:
         self._run = run

@@ -1,9 +1,9 @@
-"""Limits the threads in which the sync functions of steps run. Further calls queue, and attempts take turns.
+"""Limits the threads in which the sync functions of steps run. Further calls queue, and handlers take turns.
 
-At most `THREADS_MAX` functions count as running on a replica, and at most `ATTEMPT_THREADS_MAX` for one attempt. A
-fixed limit would deadlock functions that wait for a queued one, and nothing tells those from slow ones. So while calls
-are queued, a few long-running functions become *exempt* in every period, which means that they no longer count. The
-queue therefore moves until `THREADS_CAP` threads exist.
+At most `THREADS_MAX` functions count as running on a replica, and at most `ATTEMPT_THREADS_MAX` for one *run*, which is
+one call of a handler. A fixed limit would deadlock functions that wait for a queued one, and nothing tells those from
+slow ones. So while calls are queued, a few long-running functions become *exempt* in every period, which means that
+they no longer count. The queue therefore moves until `THREADS_CAP` threads exist.
 """
 
 from __future__ import annotations
@@ -62,11 +62,11 @@ class StepThreads:
         self._counted: dict[Reservation, float] = {}
         """The reservations that count towards the limits, each with the time at which it was granted, oldest first."""
         self._counts: Counter[Run] = Counter()
-        """How many of those each attempt has."""
+        """How many of those each run has."""
         self._exempt: set[Reservation] = set()
         self._has_warned = False
         self._queues: OrderedDict[Run, OrderedDict[Reservation, None]] = OrderedDict()
-        """The queued reservations of each attempt, in the order of the attempts' turns."""
+        """The queued reservations of each run, in the order of the runs' turns."""
         self._is_timer_set = False
 
     @property
@@ -111,7 +111,7 @@ class StepThreads:
             del self._queues[reservation.run]
 
     def _grant(self) -> None:
-        """Give the free threads to queued calls, one attempt after another. If calls remain, set the timer."""
+        """Give the free threads to queued calls, one run after another. If calls remain, set the timer."""
         if not self._queues:
             return
         loop = asyncio.get_running_loop()
@@ -135,7 +135,7 @@ class StepThreads:
         self._is_timer_set = False
         period_ago = asyncio.get_running_loop().time() - PERIOD_S
         is_full = len(self._counted) >= THREADS_MAX
-        # If the replica has threads to spare, a call is queued only because its own attempt has too many.
+        # If the replica has threads to spare, a call is queued only because its own run has too many.
         in_the_way = [
             reservation
             for reservation, granted_at in self._counted.items()

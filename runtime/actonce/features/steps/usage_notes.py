@@ -17,7 +17,7 @@ Reply = Callable[[], None]
 
 
 class UsageNotes:
-    """The notes on token usage of one attempt. Any thread may add one, and the engine writes them.
+    """The notes on token usage of one run. Any thread may add one, and the engine writes them.
 
     At most one note is held, so a step that makes many calls loses only one in a crash.
     """

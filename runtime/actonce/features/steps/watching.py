@@ -14,7 +14,7 @@ from actonce.features.steps.calls import Call
 
 
 class Watcher(Protocol):
-    """Watches one attempt of a handler."""
+    """Watches one run of a handler."""
 
     states: list[object]
     """The objects whose changes an adapter records. The watcher does not report those changes as lost."""
