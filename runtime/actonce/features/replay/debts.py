@@ -8,7 +8,7 @@ A key that the program itself has chosen says that a call may be left out, but a
 marks its calls with a `Debt`: the replay still *owes* them. An agent run is *missing* while the replay has not come to
 its first step. This module finds the missing runs that have made an *action*, which is a post, an effect or a child.
 `features/steps/numbering.py` matches the calls within a run by their *slots*, which are their recorded numbers.
-`features/steps/attempt.py` holds a new action until the missing runs are back, and otherwise fails the task.
+`features/steps/missing_runs.py` holds a new action until the missing runs are back, and otherwise fails the task.
 
 A record is *binding* if it has an outcome or has acted. The *policy* is the task's `on_changed`. An *exact* agent has
 `replay="exact"`.

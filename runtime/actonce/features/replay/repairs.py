@@ -13,7 +13,7 @@ known not to have happened. A run has *reached* it once a call has taken its rec
 together with finished work around it.
 
 An operator's retry waives the checks of `matching.py`. So does a caught error whose step runs again, for the records
-after it. Neither waives the checks here, which `features/steps/attempt.py` makes before each action.
+after it. Neither waives the checks here, which `features/steps/` makes before each action.
 
 An *exact* agent has `replay="exact"`. A record is *unused* until a call of this run takes it. A call's *scope* is the
 step or effect whose function makes it, its *statement* is its source text, its *position* is its asyncio task and the

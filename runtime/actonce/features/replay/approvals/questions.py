@@ -15,7 +15,7 @@ The words used here:
 - An *exact* agent has `replay="exact"`, and any other runs in the *default mode*.
 - A *guess* is a rule that can be wrong. `docs/internals/replay.md` lists all guesses by name.
 
-`features/steps/attempt.py` reports the waits and the actions, and `features/waits/api.py` the answers. The checks come
+`features/steps/checks.py` reports the waits and the actions, and `features/waits/api.py` the answers. The checks come
 at three times:
 
 1. At the wait (`Questions.ask`), the run fails if the answer would belong to another question. If only the question of

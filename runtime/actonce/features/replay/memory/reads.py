@@ -12,7 +12,7 @@ two cases the handler starts again, and then gets what an earlier run has read:
 - The run still leaves its recorded path before a wait. It then gets the *values* that were read before that wait, and
   may not overwrite newer ones.
 
-`features/memory/transaction.py` reports each read and write here, and asks what to return. `features/steps/attempt.py`
+`features/memory/transaction.py` reports each read and write here, and asks what to return. `features/steps/`
 reports the operations, and stores the notes. The words used here:
 
 - A *name* is that of a list, a counter or another structure in memory. A read is known by the name and by `what` it

@@ -5,7 +5,7 @@ branches may share. *Siblings* are asyncio tasks that run the same function.
 
 Suppose that a handler gathers `notify("ann")` and `notify("bob")`, and that in the replay Bob's branch comes to its
 step first. Ann's record is still unused. Her branch may only be slower this time, or a deploy may have removed it. So
-`steps/attempt.py` may hold an operation until such a record is *due*. Each record says which operation it followed, and
+`steps/holding.py` may hold an operation until such a record is *due*. Each record says which operation it followed, and
 after what delay. It is due once that delay has passed again, with a margin.
 
 Times that end in `_s` are those of the handler loop's clock. A *moment* is the epoch and the timestamp of a stored
