@@ -7,6 +7,7 @@ bytes and validates them like any other update.
 append = varint(clock) varint(n) (74 varint(size) bytes){n} removals
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from .errors import UpdateInvalid
@@ -16,6 +17,7 @@ _ONE: Final = b"\1\1"
 """One chain, of one block."""
 _VALUES: Final = b"\x88"
 """Values after an entry of the same chain."""
+_NO_REMOVALS: Final = b"\0"
 
 
 def shorten(update: bytes, client: int) -> bytes | None:
@@ -53,3 +55,18 @@ def lengthen(append: bytes, client: int) -> bytes:
     return b"".join(
         (_ONE, author, append[: cursor.pos], _VALUES, author, varint(clock - 1), append[cursor.pos :]),
     )
+
+
+def join(appends: Sequence[bytes]) -> bytes:
+    """Return one append with the entries of several. They must follow each other in the chain, and remove nothing."""
+    first_clock = 0
+    count = 0
+    bodies = []
+    for append in appends:
+        cursor = Cursor(append)
+        clock = cursor.varint(CLOCK_MAX)
+        first_clock = first_clock or clock
+        assert clock == first_clock + count, "the appends do not follow each other"
+        count += cursor.varint(CLOCK_MAX)
+        bodies.append(append[cursor.pos : -len(_NO_REMOVALS)])
+    return b"".join((varint(first_clock), varint(count), *bodies, _NO_REMOVALS))

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from actonce_crdt import Document, UpdateGap, UpdateInvalid
-from actonce_crdt.appends import lengthen, shorten
+from actonce_crdt.appends import join, lengthen, shorten
 from actonce_crdt.wire import CLIENT_MAX
 
 entries = st.lists(st.binary(min_size=1, max_size=300), min_size=1, max_size=4)
@@ -48,3 +48,13 @@ def test_other_bytes_are_refused(data: bytes, client: int) -> None:
     with contextlib.suppress(UpdateInvalid, UpdateGap):
         mine.integrate(lengthen(data, client))
     assert mine.digest == before
+
+
+@given(clients, st.lists(entries, min_size=1, max_size=60))
+def test_joined_appends_are_the_append_of_all_their_entries(client, batches):
+    one_by_one, at_once = Document("a", client), Document("a", client)
+    for document in (one_by_one, at_once):
+        document.append([b"the first entry, which names the log"])
+    appends = [shorten(one_by_one.append(batch).update, client) for batch in batches]
+    whole = at_once.append([entry for batch in batches for entry in batch]).update
+    assert lengthen(join(appends), client) == whole

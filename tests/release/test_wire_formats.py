@@ -127,6 +127,12 @@ def test_a_later_message_keeps_its_bytes_and_is_withheld_from_version_1(message)
     assert encode_for_version_1(message) is None
 
 
+def test_an_append_that_asks_for_no_reply_keeps_its_bytes():
+    message = messages.QuietAppend(b"append")
+    assert messages.encode(message) == recorded(7, "QuietAppend")
+    assert messages.decode(recorded(7, "QuietAppend")) == message
+
+
 @pytest.mark.parametrize("message", KEEP_MESSAGES, ids=name_of)
 def test_a_request_for_kept_keeps_its_bytes(message):
     assert messages.encode(message) == recorded(5, name_of(message))

@@ -100,3 +100,5 @@ ATTRIBUTES_VERSION: Final = 7
 """The first mesh version with attributes. An earlier replica would keep them on its disk after an erasure."""
 CALLS_VERSION: Final = 7
 """The first mesh version with calls. A replica of an earlier release would never wake a task for one."""
+QUIET_VERSION: Final = 7
+"""A peer that speaks this version reads a `QuietAppend`, whatever the mesh version is."""

@@ -1,9 +1,9 @@
 """The member links and their traffic: eager push, acknowledgements, anti-entropy and heartbeats.
 
-Every local update is pushed to every linked peer as soon as it is on disk (full mesh). Whatever a push missed (a full
-queue, a later link, a gap) is requested through `anti_entropy`: on every new link, when heartbeats show a peer ahead of
-us for more than a moment or in entries whose author's link has ended, and when equal state vectors have different
-digests. Anti-entropy is needed for correctness.
+Every local update is pushed to every linked peer as soon as it is on disk (full mesh), unless `guarded_push` defers it
+for a moment. Whatever a push missed (a full queue, a later link, a gap) is requested through `anti_entropy`: on every
+new link, when heartbeats show a peer ahead of us for more than a moment or in entries whose author's link has ended,
+and when equal state vectors have different digests. Anti-entropy is needed for correctness.
 
 pycrdt must never get an update that starts beyond what it knows, so such a push is refused and requested again.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -26,6 +26,7 @@ from actonce.core.world import World
 from actonce.mesh.anti_entropy import AntiEntropy
 from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.discovery import Discovery
+from actonce.mesh.guarded_push import GuardedPush
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.peers import Peer, refusing
@@ -55,6 +56,7 @@ from actonce.mesh.wire.messages import (
     Kept,
     Message,
     Push,
+    QuietAppend,
     Stalled,
     TextAsk,
     TextDigest,
@@ -168,7 +170,7 @@ class Gossip:
         self.archive_needed: Event[[PeerSession]] = Event()
         """An update of this peer waits until we have read its archive."""
         self._kept: dict[int, int] = {}
-        self.request: GuardedAppend | None = None
+        self.request: GuardedAppend | QuietAppend | None = None
         """The message whose update is being integrated, if it says which reply its sender needs."""
         self.transfer = StateTransfer(
             world=world,
@@ -179,6 +181,7 @@ class Gossip:
             arrived=self._arrived,
             note=note,
         )
+        self.guarded_push = GuardedPush(world=world, ledger=ledger, sessions=self.sessions, peers=membership.peers)
         self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer, self._stated)
         self.text_sync = TextSync(world, settings, ledger, texts, self.transfer)
 
@@ -292,7 +295,7 @@ class Gossip:
             case Push(update):
                 membership.hear(name)
                 self._integrate(name, session, update)
-            case GuardedAppend():
+            case GuardedAppend() | QuietAppend():
                 membership.hear(name)
                 self._integrate_guarded(name, session, message)
             case Ack(clock) | Kept(clock):
@@ -398,19 +401,18 @@ class Gossip:
 
     # Document
 
-    def push(self, update: bytes, keepers: Container[str] | None = None) -> None:
+    def push(self, update: bytes, keepers: Collection[str] | None = None) -> None:
         """Send an update, which is on disk, to every linked peer. A peer with a full queue will ask for it.
 
         Args:
             keepers: the names of the peers from which we need `Kept`. None leaves that to each peer.
         """
         message = brief(self.text_sync.texts.message(update), self._metadata.client)
-        parts = None
-        for name, session in self.sessions.items():
-            if keepers is not None and session.metadata.keeps_on_request and isinstance(message, Append):
-                session.send_frames(frames(GuardedAppend(message.append, name in keepers)))
-            else:
-                parts = parts or frames(message)
+        if keepers is not None and isinstance(message, Append):
+            self.guarded_push.push(message, keepers)
+        elif self.sessions:
+            parts = frames(message)
+            for session in self.sessions.values():
                 session.send_frames(parts)
 
     def ask(self, name: str) -> None:
@@ -438,7 +440,7 @@ class Gossip:
         peer.stated(equal, rest, self._ledger.reach, self._world.now())
         self._has_read(peer)
 
-    def _integrate_guarded(self, name: str, session: PeerSession, message: GuardedAppend) -> None:
+    def _integrate_guarded(self, name: str, session: PeerSession, message: GuardedAppend | QuietAppend) -> None:
         try:
             update = session.update_in(message)
         except MessageInvalid as error:
@@ -480,6 +482,8 @@ class Gossip:
             return
         if self.request is not None and self.request.keep:
             self.confirm([session.metadata.client])
+            return
+        if isinstance(self.request, QuietAppend):
             return
         if not self._acks:
             self._world.call_soon(self._send_acks)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from actonce.core.errors import MessageInvalid
+from actonce.core.versions import QUIET_VERSION
 from actonce.core.world import World
 from actonce.mesh.blobs.pushes import Pushes
 from actonce.mesh.peer_metadata import PeerMetadata
@@ -23,6 +24,7 @@ from actonce.mesh.wire.messages import (
     Heartbeat,
     Message,
     Push,
+    QuietAppend,
     ShortBeat,
     Want,
     decode,
@@ -31,7 +33,7 @@ from actonce.mesh.wire.messages import (
 )
 from actonce.mesh.wire.transfer_messages import MESSAGE_BYTES_MAX
 from actonce_crdt import FIRST_VERSION, UpdateInvalid
-from actonce_crdt.appends import lengthen, shorten
+from actonce_crdt.appends import join, lengthen, shorten
 from actonce_transports import FRAME_BYTES_MAX, QUEUE_BYTES_MAX, Link
 
 CHUNK_BYTES = FRAME_BYTES_MAX - 1024
@@ -84,6 +86,10 @@ class PeerSession:
     """We have requested what the peer sent on this link before we resumed using it: see `anti_entropy`."""
     kept: int = 0
     """What we told of the peer's entries on our disk."""
+    deferred: list[bytes] = field(default_factory=list)
+    """Our latest appends, which we have not sent yet: see `guarded_push.py`. No other message overtakes them."""
+    is_unacknowledged: bool = False
+    """The last append that we have sent has asked for no reply."""
     repeatable: Heartbeat | None = None
     """Our last heartbeat, if an idle replica may send it again with new timestamps."""
     last_heard: Heartbeat | None = None
@@ -128,13 +134,25 @@ class PeerSession:
         """As `send`. A periodic heartbeat may be shortened."""
         if not self.metadata.reads_short_beats:
             return self.send(beat)
+        if self.deferred:
+            self.send_deferred()
         frame = self._beats.encode(beat, may_shorten=is_periodic and self.unanswered <= UNANSWERED_SHORT_MAX)
         if not (is_sent := self._send(frame)):
             self._beats.sent = None
         return is_sent
 
+    def send_deferred(self, *, keep: bool = False, quiet: bool = False) -> None:
+        """Send the deferred appends as one message. It asks for `Kept` or an `Ack`, or if `quiet`, for no reply."""
+        appends = self.deferred
+        self.deferred = []
+        self.is_unacknowledged = quiet and self.metadata.version >= QUIET_VERSION
+        append = appends[0] if len(appends) == 1 else join(appends)
+        self.send_frames(frames(QuietAppend(append) if self.is_unacknowledged else GuardedAppend(append, keep)))
+
     def send_frames(self, parts: list[bytes]) -> bool:
         """Send the output of `frames`, which may be shared between sessions."""
+        if self.deferred:
+            self.send_deferred()
         if len(parts) == 1:
             return self._send(parts[0])
         idle = not self.backlog
@@ -204,7 +222,7 @@ class PeerSession:
             self.counts["unknown_messages"] += 1
         return unknown
 
-    def update_in(self, message: Append | GuardedAppend) -> bytes:
+    def update_in(self, message: Append | GuardedAppend | QuietAppend) -> bytes:
         """The whole update that a message of this peer stands for.
 
         Raises:

@@ -196,6 +196,9 @@ class Ledger:
         """Of all updates of our own since the start."""
         self._unread: dict[EntryId, bytes] = {}
         self.batch = Batch(world, self.flush)
+        self._batch_records: list[Record] = []
+        self.persisted_records: Sequence[Record] = ()
+        """While `persisted` is emitted for a batch: its entries. Empty for any other update, such as a compaction."""
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
         self.client_id = client_id
         self.staged: Staged | None = None
@@ -293,6 +296,7 @@ class Ledger:
 
     def _add(self, record: Record, data: bytes) -> None:
         self.batch.add(data)
+        self._batch_records.append(record)
         self.state.add((self.client_id, self.next_clock), record)
         self.next_clock += 1
         if type(record) is MeshVersion:
@@ -373,9 +377,11 @@ class Ledger:
     def flush(self) -> None:
         """Make an update of the unflushed entries, and queue it in the journal ahead of whatever is appended next."""
         if entries := self.batch.take():
-            self._keep(self.document.append(entries))
+            records = self._batch_records
+            self._batch_records = []
+            self._keep(self.document.append(entries), records)
 
-    def _keep(self, change: Change) -> None:
+    def _keep(self, change: Change, records: Sequence[Record] = ()) -> None:
         clock = self.next_clock
         self.written_bytes += len(change.update)
         rows = [Row("update", change.update)]
@@ -383,7 +389,7 @@ class Ledger:
             rows += side.rows_for_update(change.update)
         for row in rows:
             self.journal_bytes += len(row.data)
-        self._append(rows, lambda: self._durable(clock, change.update))
+        self._append(rows, lambda: self._durable(clock, change.update, records))
 
     def _append(self, rows: Sequence[Row], durable: Callable[[], None]) -> None:
         """Append rows, and in the same commit whatever the archive has taken over from the document."""
@@ -401,9 +407,11 @@ class Ledger:
 
         self._world.journal.append(rows, both, batch)
 
-    def _durable(self, clock: int, update: bytes) -> None:
+    def _durable(self, clock: int, update: bytes, records: Sequence[Record]) -> None:
         self.durable_clock = clock
+        self.persisted_records = records
         self.persisted.emit(update)
+        self.persisted_records = ()
         while self._waiting and self._waiting[0][0] <= clock:
             self._waiting.popleft()[1]()
 

@@ -75,6 +75,8 @@ class ReplicationBarrier:
         """Emitted with the number of waits for replication that have just ended."""
         self.needs_majority: Event[[int]] = Event()
         """Emitted with a clock when a run begins to wait until a majority has our entries below it on disk."""
+        self.needs_all: Event[[int]] = Event()
+        """Emitted with a clock when a run begins a wait for which a majority is not enough."""
         self._pending: list[_Pending] = []
         self._at_gate: list[tuple[Run, Callable[[], None]]] = []
 
@@ -139,6 +141,8 @@ class ReplicationBarrier:
         self._pending.append(pending)
         if pending.run.spec.guard == "majority":
             self.needs_majority.emit(pending.clock)
+        if not (pending.needs_only_quorum and self._quorums.apply_to(pending.run.spec)):
+            self.needs_all.emit(pending.clock)
         # If the entries are not on disk yet, the engine pumps when they get there.
         if pending.clock <= self._ledger.durable_clock or pending.run.revoked:
             self._pump_few()

@@ -55,6 +55,8 @@ class Confirmations:
         """Reply -> the clocks that all must have read, and the time after which all must have answered."""
         self.asking: Event[[str]] = Event()
         """Emitted with the name of a peer that must be asked to confirm that our entries are on its disk."""
+        self.needs_all: Event[[int]] = Event()
+        """Emitted with a clock when a reply begins to wait until every member has read our entries below it."""
         self._asked_clock = 0
         """The highest clock for which the peers were asked that."""
         self.command_steps = 0
@@ -89,6 +91,8 @@ class Confirmations:
         if self._read_by_all(client) >= clock:
             reply()
         else:
+            if client == self._ledger.client_id:
+                self.needs_all.emit(clock)
             heapq.heappush(self._unread.setdefault(client, []), (clock, next(self._numbers), reply))
 
     def when_all_known(self, reply: Callable[[], None], *, round_trip: bool) -> Callable[[], object]:
@@ -97,6 +101,7 @@ class Confirmations:
         With `round_trip`, each must also answer a new heartbeat. Returns a function that cancels the wait.
         """
         self._exchanges[reply] = (dict(self._ledger.state_vector()), self.now() if round_trip else -math.inf)
+        self.needs_all.emit(self._ledger.document.next_clock)
         return partial(self._exchanges.pop, reply, None)
 
     def when_rivals_known(self, reply: Callable[[], None]) -> Callable[[], object]:

@@ -117,6 +117,7 @@ def search_program(arguments, seed):
     lines = []
     for number, trial in trials.items():
         totals["trials with a second fault"] += trial.faults > 1
+        totals["trials with a fault while updates were deferred"] += trial.faults_while_deferring > 0
         totals["trials with a takeover"] += trial.takeovers > 0
         totals["trials with two takeovers of one turn"] += trial.takeovers > 1
         totals["trials with a cancellation"] += trial.evidence.cancellation is not None

@@ -41,6 +41,8 @@ class Faults:
         self.is_armed = False
         self.outage = None
         self.strikes = 0
+        self.strikes_while_deferring = 0
+        """Those at which a replica had updates that it had not sent to all its peers yet."""
         self.successor_points = 0
         self.points_since_heal = 0
         self.replayed_turn = None
@@ -117,6 +119,8 @@ class Faults:
         if self.strikes == 1 and self.plan.cancel:
             mesh.in_background(mesh.users.cancel(self.plan.cancel, name))
         if fault.kind is not Kind.NONE:
+            sessions = (session for engine in mesh.live() for session in engine.gossip.sessions.values())
+            self.strikes_while_deferring += any(session.deferred for session in sessions)
             self.begin_outage(name, fault, reach)
 
     def begin_outage(self, name, fault, reach):

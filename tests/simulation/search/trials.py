@@ -40,6 +40,7 @@ class Trial:
     faults: int
     takeovers: int
     """The most times that one turn went on in another process."""
+    faults_while_deferring: int = 0
 
 
 class Subject:
@@ -109,6 +110,7 @@ class Subject:
             points=mesh.faults.points,
             log=list(mesh.log),
             faults=mesh.faults.strikes,
+            faults_while_deferring=mesh.faults.strikes_while_deferring,
             takeovers=max((len(list(groupby(holders))) - 1 for holders in mesh.holders.values()), default=0),
         )
 

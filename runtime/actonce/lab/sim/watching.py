@@ -9,7 +9,7 @@ from actonce.features.effects.resends import is_resend
 from actonce.lab.sim.history import History
 from actonce.lab.sim.world import SimWorld
 from actonce.mesh.catch_up import Settled
-from actonce.mesh.wire.messages import Append, Edit, GuardedAppend, Push, decode
+from actonce.mesh.wire.messages import Append, Edit, GuardedAppend, Push, QuietAppend, decode
 from actonce.model.run import Run
 from actonce.model.writes import Write
 from actonce.storage.proposals import due_proposals
@@ -195,7 +195,7 @@ def update_in(frame: bytes, author: int) -> bytes:
     match decode(frame):
         case Push(update) | Edit(update, _):
             return update
-        case Append(append) | GuardedAppend(append, _):
+        case Append(append) | GuardedAppend(append, _) | QuietAppend(append):
             return lengthen(append, author)
         case _:
             return b""

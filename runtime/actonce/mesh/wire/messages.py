@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, Final, TypeAlias, get_args
+from typing import Annotated, Any, ClassVar, Final, TypeAlias, get_args
 
 from msgspec import Meta, MsgspecError
 from msgspec.msgpack import Decoder, Encoder
@@ -144,6 +144,13 @@ class GuardedAppend(MessageBase, frozen=True, tag=10):
     """The reply is `Kept`, and otherwise `Ack`."""
 
 
+class QuietAppend(MessageBase, frozen=True, tag=17):
+    """As `Append`, and asks for no reply, since nobody waits for one. For peers that speak `QUIET_VERSION`."""
+
+    append: bytes
+    keep: ClassVar[bool] = False
+
+
 class AskKept(MessageBase, frozen=True, tag=11):
     """Asks for a `Kept` of all the sender's entries that the receiver has. For the same peers as `GuardedAppend`."""
 
@@ -225,7 +232,7 @@ class TextDigest(MessageBase, frozen=True, tag=34):
 
 _Plain: TypeAlias = (
     Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Stalled | Edit | TextAsk | TextDigest
-    | Candidacy | CopyMessage | GuardedAppend | AskKept | Origins | Welcome | Declarations | ShortBeat
+    | Candidacy | CopyMessage | GuardedAppend | AskKept | Origins | Welcome | Declarations | ShortBeat | QuietAppend
 )  # fmt: skip
 Message: TypeAlias = (
     Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage | BlobMessage | StreamMessage

@@ -119,6 +119,8 @@ class Inbox:
         """Each reply that waits in `when_kept`, behind the clock that it waits for."""
         self._waiting: dict[str, list[Callable[[Done], None]]] = {}
         """Task -> the replies that wait for its outcome."""
+        self.needs_reader: Event[[int]] = Event()
+        """Emitted with a clock when a reply begins to wait until a peer has read our entries below it."""
         self.titled: Event[[str, str]] = Event()
         """Emitted with a new turn's conversation and `Terms.title`. The reply also waits for what subscribers write."""
         self.identified: Event[[str, str]] = Event()
@@ -345,6 +347,7 @@ class Inbox:
     def when_kept(self, clock: int, reply: Callable[[], None]) -> None:
         """Reply once our entries below this clock are on disk, and read by one live peer where there is one."""
         self._pending.append((clock, reply))
+        self.needs_reader.emit(clock)
         # If the entries are not on disk yet, the engine pumps when they get there.
         if len(self._pending) <= CROWD and clock <= self._ledger.durable_clock:
             self.pump()
