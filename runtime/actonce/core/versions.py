@@ -100,5 +100,7 @@ ATTRIBUTES_VERSION: Final = 7
 """The first mesh version with attributes. An earlier replica would keep them on its disk after an erasure."""
 CALLS_VERSION: Final = 7
 """The first mesh version with calls. A replica of an earlier release would never wake a task for one."""
+LONG_LISTS_VERSION: Final = 7
+"""From this mesh version on, every replica can compute the digests of `features/replay/long_lists.py`."""
 QUIET_VERSION: Final = 7
 """A peer that speaks this version reads a `QuietAppend`, whatever the mesh version is."""

@@ -131,9 +131,15 @@ class Layers:
         depth = 0
         while values:
             by_class: defaultdict[type, list[Any]] = defaultdict(list)
-            for value in values:
-                if (cls := type(value)) not in ATOMS:
-                    by_class[cls].append(value)
+            classes = set(map(type, values))
+            if classes <= ATOMS:
+                break
+            if len(classes) == 1:  # as in a list of messages, which then needs no Python code for each item
+                by_class[classes.pop()] = values
+            else:
+                for value in values:
+                    if (cls := type(value)) not in ATOMS:
+                        by_class[cls].append(value)
             inner: list[Any] = []
             for objects in by_class.values():
                 if (kind := kind_of(objects[0])) is not Kind.VALUE:

@@ -43,6 +43,17 @@ STATEMENT_INDENTATION = slice(-1, None)
 """The part of `Record.statement` that says how deeply the call is indented."""
 
 
+class Packing(IntEnum):
+    """The ways to make the digest of a long input, from the oldest. Releases up to 0.8.0 stored 0 and 1 as booleans."""
+
+    NONE = 0
+    """Each of its values is visited."""
+    WHOLE = 1
+    """Its image is hashed: see `identity.py`."""
+    CONTINUED = 2
+    """As `WHOLE`, but the hash of a very long list can be continued: see `long_lists.py`."""
+
+
 class Group(NamedTuple):
     """What an operation calls. The operations of one group can be mistaken for each other."""
 
@@ -127,8 +138,8 @@ class Record:
     """Whether the call was given a key, which then identifies it wherever it is made."""
     input: bytes = b""
     """The digest of its data; empty if it has none."""
-    is_packed: bool = False
-    """Whether its run has made the faster, *packed* digests of long inputs: see `identity.py`."""
+    packing: Packing = Packing.NONE
+    """How its run has made the digests of long inputs."""
     words: bytes = b""
     """Short hashes of the first words in its input, which show what item it is about: see `contents.word_digests`."""
     version: bytes = b""
@@ -254,7 +265,7 @@ _STORED = (
     "version",
     "app",
     "event",
-    "is_packed",
+    "packing",
 )
 """The fields in their stored order, which may only be extended. `shown` and `debt` follow unless they are empty."""
 _stored_values = attrgetter(*_STORED)

@@ -24,6 +24,7 @@ from actonce.features.replay import identity
 from actonce.features.replay.identity import Branch, Identity
 from actonce.features.replay.legacy import pack_binding
 from actonce.features.replay.operations import Operation
+from actonce.features.replay.records import Packing
 from actonce.features.steps.options import Step
 
 
@@ -99,7 +100,9 @@ class Call:
         """The digests of the call's function and arguments, as they were when this was first read."""
         if self.relayed is not None and self.relayed.identity is not None:
             return self.relayed.identity
-        return identity.of_call(self.fn, self.args, self.kwargs, packs=self.operation.is_packed)
+        operation = self.operation
+        packs = operation.packing > Packing.NONE
+        return identity.of_call(self.fn, self.args, self.kwargs, packs=packs, long_lists=operation.long_lists)
 
     @property
     def label(self) -> str:

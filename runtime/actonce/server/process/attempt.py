@@ -139,7 +139,7 @@ class ProcessAttempt:
                 fence=run.fence,
                 turn=run.turn,
                 records_inputs=run.records_inputs,
-                packs_digests=self._calls.steps.replay.packs_digests,
+                packing=self._calls.steps.replay.packing,
                 is_watched=run.spec.report is not None,
                 may_leave_home=run.may_leave_home,
                 log_levels=_log_levels(),

@@ -32,6 +32,8 @@ from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.replay import identity
+from actonce.features.replay.long_lists import LongLists
+from actonce.features.replay.records import Packing
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import inside, result_type
@@ -158,9 +160,10 @@ class _Wait:
 class WorkerBackend:
     """The `Backend` of a handler in a worker process. Its `run` is a copy."""
 
-    def __init__(self, link: Link, run: Run, *, packs_digests: bool) -> None:
+    def __init__(self, link: Link, run: Run, *, packing: Packing) -> None:
         self._link = link
-        self._packs_digests = packs_digests
+        self._packs = packing > Packing.NONE
+        self._long_lists = LongLists() if packing is Packing.CONTINUED else None
         self.run = run
         self.memory: MemoryView = WorkerMemory(link, run)
         self._recorder = Recorder(
@@ -295,7 +298,7 @@ class WorkerBackend:
         return fn if self.run.hooks is None else self.run.hooks.wrap(type, name, fn)
 
     def _identify(self, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> identity.Identity:
-        found = identity.of_call(fn, args, kwargs, packs=self._packs_digests)
+        found = identity.of_call(fn, args, kwargs, packs=self._packs, long_lists=self._long_lists)
         return replace(found, opaque=tuple(map(id, found.opaque)))
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending:

@@ -21,6 +21,7 @@ from actonce.core.logs import LogScope
 from actonce.core.trace_context import TraceContext
 from actonce.core.values.exact.classes import model_class
 from actonce.features.replay.identity import MAIN_BRANCH, Branch
+from actonce.features.replay.records import Packing
 from actonce.server.process.errors import SentError
 from actonce.server.process.target import Target
 from actonce_crdt import Turn
@@ -88,7 +89,7 @@ class Begin:
     fence: int
     turn: Turn | None
     records_inputs: bool
-    packs_digests: bool
+    packing: Packing
     is_watched: bool
     may_leave_home: bool
     log_levels: Mapping[str, int]

@@ -145,7 +145,7 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Ho
         may_leave_home=begin.may_leave_home,
     )
     payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
-    backend = WorkerBackend(link, run, packs_digests=begin.packs_digests)
+    backend = WorkerBackend(link, run, packing=begin.packing)
     context = Context(backend)
     inside.set("")
     if is_hook(spec.kind) and (payload := await backend.ask(Calls.failure_of_hook)) is None:

@@ -1,11 +1,17 @@
 """Calls with long inputs find their records, whichever kind of digest those hold."""
 
 import cProfile
+from hashlib import sha256
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from tests.agents import OLDER_MODES, new_agent
 
-from actonce.features.replay import identity
+from actonce import TaskFailed
+from actonce.core.values.images import image_of
+from actonce.features.replay import identity, long_lists
+from actonce.features.replay.long_lists import LongLists
 from actonce.features.steps import attempt
 from actonce.testing import Harness
 
@@ -71,3 +77,85 @@ def calls_in_identity(rounds):
 
 def test_ten_times_the_rounds_take_ten_times_the_calls():
     assert 0 < calls_in_identity(50) <= 10 * calls_in_identity(5)
+
+
+def long_history():
+    return [{"role": "user", "content": f"{number} " + "x" * 1000} for number in range(70)]
+
+
+EDITS = {
+    "append": lambda messages, text: messages.append({"role": "assistant", "content": text}),
+    "edit the first": lambda messages, text: messages[0].update(content=text),
+    "drop the last": lambda messages, text: messages.pop(),
+    "reverse": lambda messages, text: messages.reverse(),
+}
+
+
+@given(st.lists(st.tuples(st.sampled_from(list(EDITS)), st.text("ab", max_size=2)), max_size=8))
+def test_the_digest_of_a_long_list_does_not_depend_on_earlier_ones(edits):
+    messages = long_history()
+    remembering = LongLists()
+    images = {}
+    for edit, text in [("append", ""), *edits]:
+        EDITS[edit](messages, text)
+        image = image_of(messages)
+        digest = remembering.digest(image)
+        assert digest == LongLists().digest(image)
+        assert images.setdefault(digest, image) == image
+
+
+def test_the_digest_of_a_long_list_keeps_its_bytes():
+    assert LongLists().digest(image_of(long_history())).hex()[:16] == "c499b20622dabc7b"
+
+
+def test_a_growing_list_is_hashed_once(monkeypatch):
+    hashed = []
+    monkeypatch.setattr(long_lists, "sha256", lambda data=b"": hashed.append(len(data)) or sha256(data))
+    agent = new_agent("worker")
+
+    async def model(messages):
+        return {"role": "assistant", "content": "fine"}
+
+    @agent.task("think")
+    async def think(ctx, _):
+        messages = long_history()
+        for _ in range(10):
+            messages.append(await ctx.step("model", model, messages))
+
+    with Harness(agent) as bot:
+        bot.submit("think").result()
+    assert 0 < sum(hashed) < len(image_of(long_history())) * 2
+
+
+@pytest.mark.parametrize("begins_at_version_6", [False, True])
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_an_effect_with_a_long_list_is_replayed_or_stops_across_an_upgrade(
+    monkeypatch, begins_at_version_6, is_changed
+):
+    agent = new_agent("shop")
+    messages = long_history()
+    sent = []
+
+    async def send(messages):
+        sent.append(len(messages))
+
+    @agent.task("mail")
+    async def mail(ctx, _):
+        await ctx.effect("send", send, messages)
+        await ctx.wait_for("go")
+
+    if begins_at_version_6:
+        monkeypatch.setattr(attempt, "LONG_LISTS_VERSION", 99)
+    with Harness(agent) as bot:
+        task = bot.submit("mail")
+        monkeypatch.undo()
+        if is_changed:
+            messages[-1]["content"] += "!"
+        bot.crash()
+        if is_changed:
+            with pytest.raises(TaskFailed, match="StepsChanged"):
+                task.result()
+        else:
+            task.signal("go")
+            task.result()
+    assert sent == [70]
