@@ -288,9 +288,12 @@ class Replica(Operations[Handle]):
         self._interrupt_after_s = as_seconds(after, name="after") or 0.0
 
     async def _drain(self) -> None:
+        def begin(idle: Callable[[], None]) -> None:
+            self._api.outcome_waits.drain()
+            self._engine.drain(idle, self._interrupt_after_s, self._api.open_answers.holds_drain)
+
         with anyio.move_on_after(self._setup.settings.drain_s):
-            is_answering = self._api.open_answers.holds_drain
-            await self._local.wait(lambda idle: self._engine.drain(idle, self._interrupt_after_s, is_answering))
+            await self._local.wait(begin)
             return
         with anyio.move_on_after(self._setup.settings.contact_window_s), suppress(ActonceError):
             if (warning := await self.inspect(lambda engine: Queries(engine).last_copy_warning())) is not None:

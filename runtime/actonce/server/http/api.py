@@ -28,6 +28,7 @@ from actonce.server.http.cut_off import break_off_if_cut_off
 from actonce.server.http.drain import OpenAnswers
 from actonce.server.http.forwarding import answer_in_cell
 from actonce.server.http.msgpack_body import sends_msgpack
+from actonce.server.http.outcome_waits import OutcomeWaits
 from actonce.server.http.places import enter_place
 from actonce.server.http.reach import check_reach, for_end_user
 from actonce.server.http.responses import Refused, Unencoded, error_response, json_response, response_to, uncached
@@ -65,6 +66,7 @@ class HttpApi:
         self.access = Access(self._queries, self._commands, secret, table)
         self.budget = Budget(self._queries.settings().request_memory_bytes_max)
         self.uploads = Uploads(self.access, table, self._allowances, self.budget, self._queries.settings())
+        self.outcome_waits = OutcomeWaits(self.budget, self._route)
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         origins = self.access.origins
@@ -90,9 +92,14 @@ class HttpApi:
             return self._table.shaped(request, await self._answer(request, route, visit, memory))
 
         if route is None or not visit.slots.cell:
-            return await here()
-        refuse = partial(self._refuse, request)
-        return await answer_in_cell(visit, request, memory, here=here, refuse=refuse, errors=route.errors)
+            response = await here()
+        else:
+            refuse = partial(self._refuse, request)
+            response = await answer_in_cell(visit, request, memory, here=here, refuse=refuse, errors=route.errors)
+        if visit.outcome_wait_s is None or response.status not in (200, 202):
+            return response
+        # The visit is over, so a split during the wait can neither repeat the submission nor refuse it.
+        return await self.outcome_waits.add_outcome(request, response, memory, wait_s=visit.outcome_wait_s)
 
     def _refuse(self, request: HttpRequest, error: ActonceError) -> HttpResponse:
         refusal = response_to(error)

@@ -64,16 +64,20 @@ class Budget:
         self._overdrafts: dict[str, Reservation] = {}
         self._waiting: list[_Demand] = []
 
+    def has_overdraft(self, reservation: Reservation) -> bool:
+        """Whether a reservation holds one of the few overdrafts."""
+        return self._overdrafts.get(reservation.user) is reservation
+
     def try_resize(self, reservation: Reservation, size: int, *, may_overdraw: bool = True) -> bool:
         """Give a reservation this size if that is possible now. A smaller size always is."""
         is_smaller = size < reservation.size
         if size <= UNCOUNTED_BYTES and reservation.size <= UNCOUNTED_BYTES:
             reservation.size = size
             return True
-        had_overdraft = self._overdrafts.get(reservation.user) is reservation
+        had_overdraft = self.has_overdraft(reservation)
         if not self._place(reservation, size, may_overdraw=may_overdraw):
             return False
-        if is_smaller or had_overdraft != (self._overdrafts.get(reservation.user) is reservation):
+        if is_smaller or had_overdraft != self.has_overdraft(reservation):
             self._serve_waiting()
         return True
 
@@ -103,7 +107,7 @@ class Budget:
 
     def _place(self, reservation: Reservation, size: int, *, may_overdraw: bool) -> bool:
         user = reservation.user
-        has_overdraft = self._overdrafts.get(user) is reservation
+        has_overdraft = self.has_overdraft(reservation)
         counted = size if size > UNCOUNTED_BYTES else 0
         more = counted - self._pooled.get(reservation, 0)
         share = (self.free_bytes - more) * (MODEST_SHARE if size <= MODEST_BYTES else 1)

@@ -77,6 +77,8 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
     query |= {"cell": to.cell} if to.slot is None else {"slot": str(to.slot)}
     if visit.wait_until < math.inf:
         query["wait"] = f"{max(0.0, visit.wait_until - anyio.current_time()):.3f}"
+    if visit.outcome_wait_s is not None:
+        del query["wait"]  # we wait ourselves, so that the acceptance is not lost if the other cell fails meanwhile
     headers = {name: value for name, value in request.headers.items() if name not in _OF_CONNECTION | _OF_BROWSER}
     forwarded = Request(
         method=request.method,
