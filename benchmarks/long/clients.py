@@ -45,8 +45,10 @@ class ActonceClient(Client):
 
     async def loop(self, key: str, rounds: int, messages: list[Message]) -> Any:
         payload = {"rounds": rounds, "messages": messages}
-        accepted = await self.ask("POST", "/submit", {"kind": "loop", "key": key, "payload": payload})
-        return (await self.ask("GET", f"/result/{accepted['task']}?wait=60")).get("result")
+        answer = await self.ask("POST", "/submit?wait=60", {"kind": "loop", "key": key, "payload": payload})
+        if "ok" not in answer:
+            answer = await self.ask("GET", f"/result/{answer['task']}?wait=60")
+        return answer.get("result")
 
 
 class DbosClient(Client):

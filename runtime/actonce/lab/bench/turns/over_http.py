@@ -12,7 +12,7 @@ from actonce.lab.wire import Wire
 
 
 class HttpDeployment(Deployment):
-    """Each turn is one `POST /submit` and one `GET /result`, on kept connections."""
+    """Each turn is one `POST /submit` that waits for the outcome, on a kept connection."""
 
     async def drive(self, *, turns: int, in_flight: int, prefix: str) -> list[float]:
         wires = [Wire(port) for port in itertools.islice(itertools.cycle(self.ports), in_flight)]
@@ -21,10 +21,10 @@ class HttpDeployment(Deployment):
         async def run_turn(payload: Payload) -> None:
             wire = idle.pop()
             body = {"kind": KIND, "key": payload["key"], "payload": payload}
-            status, answer = await wire.ask("POST", "/submit", body, limit_s=RESULT_LIMIT_S)
-            if status == 202:
+            status, answer = await wire.ask("POST", "/submit?wait=60", body, limit_s=RESULT_LIMIT_S)
+            if status == 202 and "ok" not in answer:
                 status, answer = await wire.ask("GET", f"/result/{answer['task']}?wait=60", limit_s=RESULT_LIMIT_S)
-            if status != 200 or not answer["ok"]:
+            if not answer.get("ok"):
                 raise WorkerFailed(f"turn {payload['key']} got the answer {status}: {answer}")
             idle.append(wire)
 
