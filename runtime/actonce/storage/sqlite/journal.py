@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from actonce.core.archive import ArchiveBatch
@@ -41,6 +41,8 @@ from actonce.storage.sqlite.store import FILE_NAME, Store
 LOCK_NAME = "lock"
 LINGER_S = 0.025
 """How long rows that nothing waits for stay in the queue, at most, while the disk is idle."""
+RECOUNT_S = 1.0
+"""How often a commit that only appends rows counts the free pages. It changes their number little."""
 
 Post = Callable[[Callable[[], None]], object]
 Durable = Callable[[], None]
@@ -73,13 +75,17 @@ class SqliteJournal:
         self._on_error = on_error
         self._queue = deque[_Queued]()
         self._filled = threading.Event()
-        self._awaited = threading.Event()
-        """Something waits for an item of the queue, so its commit is due at once."""
+        self._awaited = SimpleQueue[None]()
+        """Holds a token while something waits for an item of the queue, so that its commit is due at once.
+
+        It serves as a `threading.Event`, which is written in Python, and would cost five times as much in each commit.
+        """
         self._closing = False
         self._is_last_group = False
         self.commits = Stopwatch(time.monotonic)
         self.reusable_bytes = 0
-        """The free space within the file, as of the last commit."""
+        """The free space within the file, as of a recent commit."""
+        self._counted_at = 0.0
         self.archive = SqliteArchive(folder / FILE_NAME)
         self._thread = threading.Thread(name="actonce-journal", daemon=True, target=self._run)
         self._opened = SimpleQueue[Recovered | BaseException]()
@@ -114,8 +120,8 @@ class SqliteJournal:
         self._wake(is_awaited=item.durable is not nothing)
 
     def _wake(self, *, is_awaited: bool) -> None:
-        if is_awaited and not self._awaited.is_set():
-            self._awaited.set()
+        if is_awaited and self._awaited.empty():
+            self._awaited.put(None)
         if not self._filled.is_set():
             self._filled.set()
 
@@ -203,9 +209,10 @@ class SqliteJournal:
 
         `_filled` stays set until the queue was empty for `LINGER_S`, so that only awaited rows wake a busy thread.
         """
-        self._filled.wait()
-        self._awaited.wait(LINGER_S)
-        self._awaited.clear()
+        if not self._filled.is_set():
+            self._filled.wait()
+        with contextlib.suppress(Empty):
+            self._awaited.get(timeout=LINGER_S)
         if not self._queue:
             self._filled.clear()
         self._is_last_group = self._closing
@@ -215,6 +222,7 @@ class SqliteJournal:
         batches: list[ArchiveBatch] = []
         durables: list[Durable] = []
         writes = False
+        may_free_pages = False
         while self._queue:
             item = self._queue.popleft()
             if not writes and (item.content or item.archive is not None):
@@ -223,12 +231,14 @@ class SqliteJournal:
             if isinstance(item.content, PendingSnapshot):
                 store.append(rows, batches=batches)
                 store.snapshot(item.content.update, item.content.beside)
+                may_free_pages = True
                 rows = []
                 batches = []
             else:
                 rows += item.content
             if item.archive is not None:
                 batches.append(item.archive)
+                may_free_pages = True
             if item.durable is not nothing:
                 durables.append(item.durable)
         if rows or batches:
@@ -239,7 +249,8 @@ class SqliteJournal:
             self.commits.stop()
         if durables:
             self._notify(partial(call_each, durables))
-        if writes:
+        if may_free_pages or (writes and time.monotonic() >= self._counted_at + RECOUNT_S):
+            self._counted_at = time.monotonic()
             self.reusable_bytes = store.reusable_bytes()
 
     def _notify(self, call: Callable[[], None]) -> None:
