@@ -240,7 +240,8 @@ class Ledger:
         self._add(record, data)
         if type(record) is Reopen and record.key in self.residency.rows:
             # An open task lives in the document. Another replica's row of it may expire before this entry arrives.
-            for archived in self.residency.only_archived(record.key):
+            # Sorting gives the same bytes in every process, so that a simulation repeats with its seed.
+            for archived in sorted(self.residency.only_archived(record.key), key=encode):
                 self._add(archived, encode(archived))
         if self.archive.head.has_erasures or type(record) is Erase:
             self._unscreened.append(record)
