@@ -27,6 +27,7 @@ MESSAGES = (
     blob_messages.BlobSuspect(DIGEST),
     *recorded.COPY_MESSAGES,
     *recorded.KEEP_MESSAGES,
+    messages.QuietAppend(b"append"),
     recorded.SHORT_BEAT,
     *recorded.INTRODUCTIONS,
 )
