@@ -21,6 +21,9 @@ CONNECT_TIMEOUT_S = 1.0
 REDIAL_S = (0.01, 0.05, 0.1, 0.2, 0.5, 1.0)
 RETRANSMIT_S = (0.2, 0.4)
 QUEUE_BYTES_MAX = 8 * 1024 * 1024
+RESTART_S_MIN = 0.002
+"""No real process is replaced faster than this. So mere jitter cannot bring its successor's handshake to a peer before
+the end of its own link. A lost packet, a slow link or a partition still can."""
 
 
 @dataclass(slots=True)
@@ -122,6 +125,8 @@ class SimLink:
         self.other: SimLink
         self.open = True
         self.queued_bytes = 0
+        self.eof_at = -math.inf
+        """When the other side learns that this side's process was killed."""
         self._last_arrival = 0.0
         self._is_stalled = False
         self._in_flight: deque[tuple[Callable[[], None], int]] = deque()
@@ -160,6 +165,7 @@ class SimLink:
             for _ in range(network.rng.randint(1, len(self._in_flight))):
                 self._in_flight.pop()
         self._carry(lambda: self.other.end(End.EOF))
+        self.eof_at = self._last_arrival
 
     def broken(self) -> None:
         """The connection breaks: what is under way is lost."""
@@ -302,6 +308,10 @@ class SimTransport:
             tries = self._dialing[address] = self._dialing[address] + 1
             self.receiver.dial_failed(address, reach if reach is not Reach.OPEN else Reach.SILENT, "no answer")
             self._later(REDIAL_S[min(tries, len(REDIAL_S) - 1)] * self.network.rng.uniform(0.5, 1.0), address)
+            return
+        earlier_link = target.links.get(self.name)
+        if earlier_link is not None and 0 <= earlier_link.other.eof_at - self.network.loop.time() < RESTART_S_MIN:
+            self.world.call_later(RESTART_S_MIN, lambda: self._connected(address, reach))
             return
         reason = target.receiver.accept(self.me, False) or self.receiver.accept(target.me, True)
         if reason is not None:
