@@ -60,8 +60,19 @@ def test_the_public_errors_stay_in_their_module():
     assert [error.__qualname__ for error in errors] == list(actonce.errors.__all__)
 
 
-@pytest.mark.parametrize("module", STORED_CLASSES)
+@pytest.mark.parametrize("module", [name for name in STORED_CLASSES if not name.startswith("actonce.loop.")])
 def test_a_stored_class_is_defined_under_its_stored_name(module):
+    check_classes(module)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("module", [name for name in STORED_CLASSES if name.startswith("actonce.loop.")])
+def test_a_stored_class_of_the_model_loop_is_defined_under_its_stored_name(module):
+    pytest.importorskip("openai")
+    check_classes(module)
+
+
+def check_classes(module):
     for name in STORED_CLASSES[module]:
         cls = getattr(importlib.import_module(module), name)
         assert (cls.__module__, cls.__qualname__) == (module, name)
