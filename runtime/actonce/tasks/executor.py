@@ -233,13 +233,22 @@ class Executor:
         """
         self._retries.pop(task, None)
         self._due.pop(task, None)
-        if self._ledger.tasks.resident[task].grants and self._sealing.is_due(task, epoch):
+        state = self._ledger.tasks.resident[task]
+        if state.grants and self._is_under_majority(state) and self._sealing.is_due(task, epoch):
             run = self._hold(task, epoch, fence, memory_experiment)
             self._sealing.seal(run, partial(self._inherit, run))
         elif task in self._ledger.state.unpublished:
             self._inherit(self._hold(task, epoch, fence, memory_experiment))
         else:
             self._attempt(task, epoch, fence, memory_experiment=memory_experiment)
+
+    def _is_under_majority(self, state: TaskState) -> bool:
+        """Whether our code gives the task the guard "majority".
+
+        Grants do not show that. While a deploy removes the guard, replicas with the old code still vote for our claims.
+        """
+        assert state.task is not None
+        return self._agent.tasks[state.task.kind].guard == "majority"
 
     def _hold(self, task: str, epoch: int, fence: int, memory_experiment: object = None) -> Run:
         """Put a run without a handler into `committing`, until `_let_go`.

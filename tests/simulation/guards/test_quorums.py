@@ -53,6 +53,16 @@ class Shop(Lab):
             for number, size in enumerate(sizes):
                 await ctx.step("think", think, (ctx.task, number), size)
 
+        @task("report", guard="available" if world.name in self.unguarded else "majority")
+        async def report(ctx, _):
+            await asyncio.sleep(10)  # the votes arrive meanwhile
+            await ctx.step("think", think, ctx.memory.counter("visits").value)
+            await self.may_pay.wait()
+
+        @task("visit", guard="available")
+        async def visit(ctx, _):
+            ctx.memory.counter("visits").add(1)
+
         @task("order")
         async def order(ctx, amount):
             await self.may_pay.wait()
@@ -136,6 +146,23 @@ def test_a_member_without_the_guard_has_every_finished_step(is_planted, monkeypa
         await lose_all_but_c(shop)
         assert await shop.done()
         assert (len(shop.thoughts) > 21) is is_planted
+
+    run(scenario)
+
+
+def test_a_member_without_the_guard_starts_over_although_others_have_voted_for_its_claim():
+    async def scenario():
+        shop = Shop(unguarded="b")
+        shop.nodes["c"].traits = Traits(priority=-1)
+        await shop.open()
+        shop.may_pay.clear()
+        shop.put("report")
+        await shop.sure(lambda: shop.thoughts, 20)
+        await shop.outcome("visit")  # so the replay starts over, to read the counter as it was
+        shop.kill("a")
+        shop.may_pay.set()
+        await shop.sure(lambda: shop.state("report/k", "b").done is not None, 90)
+        assert shop.thoughts == [0]
 
     run(scenario)
 
