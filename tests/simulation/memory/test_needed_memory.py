@@ -251,6 +251,24 @@ def test_a_retried_invoice_gets_a_new_number(desk, step, caplog):
     assert ("a finished step may show the old one" in caplog.text) == (step in HIDING_STEPS)
 
 
+def test_an_invoice_gets_a_new_number_although_other_names_keep_changing(desk):
+    make_invoice = invoice(desk, STEPS["time"])
+
+    async def job(ctx, who):
+        await asyncio.sleep(2)  # a write to another name falls between any two runs
+        return await make_invoice(ctx, who)
+
+    bot = desk.start(job, conversation=lambda _: "desk", retries=0)
+    failed = bot.submit("job", "ann")
+    assert bot.submit("job", "bob").result(within="1m") == 1
+    assert failed.state == "failed"
+    desk.is_down = False
+    for second in range(1, 30):
+        bot.submit("do", "m.counter('visits').add(1)", delay=second, run=False)
+    failed.retry()
+    assert (failed.result(within="1m"), desk.reused()) == (2, [])
+
+
 def test_an_invoice_gets_a_new_number_although_a_branch_is_behind(desk):
     async def late_branch(ctx):
         await asyncio.sleep(0.1)

@@ -517,7 +517,11 @@ class Reads:
 
     def _versions_of(self, names: Collection[str]) -> set[object]:
         """Return the current versions that this run has found of these names."""
-        return {(key, version) for key, version in self._found.copy() if key[0] in names}
+        found = {(key, version) for key, version in self._found.copy() if key[0] in names}
+        # The version of a name moves with every write to memory, even to another name. A counter's total does not, and
+        # is all that the handler sees of it. So an unrelated write must not make a retry reuse an invoice number.
+        counters = {name for (name, what), _ in found if what == TOTAL}
+        return {((name, what), version) for (name, what), version in found if name not in counters or what == TOTAL}
 
     def _tried(self) -> set[str]:
         """Return the names that this run has kept without a pin."""
