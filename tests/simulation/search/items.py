@@ -8,7 +8,7 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import product
 
-from tests.simulation.search.chores import READS
+from tests.simulation.search.chores import READS, WAITS
 from tests.simulation.search.evidence import Difference
 
 ITEM = re.compile(r"(?:list|map|set|counter|register|text)-\d+")
@@ -49,14 +49,20 @@ def compare(calm, seen):
 
 
 def with_earlier_writes(chore):
-    """Yield chores whose writes come earlier, but after the same operations. No record tells them apart."""
+    """Yield chores whose writes come earlier, but after the same steps and actions.
+
+    A write may also move before a wait. A rerun reads anew what no finished operation has had, and a wait has no input.
+    """
 
     def moves(write):
         yield write
+        if write.is_late:
+            yield replace(write, is_late=False)
         for point in reversed(range(write.point)):
-            if write.is_late or "await" in chore.statements[point]:
+            statement = chore.statements[point]
+            if "await" in statement and statement not in WAITS:
                 return
-            yield replace(write, point=point)
+            yield replace(write, point=point, is_late=False)
 
     for writes in product(*map(moves, chore.writes)):
         if writes != chore.writes:
@@ -67,7 +73,7 @@ def judge_chore(chore, evidence, calm_items):
     """Return a verdict whose kind is "right", one of `WRONG`, or one of three that pass.
 
     "stopped": the task has failed and written nothing.
-    "racy": a calm run does the same if a write comes a little earlier, with no operation in between.
+    "racy": a calm run does the same if a write comes a little earlier, with no step or action in between.
     "read anew": the newer value of a register or a field was handled, and has also stayed.
     """
     ok, value = evidence.results["chore"][-1]

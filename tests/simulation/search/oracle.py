@@ -7,6 +7,7 @@ An action has only two possible ends: it happens once and returns, or it is decl
 pause may an effect also be in doubt after a fault, whether it has acted or not.
 
 A turn that a user has cancelled stops anywhere, and writes no memory. An operator's retry continues the same run.
+If the retry fails with the old memory that its steps need, the handler runs once more, and a failed call may succeed.
 """
 
 import copy
@@ -100,14 +101,35 @@ class PlainRun:
         before = copy.deepcopy((self.memory, self.conversation))
         cancellation = self.evidence.cancellation
         self.is_cancelled = cancellation and cancellation.key == key and self.evidence.results[key] == [CANCELLED]
-        try:
-            result = (True, finish(self.handlers[key](self)))
-        except (OSError, ValueError, EffectInDoubt, Stopped) as error:
-            result = (False, reason(repr(error)))
+        work_before = list(map(len, self.work))
+        result = self.call_turn(key)
+        may_have_old_memory = self.program.bills and key in self.evidence.retries
+        if not result[0] and may_have_old_memory and self.choose((False, True)):
+            self.memory, self.conversation = copy.deepcopy(before)
+            result = self.call_turn_again(key, work_before)
         self.results[key] = CANCELLED if self.is_cancelled else result
         if not self.results[key][0]:
             self.memory, self.conversation = before
         self.is_wrong |= self.results[key] not in self.evidence.results[key]
+
+    @property
+    def work(self):
+        return (self.posts, self.effects, self.children)
+
+    def call_turn(self, key):
+        try:
+            return (True, finish(self.handlers[key](self)))
+        except (OSError, ValueError, EffectInDoubt, Stopped) as error:
+            return (False, reason(repr(error)))
+
+    def call_turn_again(self, key, work_before):
+        """What both calls do counts once. The second must come to every effect and child of the first."""
+        work_between = list(map(len, self.work))
+        result = self.call_turn(key)
+        for words, start, middle in zip(self.work, work_before, work_between, strict=True):
+            first, second = Counter(words[start:middle]), Counter(words[middle:])
+            words[start:] = (first | second if words is self.posts else second).elements()
+        return result
 
     def choose(self, options):
         index = next(self.given, None)
