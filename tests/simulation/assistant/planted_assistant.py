@@ -5,7 +5,7 @@ from tests.simulation.assistant import assisting
 from actonce.features.conversations import messages, taking, taking_api
 from actonce.features.endings import service
 from actonce.features.streams import readers
-from actonce.tasks import cancellations, executor
+from actonce.tasks import cancellations, verdicts
 from actonce.tasks.claiming import concurrency
 from actonce.tasks.turns import queues as turn_queues
 
@@ -48,7 +48,7 @@ def each_outcome_has_its_own_hook(patch):
 
 
 def no_hook_is_obsolete(patch):
-    patch.setattr(executor, "is_success_or_merged", lambda *args: False)
+    patch.setattr(verdicts, "is_success_or_merged", lambda *args: False)
 
 
 def tickets_outlive_their_issuer(patch):

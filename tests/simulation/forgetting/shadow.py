@@ -70,10 +70,10 @@ class Shadow:
                     self._count(engine, record, floor)
             return fold(change)
 
-        def synced(clock: int, update: bytes) -> None:
+        def synced(clock: int, update: bytes, records) -> None:
             for entry_id in [one for one in pending if one[1] < clock]:
                 self._add(entry_id, pending.pop(entry_id))
-            durable(clock, update)
+            durable(clock, update, records)
 
         ledger._add, ledger._fold, ledger._durable = written, folded, synced  # type: ignore[method-assign]
 

@@ -409,8 +409,13 @@ def test_no_chat_is_quarantined_for_a_poison_task_that_starts_after_its_turn(see
 @pytest.mark.slow
 def test_a_late_lead_that_is_no_suspect_is_caught(bug_patch, monkeypatch):
     bug_patch.setattr(trials.Trials, "_starts_as_lead", lambda self, task: task == self._lead)
+
+    def try_seeds():  # about one seed in three shows the bug, so a shift in timing does not matter
+        for seed in range(4, 12):
+            with_turns_shorter_than_the_votes(seed, monkeypatch)
+
     with pytest.raises(AssertionError, match="busy/"):
-        with_turns_shorter_than_the_votes(1, monkeypatch)
+        try_seeds()
 
 
 @pytest.mark.slow
