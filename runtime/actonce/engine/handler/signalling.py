@@ -1,10 +1,24 @@
 """Sends the signal of `ctx.signal`, and the reply to an incoming call.
 
-Each is a step of the runtime that writes one entry. Such a step may run again after a crash, so the entry's id must be
-the same in every run: then a second write changes nothing. The id comes from the step's label, or from the key or the
-call that the handler names.
+Each writes one entry. The code that does so may run again after a crash, so the entry's id must be the same in every
+run: then a second write changes nothing. A reply has the id of its call. A signal has its key, or else an id that is
+made from the label of its *own step*, which is a step that the runtime makes for the sending.
 
-Steps do not nest. Inside a step of the user, the entry is therefore written without a step of its own.
+Steps do not nest, so there is no own step inside a *user's step*. `inside` tells where the program makes the call:
+
+    inside.get()  Made in              Own step  A signal without a key  Another value in a replay is noticed by
+    ""            the handler          yes       is allowed              the own step's record
+    None          a thread of a pool   yes       is refused              the own step's record
+    a label       a user's step        no        is refused              the stored entry
+
+That is its value in `signal`, `reply_to` and `perform`. Their `send` functions run within the own step, if there is
+one. So there, and in all that they call, `inside` is the label of the own step, or else that of the user's step.
+
+An own step also writes a note that it has sent its value (`_note_as_sent`). When it does so depends on the receiver:
+
+    The receiving task is  Method                  The note is written
+    in this cell           `commit`                right after the entry, in the same update
+    in another cell        `_deliver_in_its_cell`  before the request, which waits until the note is safe
 """
 
 from __future__ import annotations
@@ -50,7 +64,7 @@ def signal(
     check_label("the name of a signal", name)
     if "/" not in task and ":" not in task:
         raise NoSuchTask(f"{task!r} is no task id: a task is named KIND/KEY")
-    if key is None and inside.get() != "":
+    if key is None and inside.get() != "":  # None is refused too, since a pool's thread may be working for a step
         raise ConfigError("ctx.signal needs key= inside a step or a thread, because those may run again")
     key = None if key is None else key_text(key)
     packed = services.values.pack("the value", value, with_notes=True)
@@ -60,7 +74,8 @@ def signal(
     async def send(steps: StepRunner) -> Any:
         assert run.submission is not None
         signal_id = f"={key}"
-        if key is None:  # the stamp tells this task from an expired one with the same id
+        if key is None:
+            # `inside` is now the own step's label. The stamp tells this task from an expired one with the same id.
             signal_id = FROM_HANDLER + _digest(run.task, run.submission.stamp, inside.get())
         request = cells.SignalRequest(task, name, signal_id, packed)
         with suppress(NoSuchTask):
@@ -86,7 +101,7 @@ def reply_to(
         name,
         call_id,
         is_refusal=is_refusal,
-        # Inside a step, no replay compares it. So the stored reply is compared, as a keyed signal is.
+        # Inside a user's step, no record holds it. So the stored reply is compared, as a keyed signal is.
         must_be_equal=not sending.has_own_step and not may_differ.get(),
     )
 
@@ -105,10 +120,10 @@ class _Sending:
     shown: dict[str, Any]
     """What an operator sees of it."""
     has_own_step: bool
-    """False if it is sent from within a step of the user."""
+    """False if it is sent from within a user's step."""
 
     def perform(self, step: Step, send: _StepFunction, sent: Json) -> Coroutine[Any, Any, Any]:
-        """Call `send` in a step whose input is what it sends.
+        """Call `send` in an own step whose input is what it sends, or directly inside a user's step.
 
         Other steps of the runtime have no input. Without one, a task could send 40, and after a deploy believe that it
         has sent 80. The input also lets a loop that runs in another order find its records.
@@ -116,7 +131,11 @@ class _Sending:
         steps = self.steps
         if not self.has_own_step:
             return send(steps)
+        # Nothing is drawn here. `is_draw` declares the step as `ctx.now` is declared: it stays out of the fingerprints
+        # of later steps, and calls from different asyncio tasks count as different although their arguments are equal.
         call = steps.declare(step, send, (steps,), {}, is_draw=True)
+        # `describe_body` sets the digests that a replay compares, from the whole value, and does not set `body`. That
+        # is what an operator sees if they differ, so it gets the short form, in which secrets are hidden.
         call.operation.describe_body(pack_value(sent))
         call.operation.body = pack_value(self.shown)
         call.operation.may_differ = may_differ.get()
@@ -182,7 +201,12 @@ class _Sending:
         return await cells.signal_task.at(for_cells, found.slot, request)
 
     async def commit(self, packed: bytes, write: Callable[[bytes], bool]) -> bool:
-        """Call `write` with the stored value, and return its result once its entry has taken effect."""
+        """Call `write` with the stored value, and return its result once its entry has taken effect.
+
+        The entry, or its proposal to a majority, goes into one update of our log with the note that it was sent. No
+        crash can separate them, so the note can come second, and is left out if `write` raises or finds that the task
+        has ended.
+        """
         services, steps, run = self.services, self.steps, self.steps.run
         label = inside.get() or ""
 
@@ -202,14 +226,17 @@ class _Sending:
         return is_written
 
     def _prepare(self) -> None:
-        """On the engine thread: write what must precede the signal in our log."""
+        """On the engine thread: write the entries that were held back, and must precede the signal in our log."""
         run = self.steps.run
         check_run(run)
+        # The step's record may be waiting for its result. Without it, a replay after a crash could give the step
+        # another label, and so send a signal without a key again under another id.
         self.services.steps.write_record(run)
+        # Attributes are written only once a second, and the receiver may look at them as soon as it has the signal.
         self.services.attributes.flush(run)
 
     def _note_as_sent(self, label: str) -> None:
-        """On the engine thread. From now on the step's record binds a replay, even without a result.
+        """On the engine thread. From now on the own step's record binds a replay, even without a result.
 
         A crash may come before that result, and `dead retry --from` may drop it.
         """

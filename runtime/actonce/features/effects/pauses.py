@@ -1,13 +1,32 @@
-"""The engine's side of `on_doubt="pause"`: suspends a handler whose effect is in doubt, and replays it later.
+"""The engine's side of `on_doubt="pause"`: pauses a task whose effect is in doubt, and replays it later.
 
 Suppose that a charge times out. The handler must not be told that it failed, since the card may have been charged. So
-`pausing.py` asks this module to *pause* the task: its effect is listed as in doubt, and its handler is suspended (the
-code says "unloaded"). The handler is replayed when the effect is resolved, or when the next lookup or resend is due.
+`pausing.py` asks this module to *pause* the task: its run is revoked, which closes its gate, and its handler is
+cancelled. The handler is replayed when the effect is resolved, or when the next lookup or resend is due. The method
+`unload` only pauses a task, and `pause` also lists its effect as in doubt.
 
 The same happens if the program itself cancels an effect that may have been sent, as with `asyncio.wait_for`.
 
 A paused task keeps its claim, as between two attempts, and holds no worker slot and no thread. Only its open doubt is
 replicated. After a failover the new owner replays the handler, comes to that doubt, and pauses in turn.
+
+A call to a service can outlast its handler, so the methods here are called with runs in any of these states:
+
+    The run is                                   run.revoked  executor.is_paused  _is_running
+    running                                      no           no                  yes
+    paused                                       yes          yes                 no
+    over: it was resumed, has ended or was lost  yes          no                  no
+    a dry run of `actonce check`                 no           no                  no
+
+A resumed task goes on in a new run. It stays in `Pauses.tasks` meanwhile, so being in there does not mean being paused.
+
+An effect's *resolution* says what is known of it if it has no receipt. `outbox.py` lists them all. These occur here:
+
+    "open"     It may have happened, and nobody knows.
+    "sending"  A further request for it is about to leave, or has left.
+    "posted"   An operator says that it has happened.
+    "refused"  It has certainly not happened, whether the service has refused it or it never left.
+    "skipped"  It is given up.
 """
 
 from __future__ import annotations
@@ -88,12 +107,13 @@ class Pauses:
         self._executor = executor
         self._steps = steps
         self.tasks: dict[str, _Paused] = {}
+        """Each task from its first pause here, until `changed` finds that it has ended or left this replica."""
         self._alarms = Alarms[str]()
 
     def pause(
         self, run: Run, key: str, wait_s: float, *, error: str = "", backs_off: bool = False, polls: bool = False
     ) -> None:
-        """List an effect as in doubt, and suspend its handler until it is resolved or `wait_s` has passed.
+        """List an effect as in doubt, and pause its task until it is resolved or `wait_s` has passed.
 
         Args:
             error: what has just failed. It implies `backs_off`.
@@ -104,7 +124,7 @@ class Pauses:
         if effect is None or effect.intent is None:
             return self.unload(run, 0.0)
         if run.revoked and not self._executor.is_paused(run):
-            return self.resume(run.task)  # a later run may be waiting for this call to end
+            return self.resume(run.task)  # this run is over, but a later one may be paused until this call ends
         if error and not self._has_cause(key, effect):
             self.note_error(run, key, error)
         if not self._outbox.is_answered(key):
@@ -136,7 +156,11 @@ class Pauses:
                 self.note_error(run, subject, error)
 
     def note_result_taken(self, run: Run, key: str) -> None:
-        """Tell the replica at which an operator waits that the supplied result fits: see `supplied.is_unchecked`."""
+        """Tell the replica at which an operator waits that the supplied result fits: see `supplied.is_unchecked`.
+
+        This is no error, and only uses the same type of note. Its subject is the doubt's round and key, so it does not
+        replace the reason for the doubt. Its text is empty, since the reader only checks that it exists.
+        """
         if self._is_running(run):
             subject = round_of(key, self._ledger.state.effects[key])
             if note_on(self._ledger, run.task, Note.DOUBTED, subject) is None:
@@ -153,7 +177,11 @@ class Pauses:
                 self.note_error(run, FAILED_CALL + key, why)
 
     def unload(self, run: Run, wait_s: float) -> None:
-        """Suspend a handler, and replay it after `wait_s`, or sooner if another of its effects asks for that."""
+        """Pause a running task, and replay its handler after `wait_s`.
+
+        For a run that is paused already, as by another of its effects, this can only bring the replay forward. For one
+        that is over, it does nothing.
+        """
         if not run.revoked:
             earlier = self.tasks.get(run.task) or _Paused(run)
             self.tasks[run.task] = _Paused(run, cancellations=earlier.cancellations)
@@ -183,13 +211,18 @@ class Pauses:
         if self._has_happened(key) or outbox.may_have_left(run, key) or may_be_an_earlier_effect:
             self.abandoned(run, key)
         elif outbox.resolution(key) not in ("skipped", "refused"):
+            # It has not left, so the cancellation stands. `deferred` records it as "refused". Otherwise a successor
+            # would find an intent without a receipt, and hold the effect to be in doubt.
             outbox.deferred(run, key)
 
     def abandoned(self, run: Run, key: str) -> None:
         """Replay a handler that has stopped waiting for an effect, so that it gets the outcome after all.
 
-        If the effect is not in doubt and the handler has cancelled it in `REPLAYS_MAX` replays, the cancellation
-        stands. A replay does not count towards that limit if the gate was closed.
+        An effect in doubt pauses the task without limit. For any other, the handler gets `REPLAYS_MAX` replays, and
+        then its cancellation stands. They come after 0, 1 and 4 s, so that a brief delay does not use them all up.
+
+        A cancellation while the gate is closed neither counts nor stands. A replay waits for its peers before it uses
+        an outcome, so on a replica that is cut off, the handler's timer may expire although it wants the result.
         """
         if not self._is_running(run):
             return
@@ -220,7 +253,7 @@ class Pauses:
     def recorded_failure(self, run: Run, key: str) -> Ending | None:
         """Return how this call of an effect has ended in an earlier run, if the effect was not sent since."""
         if self._has_happened(key) or self._outbox.resolution(key) in ("open", "sending"):
-            return None
+            return None  # it has happened or may have, so the handler must not be told that it failed
         packed = note_on(self._ledger, run.task, Note.FAILED, _next_failure(run, key))
         values: Any = packed and unpack_value(packed)
         return Ending(*values) if values else None

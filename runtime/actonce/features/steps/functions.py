@@ -4,7 +4,8 @@
 *abandoned*: it runs on, but `run_from_thread` refuses its further calls of `ctx`.
 
 A call of `ctx` must know what surrounds it, such as the step whose function makes it. The context variables of this
-module hold that, and its context managers set them for a block.
+module hold that. `Replay` in `attempt.py` copies them into each *operation*, which is a step, effect, post, child or
+wait. An *action* is a post, an effect or a child.
 """
 
 from __future__ import annotations
@@ -25,22 +26,50 @@ from actonce.core.world import RunAsync
 from actonce.features.steps.threads import Reservation
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
-"""The label of the step whose function runs here, or "" outside any step. It is None where that is not known, as in the
-threads of a pool."""
+"""The label of the step whose function runs here, "" outside any step, or None where that is not known.
+
+Set by: `within`, and to "" before a handler is called. The threads of a pool inherit nothing, and so have None.
+Read by: most calls of `ctx`.
+Needed because: a replay does not call the function of a finished step. So a call in there must be recorded as a part of
+that step, or be refused, as a write to memory is.
+"""
 
 skippable: ContextVar[str] = ContextVar("actonce_skippable", default="")
-"""Names the code that runs here if a replay may skip it, as it does a graph's finished node. Otherwise it is ""."""
+"""Describes the code that runs here if a replay may skip it, such as "a node of a durable graph"; otherwise "".
+
+Set by: `may_be_skipped`, which is `ctx.skippable`. The adapter for LangGraph uses it.
+Read by: `Replay.declare`, `check_has_position`, and other calls that rely on a full replay, such as writes to memory.
+Needed because: a framework resumes behind its finished nodes, so a replay may never come to the calls in them.
+"""
 
 work_around: ContextVar[Callable[[], tuple[str, ...]]] = ContextVar("actonce_work_around", default=tuple)
-"""Names the framework's work that surrounds this code. It gives `Debt.within` for an action that the program makes here
-under its own key."""
+"""A function that names the work *around* this code: a framework's enclosing agent run, nodes and tool calls.
+
+Set by: `naming_work`, for the adapter for LangGraph.
+Read by: `Replay._write_record`, which stores the names with an action that the program itself makes in skippable code.
+Needed because: if a replay skips a finished node, the names show which actions it has skipped with that node. Those do
+not count as left out.
+"""
 
 may_differ: ContextVar[bool] = ContextVar("actonce_may_differ", default=False)
-"""Whether a replay may give the actions that are made here other input."""
+"""Whether a replay may give the actions, signals and replies that are made here other input.
+
+Set by: `differing`, which is `ctx.may_differ`.
+Read by: `Replay.declare`, `engine/handler/signalling.py`, and the other code that compares input with a record's.
+Needed because: other input can fail a replay, and only the program knows where it is harmless, as in a timestamp.
+"""
 
 latest: ContextVar[Any] = ContextVar("actonce_latest", default=None)
-"""The operation that was made last here, or before this asyncio task began. In a worker process it is the number of
-that operation's request."""
+"""The operation that was made last here, or before this asyncio task began. It is None as a run or a step begins.
+
+In a worker process it is the number of that operation's request.
+
+Set by: `Replay.declare`, for each operation. `within` clears it for the length of a step's function.
+Read by: the next `Replay.declare`, which records what its operation follows as that one's *position*. `blocks.py` and
+`features/memory/transaction.py` also tell by it where the calling code is.
+Needed because: the position tells equal calls apart, such as two of `ctx.uuid()`. Each asyncio task has its own copy of
+a context variable, so the positions in one do not depend on how fast the others run.
+"""
 
 
 @dataclass(slots=True)
@@ -61,7 +90,9 @@ class NotedCalls:
 
 
 _noted: ContextVar[NotedCalls | None] = ContextVar("actonce_noted_calls", default=None)
+"""Set by `noting_calls` and filled by `note_call`. It tells `outside_steps.py` whether a replay may skip a call."""
 _worker: ContextVar[_Worker | None] = ContextVar("actonce_worker", default=None)
+"""Set by `call` in a sync function's thread, so that `run_from_thread` knows whether that thread was abandoned."""
 _return_types: WeakKeyDictionary[FunctionType, Any] = WeakKeyDictionary()
 
 
@@ -129,7 +160,15 @@ def note_call(*, is_write: bool = False) -> None:
 
 
 def check_has_position(call: str) -> None:
-    """Raise `ConfigError` if a call without a key could take the record of one that a replay skips."""
+    """Raise `ConfigError` if the order of the calls cannot identify this one. Call it for a call without a key.
+
+    A call without a key takes an unused record of its name, by order if none has its input. Suppose that two nodes of a
+    graph each make the step "ask", and that a replay skips the first node. The second node's step could then get the
+    first one's result. Inside a step this cannot happen, since a call there looks among that step's records.
+
+    Args:
+        call: describes the call in the error.
+    """
     if skippable.get() and not inside.get():
         raise ConfigError(f"{call} needs a key in {skippable.get()}, which a rerun of the handler may skip")
 

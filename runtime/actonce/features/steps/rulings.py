@@ -1,14 +1,28 @@
-"""Turns the options `--same` and `--unrelated` of `actonce dead retry` into rulings on pairs of actions.
+"""Turns the options `--same` and `--unrelated` of `actonce dead retry` into rulings on finished actions.
 
 Suppose that a task has charged a customer, and after a fix of its code comes to a charge that matches no record. Only a
 person can tell whether that is the same charge. So the task fails with `StepsChanged`, and stores a *stop*, which names
 the new action and the finished ones that the run has not reached. An *action* is a post, an effect or a child.
 
 The operator's answer is a *ruling*. With `--same`, the finished action stands for the new one, and nothing is sent.
-With `--unrelated`, the new one goes out. `features/replay/repairs.py` applies the rulings.
+With `--unrelated`, the new one goes out. `rewinds.py` writes the rulings, and `features/replay/repairs.py` applies
+them. Each is on one finished action, and is of one of two kinds:
 
-The key of a finished action answers for one pair: that action, and the new one of the stop. The name of a sink, an
-effect or a kind answers for all its finished actions. `rewinds.py` calls `plan_rulings`, and writes the result.
+- A *pair ruling* is about the new action that the stop has shown, and holds that action's `place`.
+- A *general ruling* has no place, and is about new actions that the operator has not seen. With `--unrelated` it covers
+  them all. With `--same` it covers only one with equal input or for the same loop item (`replay/stand_ins.py`).
+
+An option gives either the *key* of a finished action, such as `invoice/1/pay#0`, or the *name* of a sink, an effect or
+a kind, such as `pay`, which selects all its finished actions. Each selected action gets these rulings:
+
+    Option       Given  If the stop lists it beside a new action  Otherwise
+    --unrelated  key    pair                                      general
+    --unrelated  name   general                                   general
+    --same       key    pair                                      general
+    --same       name   pair and general                          general
+
+"Otherwise" includes a task without a stop, and a stop over other input or an action that was left out. With `--same`,
+it also includes all but the first selected action in the stop's list, since only one can stand for the new action.
 """
 
 from __future__ import annotations
@@ -46,7 +60,7 @@ def current_stop(history: History) -> Stop | None:
     note = history.latest_stop
     if note is None:
         return None
-    is_retried = note.base_epoch <= history.reopened  # in such a note, `base_epoch` is the epoch of its writer
+    is_retried = note.base_epoch <= history.reopened  # see `History.precedes_retry`
     if is_retried or any(record.ran > moment_of(note) for record in history.records.values()):
         return None
     return Stop(*unpack_value(note.result)[: len(Stop._fields)])  # a later release may append fields
@@ -55,7 +69,7 @@ def current_stop(history: History) -> Stop | None:
 def plan_rulings(
     history: History, *, same: Sequence[str], unrelated: Sequence[str], ignores_unknown: bool
 ) -> list[tuple[str, Ruling]]:
-    """Return each ruling with the key of its finished action.
+    """Return each ruling with the key of its finished action, as the table at the top of this module says.
 
     Args:
         ignores_unknown: the command is for many tasks, so this one need not have each action that it names.
@@ -78,52 +92,57 @@ def plan_rulings(
         raise PayloadInvalid(f"{both[0]!r} cannot be both the same as the new action and unrelated to it")
 
     stop = current_stop(history)
-    rulings = [] if stop is None else _standing_rulings(history, without=same_keys | unrelated_keys)
+    rulings = [] if stop is None else _last_general_rulings(history, without=same_keys | unrelated_keys)
     if stop is None or stop.situation != Situation.NEW_ACTION:
-        stop = Stop(Situation.NEW_ACTION, earlier=[])  # no new action was shown, so no ruling is for a pair
+        # There is no new action to pair with. This stop lists nothing, so every ruling below is a general one.
+        stop = Stop(Situation.NEW_ACTION, earlier=[])
     for key, is_by_name in unrelated_keys.items():
         if key in stop.earlier and not is_by_name:
             rulings.append((key, _ruling_on_pair(history, key, stop, is_same=False)))
         else:
             rulings.append((key, Ruling(is_same=False)))
-    # Only one finished action can stand for the new one that was shown. The others wait for their own counterparts.
-    shown = next((key for key in stop.earlier if key in same_keys), None)
-    if shown is not None:
-        if why := objection(history, finished[shown][0], stop.new_type, stop.new_target):
+    # The most similar of the selected actions stands for the new one. It needs a pair ruling even if it was selected by
+    # name, since a general one does not cover a new action that has other input and serves another item.
+    paired_key = next((key for key in stop.earlier if key in same_keys), None)
+    if paired_key is not None:
+        if why := objection(history, finished[paired_key][0], stop.new_type, stop.new_target):
             raise WrongState(why)
-        rulings.append((shown, _ruling_on_pair(history, shown, stop, is_same=True)))
+        rulings.append((paired_key, _ruling_on_pair(history, paired_key, stop, is_same=True)))
+    # A name gives the paired action a general ruling too. That still finds its counterpart if the pair ruling does not,
+    # as when the new action's input holds the time.
     for key, is_by_name in same_keys.items():
-        if is_by_name or key != shown:
+        if is_by_name or key != paired_key:
             rulings.append((key, Ruling(is_same=True, target=stop.new_target)))
     return rulings
 
 
 def _ruling_on_pair(history: History, key: str, stop: Stop, *, is_same: bool) -> Ruling:
-    """Return the ruling on the finished action with this key and the stop's new action.
+    """Return the pair ruling on the finished action with this key and the stop's new action.
 
     It holds only for the input that was shown. But if an earlier ruling was for other input at the same place, that
     input differs in every run, as when it holds the time. The ruling then goes by the place alone.
     """
-    earlier = history.rulings.get(key, {}).get(stop.new_place)
-    input_varies = earlier is not None and earlier.input != stop.new_digest
+    previous = history.rulings.get(key, {}).get(stop.new_place)
+    input_varies = previous is not None and previous.input != stop.new_digest
     return Ruling(is_same, stop.new_place, stop.new_target, None if input_varies else stop.new_digest)
 
 
-def _standing_rulings(history: History, *, without: Container[str]) -> list[tuple[str, Ruling]]:
-    """Return the rulings by name that the last retry has given. They last while one stop follows another.
+def _last_general_rulings(history: History, *, without: Container[str]) -> list[tuple[str, Ruling]]:
+    """Return the general rulings of the last retry, except those on the keys in `without`.
 
-    Otherwise an operator who answers the second stop would have to repeat the answer to the first.
+    A general ruling ends with its retry (`History._add_ruling`). If that retry has led to another stop, it is written
+    again. Otherwise an operator who answers the second stop would have to repeat the answer to the first.
     """
-    any_place = ""
+    no_place = ""
     return [
-        (key, by_place[any_place])
+        (key, by_place[no_place])
         for key, by_place in history.rulings.items()
-        if any_place in by_place and key not in without
+        if no_place in by_place and key not in without
     ]
 
 
 def _keys_named(finished: dict[str, list[Record]], names: Sequence[str]) -> dict[str, bool]:
-    """Return the keys of the actions that are named, each with whether that is by its sink, effect or kind."""
+    """Return the keys of the actions that these keys and names select, each with whether a name has selected it."""
     given = set(names)
     by_name = {key: any(record.group.target in given for record in records) for key, records in finished.items()}
     return {key: is_by_name for key, is_by_name in by_name.items() if is_by_name or key in given}
