@@ -59,7 +59,7 @@ def test_a_wall_clock_that_jumps_renews_no_budget(seed: int, monkeypatch: pytest
 
 FAULTS: tuple[tuple[str, int, MakeAgent, Mix, dict[str, Any]], ...] = (
     # name, a seed that shows it, agent, faults that happen, what else
-    ("opened_before_disk", 1, limited.BUDGET, limited.SLOW_DISKS, {}),
+    ("opened_before_disk", 3, limited.BUDGET, limited.SLOW_DISKS, {}),
     ("given_twice", 1, limited.ONE_LIMIT, limited.EVERYTHING, {}),
     ("minted_on_join", 1, limited.ONE_LIMIT, limited.JOINS, {"replicas": (4, 4)}),
     ("used_too_early_after_a_crash", 2, limited.ONE_LIMIT, limited.CRASHES, {}),
