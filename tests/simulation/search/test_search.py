@@ -106,6 +106,12 @@ def test_a_late_receipt_does_not_reorder_parallel_branches():
 
 
 @pytest.mark.slow
+def test_a_takeover_that_begins_parallel_steps_in_another_order_doubles_no_item():
+    subject = Subject.draw(9611932, members="abcde")
+    assert subject.findings(subject.trial(subject.plans(4)[4])) == []
+
+
+@pytest.mark.slow
 def test_a_retry_subtracts_only_what_it_has_handled():
     subject = Subject.draw(24120)
     assert subject.findings(subject.without_faults) == []

@@ -182,6 +182,8 @@ class Reads:
         """`settle` has let the run go on, so it is past the point up to which an experiment runs."""
         self._is_testable = True
         """The inputs are visible, and a pin brings back all that has changed."""
+        self._latest_noted: Noted = {}
+        """For each read, what this run has last noted before an operation. Only a replay needs it."""
         self._found: set[tuple[Key, Any]] = set()
         """The current versions at the reads that an earlier run has made too."""
         if history.reads:
@@ -418,7 +420,13 @@ class Reads:
         noted = self._take_versions()
         if operation.keyed_input is not None:
             noted[_INPUT] = [(0, operation.keyed_input)]
-        stored = self._notes.versions.get((Place.BEFORE, tag(operation.id)), {}) if noted else {}
+        stored: Noted = {}
+        if (noted or self._latest_noted) and self._notes.versions:
+            self._latest_noted |= noted
+            stored = self._notes.versions.get((Place.BEFORE, tag(operation.id)), {})
+            # Of parallel operations, the first to begin gets the note, and an earlier run may have begun with this one.
+            # Its old note must be replaced too, or the next replay would get the versions of that run.
+            noted |= {key: self._latest_noted[key] for key in stored if key in self._latest_noted and key != _INPUT}
         if stored != {key: tuple(versions) for key, versions in noted.items()}:
             self._queue(Place.BEFORE, operation.id, noted)
 
