@@ -59,7 +59,7 @@ class Shop(Lab):
             await ctx.step("think", think, ctx.memory.counter("visits").value)
             await self.may_pay.wait()
 
-        @task("visit", guard="available")
+        @task("visit")
         async def visit(ctx, _):
             ctx.memory.counter("visits").add(1)
 
