@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import tzinfo
-from typing import Any, Literal, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict, TypeVar, cast
 
 from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.durations import Duration
@@ -35,6 +35,7 @@ from actonce.model.webhooks import Webhook
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 _Hook = TypeVar("_Hook", bound=Hook)
+_Option = TypeVar("_Option", bound=str)
 OnDoubt = Literal["resend", "skip", "ask"]
 OnChanged = Literal["fail", "hold", "restart", "keep", "adapt"]
 SendResult = Literal["auto", "always", "never"]
@@ -207,6 +208,14 @@ def _check_handler(kind: str, handler: Callable[..., Any]) -> None:
         pass  # a builtin without a signature, or a `__signature__` that evaluates an undefined name
 
 
+class _Default(str):
+    """Marks an option of `Agent` that the program has not named. Programs read it as ordinary text."""
+
+
+def _unmarked(option: _Option) -> _Option:
+    return cast(_Option, str(option)) if isinstance(option, _Default) else option
+
+
 @dataclass(slots=True)
 class Agent(SourceDeclarations, MergeDeclarations):
     """The declarations of one agent, which any number of replicas run. Every replica should run the same ones."""
@@ -225,15 +234,23 @@ class Agent(SourceDeclarations, MergeDeclarations):
     lock_tls: Tls | None = field(default=None, repr=False, kw_only=True)
     chats: dict[str, ChatSpec] = field(default_factory=dict, kw_only=True)
     hooks: list[Hook] = field(default_factory=list, kw_only=True)
-    guard: GuardName = field(default="available", kw_only=True)
+    guard: GuardName = field(default=cast(GuardName, _Default("available")), kw_only=True)
     """The guard of every task, schedule, poll, merge and channel that names none: see `task`."""
-    replay: Literal["lenient", "exact"] = field(default="lenient", kw_only=True)
+    replay: Literal["lenient", "exact"] = field(default=cast(Literal["lenient"], _Default("lenient")), kw_only=True)
     """With "exact", a task stops if a replay would make a post, an effect or a child differently, or leave one out."""
     on_doubt: Literal["pause"] | None = field(default=None, kw_only=True)
-    """With "pause", an action whose outcome is unknown holds its task until the service or an operator settles it."""
+    """With "pause", a side effect whose outcome is unknown holds its task until the service or an operator resolves
+    it."""
+
+    _is_left_at_defaults: bool = field(default=False, init=False, repr=False, compare=False)
+    """Whether the program has named neither `guard` nor `replay`."""
 
     def __post_init__(self) -> None:
         check_name("an agent", self.name)
+        self._is_left_at_defaults = isinstance(self.guard, _Default) and isinstance(self.replay, _Default)
+        # The mark has done its work. These values are stored and sent, which needs plain text.
+        self.guard = _unmarked(self.guard)
+        self.replay = _unmarked(self.replay)
         _check_guard(self.guard)
         if self.replay not in ("lenient", "exact"):
             raise ConfigError(f"replay={self.replay!r}: use 'exact' or 'lenient'")
@@ -307,7 +324,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 whose replica or region is gone, in addition to the time to detect that. Default: 0, and "10s" for
                 regions.
             example: a payload that `actonce simulate` submits. For a typed payload, one is made up by default.
-            guard: what happens in a partition that outlasts the takeover grace. "available": each side acts, once.
+            guard: what happens in a partition that outlasts the failover timeout. "available": each side acts, once.
                 "majority": only a side with a majority of the roster acts (`actonce roster`); the other waits.
                 "fenced": only the side to which the lock service gave the task acts (`Agent.lock`); the other waits.
                 By default it is the agent's guard, which is "available" unless `Agent(name, guard=...)` names another.
@@ -321,7 +338,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             conversation_idle: delete a conversation's memory this long after its last successful turn, such as "30d".
                 By default it is kept until `actonce conversations delete`.
             executor: "inline" runs the handler in the replica's process. "process" runs it in a worker process, for
-                code that holds the GIL, may crash or must be stopped: a timeout, a cancellation or a takeover kills
+                code that holds the GIL, may crash or must be stopped: a timeout, a cancellation or a failover kills
                 it. The worker imports the handler's module, and shares no variables with the replica.
             exclusive: end the worker and all its processes before the task starts anywhere else. It needs a guard and
                 `executor="process"`. They get SIGTERM, and SIGKILL 5 s later, also if their replica is cut off or
@@ -373,7 +390,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         That is after its last attempt has failed or timed out, and after a cancellation, an interrupt or quarantine.
         The hook gets a `Failure`. It is a task of the kind `failure:KIND`, so it may post, and has no hook itself. For
         a turn, it is the next turn of the conversation. With `on_doubt="pause"`, it first waits for the task's
-        actions that are still under way.
+        side effects that are still under way.
 
         Args:
             kind: a kind, or the name of a schedule, that is already declared. The hook has its other options.
@@ -665,7 +682,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
             raise ConfigError(f"{sink!r} is no sink: it has no publish; make one of a function by CallableSink(fn)")
         missing = [word for word in ("publish_timeout_s", "dedupe_window_s", "can_lookup") if not hasattr(sink, word)]
         if missing:
-            raise ConfigError(f"{sink!r} has no {', '.join(missing)}, by which doubts are settled: see actonce.Sink")
+            raise ConfigError(
+                f"{sink!r} has no {', '.join(missing)}, by which in-doubt effects are resolved: see actonce.Sink"
+            )
         self.sinks[name] = sink
         return sink
 
@@ -792,3 +811,9 @@ def unpack_result(agent: Agent, task: str, packed: bytes) -> Any:
     """`Agent.restore_result` for a packed result, with its notes."""
     returns = result_type(agent, task) if packed != PACKED_NONE else None
     return unpack_typed(packed, returns, what=f"the result of task {task!r}")
+
+
+def names_no_safety_option(agent: Agent) -> bool:
+    """Whether the program has chosen none of `guard`, `replay` and `on_doubt`, not even by a later assignment."""
+    has_default_values = (agent.guard, agent.replay, agent.on_doubt) == ("available", "lenient", None)
+    return agent._is_left_at_defaults and has_default_values

@@ -59,6 +59,7 @@ from actonce.server.identity import default_name
 from actonce.server.local_backend import NOT_STARTED
 from actonce.server.process.executor import ProcessExecutor
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
+from actonce.server.start_warnings import start_warnings
 from actonce.server.thread_runner import ThreadRunner
 from actonce.tasks.poison.engine_stalls import stall_s
 from actonce_transports import BodyReader, HttpRequest, HttpResponse
@@ -140,8 +141,8 @@ class Replica(Operations[Handle]):
             cell: the name of this mesh among several that share the agent's work. The first is "home".
             directory: where the cells keep their layout, as "nats://HOST:4222/BUCKET".
             per_cell_limits: each cell applies the whole of each quota and concurrency limit, and not its share.
-            take_slots: the code with which a restored cell, or one that is founded again, asks you to confirm that no
-                other mesh acts for its slots.
+            take_slots: the code with which a restored cell, or one that is bootstrapped again, asks you to confirm that
+                no other mesh acts for its slots.
         """
         require_posix("a replica")
         guard_loggers()
@@ -249,6 +250,10 @@ class Replica(Operations[Handle]):
         self._local.start(self._runner, self._engine, self._api)
         self._commands = Commands(self._engine)
         open_sinks(self._setup.agent.sinks)
+        runs_handlers = not (self._setup.witness or self._setup.follow)
+        if runs_handlers:
+            for warning in start_warnings(self._setup.agent):
+                log.warning("%s", warning)
         self._gil_watch.start(self._setup.name, self._report_gil_stall)
         self._body.__enter__()
         return self
