@@ -100,7 +100,7 @@ def test_the_operator_picks_which_finished_action_is_the_same(page, expect, repl
     button(page, "Retry").click()
     dialog.get_by_role("radio", name="It is the same").check()
     button(dialog, "Retry").click()
-    expect(dialog.get_by_role("alert")).to_contain_text("Pick the earlier action")
+    expect(dialog.get_by_role("alert")).to_contain_text("Pick the earlier side effect")
     dialog.get_by_role("radio", name="Effect fee").check()  # not the one that the replica would suggest
     with page.expect_request(is_retry) as sent:
         confirm(page)
@@ -139,9 +139,9 @@ def test_an_answer_is_not_given_to_a_stop_that_was_not_shown(page, expect, repli
     page.goto(f"{replicas.dashboards['a']}#/dead")
     dialog = page.get_by_role("dialog")
     button(page, "Retry").click()
-    dialog.get_by_role("radio", name="It is another action").check()
+    dialog.get_by_role("radio", name="It is another side effect").check()
     button(dialog, "Retry").click()
-    expect(dialog.get_by_role("region", name="The action that it was about to send")).to_contain_text("payment")
+    expect(dialog.get_by_role("region", name="The side effect that it was about to send")).to_contain_text("payment")
 
     replicas.call(f"/rewind/{task}", {"same": [f"{task}/pay#0"]})  # a colleague is quicker
     assert "the books are closed" in replicas.result(task)

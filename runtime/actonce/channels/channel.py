@@ -163,7 +163,7 @@ class Channel(ABC):
     ) -> Any:
         """Send text and files to a chat. Await it in an async handler; in a sync handler it blocks.
 
-        A long text is split. Each part is one `ctx.post`, so a takeover continues with the next part. Blank text sends
+        A long text is split. Each part is one `ctx.post`, so a failover continues with the next part. Blank text sends
         nothing. The result is a list with a receipt for each part, `{"chat": ..., "id": ...}`, or None for a part that
         was in doubt and skipped.
 
@@ -195,7 +195,7 @@ class Channel(ABC):
     def download(self, ctx: Any, attachment: Attachment, *, bytes_max: int = FILE_BYTES_MAX) -> Any:
         """The content of one of `message.attachments`, as bytes. Await it in an async handler.
 
-        It is a step, so the content is stored, and a rerun does not download it again. Inside a step it is a part of
+        It is a step, so the content is stored, and a replay does not download it again. Inside a step it is a part of
         that. A download is tried three times, within a minute.
 
         Args:
@@ -221,9 +221,10 @@ class Channel(ABC):
     ) -> Any:
         """Post a question with a button for each option, wait durably, and return the chosen option.
 
-        Await it in an async handler. The first valid click counts, and the sender of any other is told why not. A rerun
-        of the handler gets the same choice. If it has another question, it asks that once the open one is answered.
-        A typed option counts too if it directly follows the question, in the conversation of the turn that asks.
+        Await it in an async handler. The first valid click counts, and the sender of any other is told why not. A
+        replay of the handler gets the same choice. If it has another question, it asks that once the open one is
+        answered. A typed option counts too if it directly follows the question, in the conversation of the turn that
+        asks.
 
         Args:
             to: the message that prompts the question, or the id of a chat.

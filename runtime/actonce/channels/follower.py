@@ -348,7 +348,7 @@ class Follower:
             except SinkError as error:
                 reason = printable(str(error))
                 if isinstance(error, SinkRefused) and error.permanent:
-                    advice = "Messages sent during a takeover may be missed. Let the bot read its history"
+                    advice = "Messages sent during a failover may be missed. Let the bot read its history"
                     log.warning("the history of chat %s is closed: %s. %s.", place.chat, reason, advice)
                     return []
                 log.warning("the messages of chat %s wait for its history: %s", place.chat, reason)

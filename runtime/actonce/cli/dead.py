@@ -97,19 +97,19 @@ def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | No
 @click.option(
     "--accept-differences",
     is_flag=True,
-    help="For an exact agent: go on although finished actions had other input, or are left out.",
+    help="Continue although finished side effects had other input, or are left out. Only for exact replay.",
 )
 @click.option(
     "--same",
     multiple=True,
     metavar="FINISHED",
-    help="For an exact agent: let this finished action stand in place of the new one. Repeatable.",
+    help="Let this finished side effect stand in place of the new one. Only for exact replay. Repeatable.",
 )
 @click.option(
     "--unrelated",
     multiple=True,
     metavar="FINISHED",
-    help="For an exact agent: send the new action, which does not repeat this finished one. Repeatable.",
+    help="Send the new side effect, since it does not repeat this finished one. Only for exact replay. Repeatable.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @cell_option
@@ -133,15 +133,15 @@ def retry(
 ) -> None:
     """Run dead or held tasks again.
 
-    Each TASK gets all its attempts back, and keeps the records of its finished steps and actions. --all and filters
-    retry the oldest failure first. They skip turns that a user has replaced, held and cancelled tasks, and late ones,
-    which may have run already: name those explicitly.
+    Each TASK gets all its attempts back, and keeps the records of its finished steps and side effects. --all and
+    filters retry the oldest failure first. They skip turns that a user has replaced, held and cancelled tasks, and late
+    ones, which may have run already: name those explicitly.
 
-    A task of an exact agent stops before it sends anything that could replace a finished action, and its error gives
-    the commands that go on. In the older modes, changed code may make an action again.
+    A task of an agent with `replay="exact"` stops before it sends anything that could replace a finished side effect,
+    and its error gives the commands that go on. With the default options, changed code may make a side effect again.
 
-    FINISHED is the id of an action, or the name of a sink, an effect or a kind. An id answers for the new action that
-    the error has shown. A name answers for all finished actions of that name.
+    FINISHED is the id of a side effect, or the name of a sink, an effect or a kind. An id answers for the new side
+    effect that the error has shown. A name answers for all finished side effects of that name.
 
     --from and --repeat take one TASK. They first list the effects and children that are concerned, and ask.
     """

@@ -266,7 +266,7 @@ def vacuum(data: Path, as_json: bool) -> None:
     "--hold-back",
     metavar="MODULE:AGENT",
     help="Cancel this agent's tasks and pause its reminders that may have run since the backup, and print the command "
-    "that runs each. This founds the mesh, so no replica needs --new. Not for cells.",
+    "that runs each. This bootstraps the mesh, so no replica needs --new. Not for cells.",
 )
 @json_option
 def import_(

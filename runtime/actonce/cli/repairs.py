@@ -20,7 +20,7 @@ def show_dry_runs(tasks: Sequence[str], body: dict[str, Any], client: Client, *,
     """List what each task has sent so far. No handler runs for this, so it cannot say whether a retry will stop."""
     plans = [_plan(task, body, client) for task in tasks]
     if any("actions" not in plan for plan in plans):
-        raise Failure("this replica cannot list a task's actions: upgrade it to 0.9.0, or use `actonce explain`")
+        raise Failure("this replica cannot list a task's side effects: upgrade it to 0.9.0, or use `actonce explain`")
     if as_json:
         print_json(plans)
         return
@@ -68,7 +68,7 @@ def _plan_lines(plan: dict[str, Any]) -> Iterator[str]:
 
 def _dry_run_lines(plan: dict[str, Any], *, is_rewind: bool) -> Iterator[str]:
     task = cell(plan["task"])
-    yield f"{task} has made these actions so far:" if plan["actions"] else f"{task} has made no action so far"
+    yield f"{task} has made these side effects so far:" if plan["actions"] else f"{task} has made no side effect so far"
     yield from map(_action_line, plan["actions"])
     if (stop := plan["stop"]) is not None:
         yield "It has stopped over:"

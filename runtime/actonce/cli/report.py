@@ -20,7 +20,7 @@ from actonce.engine.status.partition_report import canonical, counts
 def report(at: str, secret_file: Path | None, as_json: bool) -> None:
     """Show duplicates and conflicts after a partition.
 
-    After a partition longer than the grace period, it lists tasks that ran on both sides, effects that both sent
+    After a partition longer than the failover timeout, it lists tasks that ran on both sides, effects that both sent
     (with both receipts), effects that may have been sent or repeated, and memory places with concurrent values. Each
     row says by whom, under which claim (epoch), and when.
 

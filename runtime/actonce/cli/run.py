@@ -391,7 +391,7 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     "--may-lag",
     is_flag=True,
     help="Let a majority act without waiting for this replica while it is far, slow or silent. It may then lack the "
-    "latest actions when it takes a user's reply, or when the other disks are lost.",
+    "latest side effects when it takes a user's reply, or when the other disks are lost.",
 )
 @click.option("--witness", is_flag=True, help="Vote but run no handlers. `actonce witness` does that without the code.")
 @click.option(

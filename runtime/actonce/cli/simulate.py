@@ -52,7 +52,7 @@ FAILED = "failed "
 @click.option(
     "--partition",
     metavar="DURATION",
-    help="Longest partition, such as 10s. The default, 1.3s, is below the takeover grace, so nothing may be "
+    help="Longest partition, such as 10s. The default, 1.3s, is below the failover timeout, so nothing may be "
     "duplicated. In a longer partition each side acts once.",
 )
 @click.option("--eager-archive", is_flag=True, help="Archive tasks moments after they finish, to exercise the archive.")
@@ -274,7 +274,7 @@ def _print(summary: Summary, repeat: str) -> None:
         all_of_them = ", all that there were" if kind in summary.unproved else ""
         click.echo(f"failed tasks       {kind} {failed[FAILED + kind]:,}{all_of_them}: {error}")
     for name, count in refused.items():
-        click.echo(f"{name:18} {count:>12,}: a simulation has none; let handlers use a stand-in")
+        click.echo(f"{name:18} {count:>12,}: a simulation has none; let handlers use a fake")
     click.echo(f"rare branches      {rare or 'none reached'}")
     if waiting := summary.sometimes[STILL_WAITING]:
         click.echo(f"{STILL_WAITING:18} {waiting:>12,}: they wait without a timeout, or again and again")

@@ -26,7 +26,7 @@ from actonce.core.values.typed import json_default
 def stream(task: str, as_text: bool, allow_gaps: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Print the events that TASK emits, until it ends.
 
-    Each event is one line of JSON. If the stream starts again, as after a takeover, stderr says so. With --json each
+    Each event is one line of JSON. If the stream starts again, as after a failover, stderr says so. With --json each
     line is {"event": "message", "reset" or "end", "data": ...}, so a program sees resets in their place.
 
     Exit status 1: the task failed, or some of its events are no longer kept.

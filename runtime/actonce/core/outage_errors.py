@@ -211,7 +211,7 @@ def is_content_refused(error: BaseException) -> bool:
 def is_outage(error: BaseException) -> bool:
     """Whether an error says that a service is down or busy, so that `retry_for` waits for it.
 
-    The call may have acted all the same, so this is no permission to repeat an action.
+    The call may have acted all the same, so this is no permission to repeat a side effect.
     """
     return outage_wait_s(error) is not None
 

@@ -78,7 +78,7 @@ class Settings:
     """Maximum age of an answered heartbeat, counted from when it was *sent*, for the replica to act on it."""
 
     suspicion_s: float = 1.0
-    """Silence after which a member is removed from the view. It stays in play for the grace period."""
+    """Silence after which a member is removed from the view. It keeps its tasks for `grace_s` more."""
 
     grace_s: float = 0.6
     """How long a member that was removed for silence still keeps other replicas from taking its tasks."""
@@ -142,7 +142,7 @@ class Settings:
     """How long a replica may be away before another one moves the finished tasks in its log to the archive, and
     before a starting replica stops waiting for large values that only it may hold."""
     silent_sender_wait_s: float = 15.0
-    """How long after a takeover an in-doubt effect waits for its silent sender before it is skipped. A sender that only
+    """How long after a failover an in-doubt effect waits for its silent sender before it is skipped. A sender that only
     stalled comes back and says whether the effect left; if it did not, it is sent once.
     """
 
@@ -239,7 +239,7 @@ class Settings:
 
     may_lag: bool = False
     """Whether a majority may act on guarded tasks without waiting for this replica, while it is far, slow or silent.
-    It may then lack the latest actions when it takes a user's reply, or when the other disks are lost.
+    It may then lack the latest side effects when it takes a user's reply, or when the other disks are lost.
     """
 
     def __post_init__(self) -> None:

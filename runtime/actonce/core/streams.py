@@ -13,7 +13,7 @@ KEEP_ALIVE_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class StreamReset:
-    """Discard the events read so far: the stream starts again, as after a takeover or a retry."""
+    """Discard the events read so far: the stream starts again, as after a failover or a retry."""
 
     attempt: int
-    """`ctx.attempt` of the handler whose events follow. A takeover does not advance it."""
+    """`ctx.attempt` of the handler whose events follow. A failover does not advance it."""

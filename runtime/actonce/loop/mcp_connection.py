@@ -250,7 +250,7 @@ class Connection:
         elif self._sessions and (self._is_in_process or isinstance(client.server, StdioServerParameters)):
             _reconfigure(client, {})
         elif self._sessions:
-            raise ConnectionError("the MCP client's transport has closed, and only a rerun of the handler has another")
+            raise ConnectionError("the MCP client's transport has closed, and only a replay of the handler has another")
         return client
 
 

@@ -265,7 +265,7 @@ class Bootstrap:
 
     def _accept(self, proposal: Proposal | None, founders: tuple[Founder, ...]) -> None:
         if proposal is not None and proposal.founders == founders:
-            self._note(f"accepts {', '.join(proposal.names)} as the founders of a new mesh")
+            self._note(f"accepts {', '.join(proposal.names)} as the first members of a new mesh")
             self._store(Acceptance(proposal))
 
     def _is_abandoned(self, proposal: Proposal, present: Mapping[str, Candidacy]) -> bool:
@@ -293,7 +293,7 @@ class Bootstrap:
         assert self._stored.proposal is not None
         if not self.founders:
             self.founders = self._stored.proposal.founders
-            self._note(f"founds a new mesh with {', '.join(self._stored.proposal.names)}")
+            self._note(f"bootstraps a new mesh with {', '.join(self._stored.proposal.names)}")
             self._membership.permit_founding(self._world.now())
 
 

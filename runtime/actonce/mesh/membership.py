@@ -437,7 +437,7 @@ class Membership:
         if not (silent or late or over):
             return
         for member in sorted(silent):
-            self._note(f"{member.name} is silent: it leaves the view, and keeps its tasks for a grace")
+            self._note(f"{member.name} is silent: it leaves the view, and keeps its tasks until the failover timeout")
         for member in sorted(late & unfit):
             self._note(f"{member.name} is excluded until it recovers: it {describe(self.condition_of(member))}")
         for member in sorted(late - unfit):
@@ -446,7 +446,7 @@ class Membership:
             slow = self._accused.pop(member, None) is not None and self._silence(member) < self._suspicion_s(member)
             if (known := self.peers.get(member.name)) is not None and known.member == member:
                 known.evicted = slow
-            why = "knows that it is out" if slow else "stayed silent for the grace"
+            why = "knows that it is out" if slow else "stayed silent for the failover timeout"
             self._note(f"{member.name} {why}: its tasks may be taken over")
         self._removed |= (gone := silent | late)
         for peer in self.peers.values():

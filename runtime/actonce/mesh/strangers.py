@@ -99,7 +99,7 @@ class Strangers:
         if link.dialed and theirs and self._noted.get(link.address) != theirs:
             self._noted[link.address] = theirs
             self._note(
-                f"{link.peer.name} at {link.address} belongs to a mesh that was founded apart, and is ignored. "
-                "To merge the two, name that address in --join"
+                f"{link.peer.name} at {link.address} belongs to a mesh that was bootstrapped separately, and is "
+                "ignored. To merge the two, name that address in --join"
             )
         return False

@@ -46,7 +46,7 @@ class Failure:
     """The payload, followed by those that the task got from `take_messages` and `next_message`."""
     effects: list[PastEffect] = field(default_factory=list)
     """The latest 100 posts and effects of all its attempts, oldest first, without refused ones and those of its
-    children. A rerun of the hook or handler gets the same list."""
+    children. A replay of the hook or handler gets the same list."""
     has_all_effects: bool = True
     """False if `effects` was cut short, or is empty because the mesh was below version 4."""
 

@@ -63,7 +63,7 @@ class MergeDeclarations:
         thread. Each merge is an ordinary task, named after the location and the conflicting writes: one replica claims
         it, a survivor runs it again, and its result is applied once, with the task's outcome.
 
-        Not guaranteed: that it runs only once if replicas are partitioned for longer than the takeover grace, or have
+        Not guaranteed: that it runs only once if replicas are partitioned for longer than the failover timeout, or have
         read different subsets of the writes. The two merged values are then a new conflict, which is merged in turn. So
         make the function commutative: its result should depend on the values, not on their order.
 

@@ -124,17 +124,17 @@ class Setup:
         if expect is None:
             return
         if type(expect) is not int or not 1 <= expect <= VOTERS_MAX:
-            raise ConfigError(f"bootstrap_expect={expect!r}: give the number of founders, from 1 to {VOTERS_MAX}")
+            raise ConfigError(f"bootstrap_expect={expect!r}: give the number of first members, from 1 to {VOTERS_MAX}")
         if self.new:
             raise ConfigError(
                 "--bootstrap-expect takes the place of --new: give only one of them. To start from an imported "
                 "backup, keep --new, and leave out --bootstrap-expect or its variable ACTONCE_BOOTSTRAP_EXPECT"
             )
         if self.follow:
-            raise ConfigError("a replica that only follows founds no mesh: leave out --bootstrap-expect")
+            raise ConfigError("a replica that only follows cannot bootstrap a mesh: leave out --bootstrap-expect")
         if expect > 1 and not self.join:
             raise ConfigError(
-                f"--bootstrap-expect {expect} needs --join, with the addresses of all founders or a DNS name for them"
+                f"--bootstrap-expect {expect} needs --join, with the addresses of all first members or their DNS name"
             )
 
 

@@ -57,7 +57,7 @@ class Exploration:
         ]
         if self.left_out:
             trial, lines = next(iter(self.left_out.items()))
-            parts.append(f'{len(self.left_out)} left out an action, as in "{trial}": {lines[0]}')
+            parts.append(f'{len(self.left_out)} left out a side effect, as in "{trial}": {lines[0]}')
         return "; ".join([*parts, *self.risks])
 
 
@@ -74,8 +74,8 @@ def explore(
     """Run `scenario(bot)` on three replicas: twice without a fault, and then once for each fault at each point.
 
     Each run gets a new `Harness`, but all runs and replicas share the test's global variables. A pass prints and
-    returns its `trials`, its `takeovers`, the trials that `needed_operator`, the actions that reruns `left_out`, and
-    the `risks` of signals that would be ignored if they came earlier.
+    returns its `trials`, its `takeovers`, the trials that `needed_operator`, the side effects that replays `left_out`,
+    and the `risks` of signals that would be ignored if they came earlier.
 
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.

@@ -71,7 +71,7 @@ async def test_half_an_emoji_is_replaced() -> None:
 
 async def test_a_room_in_which_no_doubt_could_be_looked_up_is_refused() -> None:
     async with scripted(always(DONE)) as server, using_sink(server.url, room=OTHER) as sink:
-        with pytest.raises(SinkRefused, match=f"looks up doubts in {OTHER} only") as caught:
+        with pytest.raises(SinkRefused, match=f"looks up in-doubt effects in {OTHER} only") as caught:
             await sink.publish({"text": "x", "room": ROOM}, "k", 1, opened)
     assert caught.value.permanent
     assert server.asked == []

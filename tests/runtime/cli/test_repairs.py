@@ -61,7 +61,7 @@ async def errors_of(shop):
 async def test_a_dry_run_lists_what_has_happened_and_changes_nothing(shop):
     listed = await shop.actonce("dead retry invoice/ann --dry-run")
     assert listed.stdout.splitlines() == [
-        "invoice/ann has made these actions so far:",
+        "invoice/ann has made these side effects so far:",
         """  finished: effect 'pay' (invoice/ann/pay#0), with {"args": ["ann"], "kwargs": {}}""",
     ]
     assert "may still stop" in listed.stderr

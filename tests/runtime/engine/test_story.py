@@ -225,7 +225,7 @@ def test_a_retry_that_stops_before_a_second_payment_tells_only_the_first():
         "effect 'transfer' (pay/k/transfer#0) with 40 returned 40",
         "the task failed",
         "an operator retried the task",
-        "the handler stopped to ask an operator about an action",
+        "the handler stopped to ask an operator about a side effect",
         "the task failed",
     ]
 

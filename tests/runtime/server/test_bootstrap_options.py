@@ -76,7 +76,7 @@ async def test_records_may_change_and_a_failed_lookup_changes_nothing(zone):
         ({"bootstrap_expect": True}, "from 1 to 64"),
         ({"bootstrap_expect": 3}, "needs --join"),
         ({"bootstrap_expect": 1, "new": True}, "only one of them"),
-        ({"bootstrap_expect": 1, "follow": True, "join": ["127.0.0.1:1"]}, "founds no mesh"),
+        ({"bootstrap_expect": 1, "follow": True, "join": ["127.0.0.1:1"]}, "cannot bootstrap a mesh"),
     ],
 )
 def test_options_that_cannot_found_a_mesh_are_refused(options, message, tmp_path):

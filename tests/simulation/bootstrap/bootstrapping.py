@@ -152,7 +152,7 @@ async def two_are_wiped_and_the_third_is_unreachable():
     fleet.start_all()
     await fleet.lapse(35)
     fleet.check_at_most_one_mesh()
-    assert "found 2 of 3 founders (a, b)" in fleet.waits_for("a")
+    assert "found 2 of 3 expected replicas (a, b)" in fleet.waits_for("a")
     assert "no --join address (a, b, c) leads to this replica" in fleet.waits_for("d")
     fleet.network.heal()
     await fleet.check_one_mesh()

@@ -19,7 +19,7 @@ def test_the_founders_vote_and_share_the_permits_in_any_start_order(order):
         for count, name in enumerate(order[:2], 1):
             fleet.start(name)
             await fleet.lapse(2.5)
-            assert f"found {count} of 3 founders ({', '.join(sorted(order[:count]))})" in fleet.waits_for(name)
+            assert f"found {count} of 3 expected replicas ({', '.join(sorted(order[:count]))})" in fleet.waits_for(name)
         fleet.start(order[2])
         await fleet.check_one_mesh()
         await fleet.sure(lambda: all(engine.electorate.votes for engine in fleet.live()))

@@ -152,7 +152,7 @@ def test_a_lost_cell_is_founded_again_and_its_old_mesh_never_acts(cell, lost, pe
 
         chats.cells[cell].start(lost)
         await anyio.sleep(10)
-        assert "was founded again" in chats.failures.pop()
+        assert "was bootstrapped again" in chats.failures.pop()
         assert not any("reminder" in post.body for post in chats.posts)
         assert lost in chats.holders(f"text{person}-")
 

@@ -44,7 +44,7 @@ def test_a_deduplicated_resend_is_explained_and_needs_no_operator():
         await lab.lapse(0.2)
         assert "guarded tasks wait for a majority" in status(senders[0]).splitlines()[0]
         assert "guarded tasks wait" not in status(senders[1])
-        assert "waits until a lookup or a safe resend settles that" in status(senders[1])
+        assert "waits until a lookup or a safe resend resolves it" in status(senders[1])
         await lab.lapse(2)
         lab.heal()
         assert await lab.done()

@@ -53,7 +53,10 @@ def test_a_mesh_on_remembered_addresses_stays_apart():
     readers, lab = run(found_a_test_mesh)
     assert readers == "tu"
     assert lab.knows_outcome("pay/real") == ["a", "b"]
-    assert sum("t at t belongs to a mesh that was founded apart" in note for _, note in lab.engine("a").notes) == 1
+    assert (
+        sum("t at t belongs to a mesh that was bootstrapped separately" in note for _, note in lab.engine("a").notes)
+        == 1
+    )
 
 
 def test_trust_in_remembered_addresses_is_caught(bug_patch):

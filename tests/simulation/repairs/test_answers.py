@@ -312,7 +312,7 @@ def test_stops_of_one_cause_fall_into_one_group_whatever_their_input(tmp_path):
 def test_a_wrong_answer_is_refused_and_changes_nothing(tmp_path):
     books = Books(tmp_path)
     with books.after(POST) as task:
-        with pytest.raises(WrongState, match="no finished action 'bnak'; it has: 'invoice/1/#1'"):
+        with pytest.raises(WrongState, match="no finished side effect 'bnak'; it has: 'invoice/1/#1'"):
             task.retry(same="bnak")
         with pytest.raises(PayloadInvalid, match="both"):
             task.retry(same="bank", unrelated="invoice/1/#1")

@@ -92,7 +92,7 @@ def test_other_words_get_a_warning(world, caplog):
         task = bot.submit("job")
         world.deploy(bot, text="Pay $5 a month?")
         say_yes(bot, task)
-        assert (task.result(), "a rerun computed other content" in caplog.text) == (True, True)
+        assert (task.result(), "a replay computed other content" in caplog.text) == (True, True)
 
 
 @pytest.mark.parametrize(

@@ -160,7 +160,7 @@ class MatrixSink:
             raise invalid_event(f"{room!r} is not the id of a room: post 'room', or give the sink one")
         if self.can_lookup and self._room not in (None, room):
             raise invalid_event(
-                f"this sink looks up doubts in {self._room} only: declare one without room=, or for {room!r}"
+                f"this sink looks up in-doubt effects in {self._room} only: declare one without room=, or for {room!r}"
             )
         if not isinstance(kind, str) or not kind or not isinstance(content, Mapping):
             raise invalid_event("'content' is an object, 'text' and 'type' are text")

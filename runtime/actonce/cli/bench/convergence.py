@@ -152,7 +152,7 @@ def convergence(
     --plot draws how far the replicas differ over time. With --real or several --replicas, it draws the totals of the
     longest partition instead. In JSON, "cases" has every result, and the other keys describe the longest partition.
 
-    A partition longer than the takeover grace (1.6 s, or 1.36 s after the safety margin) lets each side act once,
+    A partition longer than the failover timeout (1.6 s, or 1.36 s after the safety margin) lets each side act once,
     unless a guard forbids it. "doubled" counts the posts beyond the first, and the bound is how many that allows.
     "delayed" counts the tasks that a replica had stored, but could not finish or report until the heal. A task that
     awaits a signal or a time in the end is "still waiting", not lost. Under a guard, a cut-off replica refuses

@@ -53,7 +53,7 @@ def growth(tasks: int | None, value_bytes: int, real: bool, rate: str | None, pl
     simulated, or with --real are three processes with journals and 24 tasks in flight. It samples the document, the
     disk, resident memory and CPU. Memory levels off after some thousand tasks, so read its slope from a long run.
 
-    --real also measures throughput, the longest engine turn and takeovers. At the end it times a restart after
+    --real also measures throughput, the longest engine turn and failovers. At the end it times a restart after
     kill -9, and the join of a fresh replica.
 
     For comparison, a separate process fills a shared map with one key for each task, the usual layout, which grows

@@ -65,7 +65,7 @@ def differences_of(replay: Replay) -> Iterator[str]:
         if record.group.type in ACTIONS and not operation.has_statement_of(record) and not record.is_legacy:
             yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
     for key in replay.questions.answered_otherwise:
-        yield f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step"
+        yield f"it took an answer to {key} as that was sent, but a replay computed other content: use a step"
 
 
 async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step) -> None:

@@ -337,7 +337,7 @@ async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) ->
     if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
         log.warning("task %s is held, because %s", run.task, storable(str(error)))
         if conflict is not None:  # the reason for a hold is too short for two actions and their commands
-            next_steps = f"; `{command(run.task)} --dry-run` shows the actions, and how to go on"
+            next_steps = f"; `{command(run.task)} --dry-run` shows the side effects, and how to go on"
         return Finished(None, str(error) + next_steps, holds=True)
     return Finished(None, _describe(run, error) + next_steps, final=True, has_diverged=True, exception=error)
 

@@ -21,20 +21,20 @@ def _explain(bootstrap: Bootstrap) -> tuple[str, str]:
     match waiting.obstacle:
         case Obstacle.MESH_EXISTS:
             return (
-                f"a mesh exists already (known to {names}), so none is founded",
+                f"a mesh exists already (known to {names}), so no new one is bootstrapped",
                 "It joins by itself once a member is ready, so wait if one is starting. Otherwise start or reconnect "
                 "one. If all are lost, restore the mesh with `actonce journal import`, or stop all replicas and empty "
                 "their --data folders to begin anew.",
             )
         case Obstacle.SEARCHING:
-            return "looking for an existing mesh before founding one", "Wait a few seconds."
+            return "looking for an existing mesh before bootstrapping one", "Wait a few seconds."
         case Obstacle.REFUSED:
             return "a replica that may belong to an existing mesh refuses this one", "Fix the cause of the refusal."
         case Obstacle.UNLISTED:
             named = ", ".join(seeds[:ADDRESSES_NAMED_MAX]) + (", ..." if len(seeds) > ADDRESSES_NAMED_MAX else "")
             return (
-                f"no --join address ({named}) leads to this replica, so it can join a mesh but not found one",
-                "To make it a founder, list its address in --join on all replicas. Behind NAT or a proxy, also pass "
+                f"no --join address ({named}) leads to this replica, so it can join a mesh but not bootstrap one",
+                "To let it take part, list its address in --join on all replicas. Behind NAT or a proxy, also pass "
                 "that address as --advertise.",
             )
         case Obstacle.OTHER_EXPECTATION:
@@ -44,19 +44,19 @@ def _explain(bootstrap: Bootstrap) -> tuple[str, str]:
             )
         case Obstacle.TOO_FEW:
             return (
-                f"found {len(waiting.names)} of {expect} founders ({names}) and no existing mesh",
+                f"found {len(waiting.names)} of {expect} expected replicas ({names}) and no existing mesh",
                 "Start the other replicas, or check --join and the network.",
             )
         case Obstacle.NO_MAJORITY:
             return (
-                f"the founders {names} are no majority of the --join addresses ({len(seeds)} here), so the others "
-                "could found a second mesh",
+                f"the replicas {names} are no majority of the --join addresses ({len(seeds)} here), so the others "
+                "could bootstrap a second mesh",
                 "Raise --bootstrap-expect, or shorten --join, on all replicas.",
             )
         case Obstacle.UNDECIDED:
             return (
-                f"a set of founders was accepted, and {names} may have started the mesh",
+                f"a set of first members was accepted, and {names} may have started the mesh",
                 f"Start or reconnect {names}. If that is impossible, stop all replicas and empty their --data folders.",
             )
         case Obstacle.AGREEING:
-            return f"{names} are agreeing to found a mesh", "If this lasts, check the status of each of them."
+            return f"{names} are agreeing to bootstrap a mesh", "If this lasts, check the status of each of them."

@@ -89,7 +89,7 @@ def degraded(engine: Engine) -> list[str]:
     all_founders_vote = set(founders) <= set(version.names)
     if len(founders) > 1 and not engine.autopilot.is_on and not all_founders_vote:
         facts.append(
-            f"{' and '.join(founders)} were each started with --new and founded separate meshes. Only the "
+            f"{' and '.join(founders)} were each started with --new and bootstrapped separate meshes. Only the "
             f"roster of {version.names[0]} counts. Give the others a vote with `actonce roster add`."
         )
     return facts

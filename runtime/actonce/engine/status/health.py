@@ -242,7 +242,7 @@ def doubts(tracker: Doubts, *, may_pause: bool) -> Iterator[str]:
         more = f", and {len(undecided) - 1} more" if len(undecided) > 1 else ""
         waits = "Its task waits for a decision. Check"
         if may_pause:
-            waits = "Its task waits until a lookup or a safe resend settles that. If neither is possible, check"
+            waits = "Its task waits until a lookup or a safe resend resolves it. If neither is possible, check"
         yield (
             f"effect {undecided[0]} is in doubt{more}. {waits} at the sink whether "
             f"it happened, then run `actonce doubts resolve {shlex.quote(undecided[0])}` with --posted, --resend or "

@@ -117,7 +117,7 @@ class Errand(Generic[_Request, _Answer]):
         reply: Callable[[Submitted | ActonceError], None],
     ) -> None:
         if _is_full(services):
-            raise NotSettled("there is no room for more errands")
+            raise NotSettled("there is no room for more queued calls to other cells")
         # Only the other cell knows whether a key that it has got earlier still counts.
         tasks = (errand_id(self.function.__name__, label, key, number) for number in count())
         task = next(one for one in tasks if services.ledger.task(one).done is None)

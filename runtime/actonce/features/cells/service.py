@@ -100,7 +100,7 @@ class Cell:
         cell = self.slots.cell
         is_replaced = ours is not None and layout.founded.get(cell, 0) > ours.founded.get(cell, 0)
         if is_replaced and self._membership.view.members:
-            self.fail(why := f"cell {cell!r} was founded again: move this folder away, and --join its new mesh")
+            self.fail(why := f"cell {cell!r} was bootstrapped again: move this folder away, and --join its mesh")
             raise ConfigError(why)
         if ours is None or ours.version < layout.version:
             self._ledger.require_version(CELLS_VERSION, "a cell")
@@ -176,7 +176,7 @@ class Cell:
         if cell != self.configured:
             yield f"this mesh is cell {cell!r}. Restart this replica with --cell and --directory."
         if self.directory_trouble and self.founding.is_founder:
-            yield f"this replica founds no mesh yet, and waits for {self.directory}: {self.directory_trouble}"
+            yield f"this replica cannot bootstrap a mesh until it reaches {self.directory}: {self.directory_trouble}"
         elif self.directory_trouble:
             yield (
                 f"the directory at {self.directory} cannot be used: {self.directory_trouble}. The cells go on serving, "

@@ -30,7 +30,7 @@ BYTES_MAX = 96 * 1024
 """Of a note. Larger changes go into a blob."""
 CURE = "return the value from the step, and add it after"
 GENERATOR = (
-    "it is given a generator that an earlier step has had, and a rerun would begin that again: "
+    "it is given a generator that an earlier step has had, and a replay would begin that again: "
     "pass a cursor or a page number instead"
 )
 NOT_STORED = pack_value([version_4.hidden({"lost": f"it was cut off before its large changes were stored: {CURE}"})])
@@ -289,7 +289,7 @@ def is_large(changes: bytes) -> bool:
 
 def cannot_repeat(step: str, reason: str) -> str:
     """The message for an obstacle or for lost changes."""
-    return f"a rerun cannot repeat what step {step!r} does to its arguments, since {reason}"
+    return f"a replay cannot repeat what step {step!r} does to its arguments, since {reason}"
 
 
 def _compressed(text: str) -> str | bytes:

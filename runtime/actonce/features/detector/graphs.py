@@ -44,7 +44,7 @@ def _warning(stream: Callable[..., Any]) -> Callable[..., Any]:
 @cache
 def _warn_once(kind: str) -> None:
     logging.getLogger("actonce.langgraph").warning(
-        "the handler of %r runs a LangGraph graph that is not durable, so a takeover or a retry repeats all its nodes: "
+        "the handler of %r runs a LangGraph graph that is not durable, so a failover or a retry repeats all its nodes: "
         "wrap it with actonce.integrations.langgraph.durable, or run it in a step",
         kind,
     )

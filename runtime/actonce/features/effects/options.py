@@ -91,7 +91,7 @@ class Effect:
             check_call(lookup, "key")
         if lookup is not None and not atomic:
             raise ConfigError(
-                f"effect {name!r}: a lookup cannot settle a call that got halfway, so atomic=False allows none: "
+                f"effect {name!r}: a lookup cannot resolve a call that got halfway, so atomic=False allows none: "
                 "give each write its own effect and lookup"
             )
         may_be_repeated = lookup is not None or dedupe_window is not None or on_doubt == "resend"

@@ -150,7 +150,7 @@ async def failure_of_hook(services: EndingServices, agent: Agent, steps: StepRun
     failed = Failed(**fields)
     if run.spec.pauses and steps.replay.history.is_empty and services.executor.running.get(run.task) is run:
         if (final := await _final_effects(services, steps, failed.task, effects)) is None:
-            log.warning("hook %s is skipped, since its task was retried while an action was under way", run.task)
+            log.warning("hook %s is skipped, since its task was retried while a side effect was under way", run.task)
             return None
         effects = final
     for note in sorted(run.steps, key=moment_of):
@@ -196,7 +196,7 @@ async def _wait_for_actions(services: EndingServices, steps: StepRunner, task: s
 
     if not await services.ask(may_act):
         return False
-    run.doing.add(activity := f"waits for the actions of {task}")
+    run.doing.add(activity := f"waits for the side effects of {task}")
     services.tell(partial(services.executor.waits.park, run))
     with steps.deadline.waiting():
         try:

@@ -18,7 +18,7 @@ from actonce.features.replay.records import ACTIONS, STEP, Record
 OMISSIONS_MAX = 20
 """How many are reported for one handler or step."""
 CHANGED_KEY = (
-    "If the two are one action, its key has changed in the rerun, as a model's call id does: "
+    "If the two are one action, its key has changed in the replay, as a model's call id does: "
     "take the key from the payload or from a finished step"
 )
 

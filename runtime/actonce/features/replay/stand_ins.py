@@ -66,10 +66,11 @@ def objection(history: History, finished: Record, new_type: str, new_target: str
         why = f"the {finished.group} cannot stand for a new {new_type}, since they return different things"
         return f"{why}: {KEEP_OLD_CALL}"
     if any(scope.group.type == EFFECT for scope in history.scopes_of(finished)):
-        return f"the {finished.group} cannot stand for another action, since it is part of an effect: {KEEP_OLD_CALL}"
+        why = f"the {finished.group} cannot stand for another side effect, since it is part of an effect"
+        return f"{why}: {KEEP_OLD_CALL}"
     key = history.key_of(finished)
     is_in_doubt = finished.group.type != CHILD and key not in history.answered
     if is_in_doubt and (finished.group.type, finished.group.target) != (new_type, new_target):
         resolve = f"`actonce doubts resolve {shlex.quote(key)} --posted`, or --skip if it has not happened"
-        return f"the {finished.group} is in doubt, and the new action cannot settle that: first run {resolve}"
+        return f"the {finished.group} is in doubt, and the new side effect cannot resolve it: first run {resolve}"
     return ""

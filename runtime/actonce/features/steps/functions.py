@@ -170,7 +170,7 @@ def check_has_position(call: str) -> None:
         call: describes the call in the error.
     """
     if skippable.get() and not inside.get():
-        raise ConfigError(f"{call} needs a key in {skippable.get()}, which a rerun of the handler may skip")
+        raise ConfigError(f"{call} needs a key in {skippable.get()}, which a replay of the handler may skip")
 
 
 async def call(

@@ -85,11 +85,11 @@ def plan_rulings(
     required_names = () if ignores_unknown else (*same, *unrelated)
     for name in required_names:
         if not _keys_named(finished, [name]):
-            raise WrongState(f"task {history.task!r} has no finished action {name!r}; it has: {some([*finished])}")
+            raise WrongState(f"task {history.task!r} has no finished side effect {name!r}; it has: {some([*finished])}")
     same_keys = _keys_named(finished, same)
     unrelated_keys = _keys_named(finished, unrelated)
     if both := sorted(same_keys.keys() & unrelated_keys):
-        raise PayloadInvalid(f"{both[0]!r} cannot be both the same as the new action and unrelated to it")
+        raise PayloadInvalid(f"{both[0]!r} cannot be both the same as the new side effect and unrelated to it")
 
     stop = current_stop(history)
     rulings = [] if stop is None else _last_general_rulings(history, without=same_keys | unrelated_keys)

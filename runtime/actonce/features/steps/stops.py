@@ -244,14 +244,14 @@ def _choices(
                 yield request, "sends it with the new input; the refused one has not happened", True
         case Situation.NEW_ACTION:
             if may_be_same:
-                meaning = "if the new action is this finished one again: nothing is sent for it"
+                meaning = "if the new side effect is this finished one again: nothing is sent for it"
                 yield RewindRequest(same=[closest]), meaning, False
             if len(stop.earlier) <= ACTIONS_IN_ERROR:
-                yield RewindRequest(unrelated=stop.earlier), "if the new action is another one: it is sent", True
+                yield RewindRequest(unrelated=stop.earlier), "if the new side effect is another one: it is sent", True
             # Also offer an answer by name. With answers by key alone, one stop may follow another for a long time.
             if len(stop.earlier) > ACTIONS_IN_ERROR or history.rulings:
                 names = list(dict.fromkeys(action["target"] for action in earlier))
-                meaning = "if no new action repeats a finished one of these names: the new ones are sent"
+                meaning = "if no new side effect repeats a finished one of these names: the new ones are sent"
                 yield RewindRequest(unrelated=names), meaning, True
 
 

@@ -28,7 +28,7 @@ LOST = "lost"
 OPEN = "open"
 CLOSED = "closed"
 _OVERLAP = (
-    "{} was changed in place during a @task or beside unfinished work, so a rerun cannot tell which changes to make "
+    "{} was changed in place during a @task or beside unfinished work, so a replay cannot tell which changes to make "
     "again: return the value instead"
 )
 

@@ -43,7 +43,7 @@ async def perform_effect(effect: EffectCall, context: Context) -> Any:
     node = current_node()
     if node is None:
         raise ConfigError(
-            f"the effect {name!r} is not called by a node of the durable graph's own thread, so a takeover "
+            f"the effect {name!r} is not called by a node of the durable graph's own thread, so a failover "
             "could not recognize it: call the inner graph without a thread_id, as a subgraph"
         )
     run, config = node

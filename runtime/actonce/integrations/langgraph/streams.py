@@ -119,7 +119,7 @@ def check_log_stream(config: RunnableConfig, *, is_resumed: bool) -> None:
     """
     if any(isinstance(handler, LogStreamCallbackHandler) for handler in _handlers(config)):
         problem = (
-            'a durable graph cannot continue astream_log or astream_events(version="v1") after a takeover or a retry: '
+            'a durable graph cannot continue astream_log or astream_events(version="v1") after a failover or a retry: '
             'use astream, or astream_events(version="v2")'
         )
         if is_resumed:

@@ -45,7 +45,7 @@ def _scope_of_run(method: str, agent: Any, input: Any, options: dict[str, Any]) 
         context = current_context()
         if context is not None and not context.in_step:
             warn_once(
-                f"Runner.{method} of agent {agent.name!r} records nothing, so a retry or a takeover repeats its model "
+                f"Runner.{method} of agent {agent.name!r} records nothing, so a retry or a failover repeats its model "
                 f"and tool calls: use `{method}` of actonce.integrations.openai_agents"
             )
         return None
@@ -82,6 +82,6 @@ def _check_history(scope: Scope, agent: Any, options: dict[str, Any]) -> None:
         warn_once(f"the {name} of agent {agent.name!r} gets its items twice if tool {scope.recording_tool!r} reruns")
     if options.get("conversation_id") is not None:
         warn_once(
-            f"agent {agent.name!r} has a conversation_id, so the provider stores a request twice if a takeover "
+            f"agent {agent.name!r} has a conversation_id, so the provider stores a request twice if a failover "
             "repeats it: use session=ConversationSession() or previous_response_id"
         )

@@ -86,7 +86,7 @@ def check_tools(scope: Scope, agent: Any) -> None:
                 return
             raise ConfigError(
                 f"agent {agent.name!r} has a {type(tool).__name__}, whose calls cannot be recorded and would repeat "
-                "after a takeover: offer it as a @function_tool with @effect"
+                "after a failover: offer it as a @function_tool with @effect"
             )
 
 
@@ -168,7 +168,7 @@ async def _invocation(
     if scope.recording_tool is not None and (is_listed or is_effect(getattr(tool, "__wrapped__", None))):
         raise ConfigError(
             f"tool {scope.recording_tool!r} runs an agent that calls the effect {tool.name!r}, which could repeat "
-            f"after a takeover: mark {scope.recording_tool!r} with @unrecorded, or use Agent.as_tool"
+            f"after a failover: mark {scope.recording_tool!r} with @unrecorded, or use Agent.as_tool"
         )
     is_container = _is_container(tool)
     state = scope.state_of(tool_context.context)

@@ -52,7 +52,7 @@ class Approvals(AbstractCapability[Any]):
             signal = f"approval:{call.tool_call_id}"
             return signal, _decision(await ask(self.approve, request(arguments=call.args_as_json_str(), signal=signal)))
         if not is_durable(run):
-            raise ConfigError("a rerun could apply an approval to another call: give the agent ActonceDurability()")
+            raise ConfigError("a replay could apply an approval to another call: give the agent ActonceDurability()")
         signal = await _announce(run, call)
         answer = await on_handler_loop(
             lambda _: ask(self.approve, request(arguments=call.args_as_json_str(), signal=signal))

@@ -22,7 +22,7 @@ def warn_of_plain_runs() -> None:
         context = current_context()
         if context is not None and not context.in_step and not _is_durable(agent, options.get("capabilities")):
             warn_once(
-                f"the PydanticAI agent {agent.name!r} records nothing, so a retry or a takeover repeats its model and "
+                f"the PydanticAI agent {agent.name!r} records nothing, so a retry or a failover repeats its model and "
                 "tool calls: give it capabilities=[ActonceDurability()]"
             )
         return original(agent, *args, **options)

@@ -172,7 +172,7 @@ class ProcessAttempt:
 
     def _check_run(self) -> None:
         if self._run.revoked:
-            raise GateClosed(f"task {self._run.task!r} was taken over, cancelled or unloaded")
+            raise GateClosed(f"task {self._run.task!r} was taken over, cancelled or suspended")
 
     def _outcome(self, ended: Ended) -> Packed:
         if ended.error is None:

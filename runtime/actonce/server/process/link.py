@@ -292,7 +292,7 @@ class Link:
     def _send_open(self, message: messages.FromWorker) -> None:
         with self._lock:
             if self._is_closed:
-                raise GateClosed("this attempt has ended, or was unloaded")
+                raise GateClosed("this attempt has ended, or was suspended")
             self._send(message)
 
     def _tell(self, message: messages.FromWorker) -> None:
@@ -370,7 +370,7 @@ class Link:
         if is_on_loop(self.loop):
             raise ConfigError("a sync call would block the event loop: use its async form, or run it in a thread")
         if self._is_closed:
-            raise GateClosed("this attempt has ended, or was unloaded")
+            raise GateClosed("this attempt has ended, or was suspended")
 
         async def run() -> tuple[Any, BaseException | None]:
             try:

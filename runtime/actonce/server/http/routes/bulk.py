@@ -193,7 +193,7 @@ class Batch(Struct, forbid_unknown_fields=True):
     """The refs of selected tasks, sorted as text so that the oldest comes first.
 
     `skip_continued` has a retry skip a turn whose chat has gone on. `accept_differences`, `same` and `unrelated` also
-    apply to a retry, as in `POST /rewind/TASK`. A task need not have the actions that they name.
+    apply to a retry, as in `POST /rewind/TASK`. A task need not have the side effects that they name.
     """
 
     refs: Annotated[list[str], Meta(max_length=BATCH_MAX)]

@@ -78,9 +78,9 @@ function repairFields() {
       "div",
       { class: "fields" },
       acceptBox(),
-      h("p", { class: "muted" }, "Name finished actions by their sink, effect, kind or id, one on each line."),
-      field("These stand in place of the new actions", names("same")),
-      field("These are unrelated to the new actions, which are sent", names("unrelated")),
+      h("p", { class: "muted" }, "Name finished side effects by their sink, effect, kind or id, one on each line."),
+      field("These stand in place of the new side effects", names("same")),
+      field("These are unrelated to the new side effects, which are sent", names("unrelated")),
     ),
   );
 }
@@ -102,11 +102,11 @@ async function confirmAnswers(plan, { refs, repair, skip_continued }) {
   const { stop } = await dryRunOfTask({ task: oldest.task, cell: plan.cells.get(oldest.task) });
   const listed = (names) => names.map((name) => [" ", h("code", null, name)]);
   const body = [
-    repair.same && h("p", null, "Finished actions that stand in place of new ones:", listed(repair.same)),
+    repair.same && h("p", null, "Finished side effects that stand in place of new ones:", listed(repair.same)),
     repair.unrelated &&
-      callout("warn", ["New actions are sent, even if they do repeat one of these:", listed(repair.unrelated)]),
+      callout("warn", ["New side effects are sent, even if they do repeat one of these:", listed(repair.unrelated)]),
     h("p", null, "The oldest task is ", h("code", null, oldest.task), ". The others may differ from it."),
-    stop ? comparison(stop) : h("p", null, "It has not stopped over an action, so there is no new one to show."),
+    stop ? comparison(stop) : h("p", null, "It has not stopped over a side effect, so there is no new one to show."),
   ];
   const confirm = repair.unrelated ? "Retry and send" : "Retry";
   const tone = repair.unrelated ? "danger" : "primary";

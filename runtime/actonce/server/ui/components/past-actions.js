@@ -8,16 +8,16 @@ import { badge, callout, prose } from "./widgets.js";
 const TYPES = { post: "Post to", effect: "Effect", child: "Child of kind", step: "Step" };
 const TONES = { finished: "good", "in doubt": "warn", refused: "bad", new: "info" };
 const SITUATIONS = {
-  "other input": "It has stopped, because it now gives other input to an action that it has already made.",
-  refused: "It has stopped, because it now gives other input to an action that was refused.",
-  "left out": "It has stopped, because it no longer comes to an action that it has already made.",
-  "new action": "It has stopped before a new action, because that could repeat one that it has already made.",
+  "other input": "It has stopped, because it now gives other input to a side effect that it has already made.",
+  refused: "It has stopped, because it now gives other input to a side effect that was refused.",
+  "left out": "It has stopped, because it no longer comes to a side effect that it has already made.",
+  "new action": "It has stopped before a new side effect, because that could repeat one that it has already made.",
 };
 
 /** A dry run runs no handler, so this is all that can be said about a retry beforehand. */
 export const RETRY_CAVEAT =
-  'With replay="exact", a task stops before it sends anything that could replace a finished action, ' +
-  "unless an operator has allowed that. In the older modes, changed code may make an action again.";
+  'With replay="exact", a task stops before it sends anything that could replace a finished side effect, ' +
+  "unless an operator has allowed that. With the default options, changed code may make a side effect again.";
 
 function actionTitle({ id, type, target, state }) {
   const what = h("span", null, `${TYPES[type]} `, h("code", null, target));
@@ -80,14 +80,14 @@ export function planView(plan, request) {
     names("Finished steps that run again", plan.steps),
     names("Questions that are asked again, without their answers", plan.questions),
     actions("Made again, with the input that the code then gives", repeated),
-    actions("These stand in place of a new action", same),
-    actions("These no longer hold a new action back", unrelated),
-    releasesNew && section("The action that it was about to send", actionList([plan.stop.new])),
+    actions("These stand in place of a new side effect", same),
+    actions("These no longer hold a new side effect back", unrelated),
+    releasesNew && section("The side effect that it was about to send", actionList([plan.stop.new])),
     actions(
       "Not chosen to be made again",
       behind(false).filter((id) => !answered.has(id)),
     ),
-    request.accept_differences && h("p", null, "Finished actions stand, even if they had other input or are left out."),
+    request.accept_differences && h("p", null, "Finished side effects stand, even if they had other input or are left out."),
     h("p", { class: "muted" }, `Nothing has changed yet, and no code has run. ${RETRY_CAVEAT}`),
   ];
 }

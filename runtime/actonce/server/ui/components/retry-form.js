@@ -34,7 +34,7 @@ export function retryForm(past, { labels, way = past.stop ? null : PLAIN, step }
       h("legend", null, "How shall it go on?"),
       choices,
       option(PLAIN, "Retry without options", plainMeaning),
-      option(WITH_OPTIONS, "Choose options", "Go back to a step, or answer for each action. A dry run comes first."),
+      option(WITH_OPTIONS, "Choose options", "Go back to a step, or answer for each side effect. A dry run comes first."),
     ),
     optionFields(past.actions ?? [], labels, step),
   ];
@@ -45,16 +45,16 @@ function needsPick(stop) {
 }
 
 function choiceTitle(request, stop) {
-  if (request.same) return needsPick(stop) ? "It is the same as the action picked above" : "It is the same action";
-  if (request.unrelated) return "It is another action";
+  if (request.same) return needsPick(stop) ? "It is the same as the side effect picked above" : "It is the same side effect";
+  if (request.unrelated) return "It is another side effect";
   if (request.accept_differences) return "Keep what was done";
   return stop.situation === "refused" ? "Send it with the new input" : "Make it again";
 }
 
 function pastView({ actions, stop }) {
-  if (!actions) return callout("warn", "The task's replica is of an earlier release, and cannot list its actions.");
+  if (!actions) return callout("warn", "The task's replica is of an earlier release, and cannot list its side effects.");
   if (actions.length === 0) return h("p", null, "It has made no post, effect or child so far.");
-  const summary = h("summary", null, `It has made ${count(actions.length, "action")} so far`);
+  const summary = h("summary", null, `It has made ${count(actions.length, "side effect")} so far`);
   return h("details", { open: !stop }, summary, actionList(actions));
 }
 
@@ -74,7 +74,7 @@ function optionFields(actions, labels, step) {
 
 export function acceptBox() {
   const box = h("input", { type: "checkbox", name: "accept_differences" });
-  return h("label", { class: "check" }, box, "Go on although finished actions had other input, or are left out");
+  return h("label", { class: "check" }, box, "Go on although finished side effects had other input, or are left out");
 }
 
 /** The value of an answer is a list of the request's field and the id or name to put in it. */
@@ -85,10 +85,10 @@ function answerField({ id, target, state }, index) {
     { name: `answer ${index}` },
     h("option", { value: "" }, "No answer"),
     state !== "refused" && [
-      option("The new action is this one", "same", id),
+      option("The new side effect is this one", "same", id),
       option(`Each “${target}” stands for its new form`, "same", target),
-      option("The new action is another one: send it", "unrelated", id),
-      option(`No new action repeats any “${target}”: send them`, "unrelated", target),
+      option("The new side effect is another one: send it", "unrelated", id),
+      option(`No new side effect repeats any “${target}”: send them`, "unrelated", target),
     ],
     option("Make it again", "repeat", id),
   );
@@ -101,7 +101,7 @@ export function readRetryForm(fields, { stop }) {
   if (fields.way === WITH_OPTIONS) return { request: readOptions(fields), needsReview: true };
   const { request, sends } = stop.choices[fields.way];
   if (!request.same || !needsPick(stop)) return { request, needsReview: sends };
-  if (!fields.picked) throw new Error("Pick the earlier action that is the same as the new one.");
+  if (!fields.picked) throw new Error("Pick the earlier side effect that is the same as the new one.");
   return { request: { ...request, same: [fields.picked] }, needsReview: sends };
 }
 

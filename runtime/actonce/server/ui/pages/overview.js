@@ -133,7 +133,7 @@ function tiles(replicas) {
     tile({
       title: "Needs you",
       value: number(attention.total),
-      note: attention.total > 0 ? "approvals, doubts, failures" : "nothing at the moment",
+      note: attention.total > 0 ? "approvals, in-doubt effects, failures" : "nothing at the moment",
       target: href("attention"),
       tone: attention.total > 0 ? "warn" : "",
     }),
