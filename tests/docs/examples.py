@@ -5,7 +5,7 @@ import runpy
 import shlex
 from pathlib import Path
 
-from tests.docs.pages import DOCS, blocks, commands
+from tests.docs.pages import blocks, commands, page
 
 from actonce import Replica
 from actonce.testing import Harness
@@ -17,7 +17,7 @@ def load(guide, *, without=()):
     Args:
         without: for each block that is a program of its own, a text that only this block contains.
     """
-    code = [block for language, block in blocks(DOCS / "howto" / f"{guide}.md") if language == "python"]
+    code = [block for language, block in blocks(page(guide)) if language == "python"]
     for text in without:
         (other,) = (block for block in code if text in block)
         code.remove(other)
@@ -37,7 +37,7 @@ def run_tests(example):
 
 def command(guide, prefix):
     """Return the words of the guide's first command with this prefix."""
-    consoles = [block for language, block in blocks(DOCS / "howto" / f"{guide}.md") if language == "console"]
+    consoles = [block for language, block in blocks(page(guide)) if language == "console"]
     return shlex.split(next(line for block in consoles for line in commands(block) if line.startswith(prefix)))
 
 

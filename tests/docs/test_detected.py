@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from tests.docs.pages import DOCS
+from tests.docs.pages import DOCS, PROGRAMS
 from tests.docs.transcripts import Session, examples, run
 
 from actonce.features.detector.attempt import watch_handlers
@@ -26,7 +26,7 @@ def test_only_wrong_programs_are_named(tmp_path, monkeypatch):
 
     monkeypatch.setattr(Session, "load", load_watched)
     named = {True: [], False: []}
-    for page in sorted((DOCS / "howto").glob("*.md")):
+    for page in [*sorted(DOCS.glob("howto/*.md")), DOCS / "reference" / "replay-rules.md", PROGRAMS]:
         for example in examples(page):
             run(example, tmp_path)
             named[is_wrong(page, example)] += [f"{example.name}: {text}" for text in messages]

@@ -14,14 +14,16 @@ def plain_text(markdown):
     return without_links.replace("**", "")
 
 
-PAGE = plain_text((ROOT / "runtime/docs/concepts/guarantees.md").read_text())
-TABLE_ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line.startswith("| Situation")]
+PAGE = plain_text((ROOT / "runtime/docs/guide/guarantees.md").read_text())
+FAULTS = PAGE.partition("## What each fault does")[2].partition("\n## ")[0]
+TABLE_ROWS = [line for line in FAULTS.splitlines() if line.startswith("| ") and not line.startswith("| Fault")]
 SENTENCES = [
     "losing any single replica cannot lose the task",
-    "it returns only on the side that has the majority",
-    "one run of the handler explains all that a task has done",
-    "No handler or model is told that an action failed while it may have happened",
-    "The task waits until the service or an operator settles it",
+    "returns only when a majority of the replicas has the task",
+    "one run of the handler explains all that the task has done",
+    "No handler or model is told that a side effect failed while it may have happened",
+    "a person resolves it if it is in doubt",
+    "runs at most once on each side",
     "a deduplicating sink performs it once even in a long partition",
 ]
 """The promises that stand outside the table."""

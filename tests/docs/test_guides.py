@@ -1,239 +1,299 @@
-"""Runs the opening example of each how-to guide. Only its addresses are replaced, by free ports."""
+"""Runs the examples and commands of the guide's pages. The tutorial and the page on tools have tests of their own."""
 
 import asyncio
 import json
+import re
 import runpy
+import shlex
 import subprocess
 import sys
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
-import httpx
 import pytest
-from tests.docs.examples import command, start
-from tests.docs.pages import DOCS, blocks
-from tests.integrations.model_server import ModelServer, say
-from tests.marks import require
-from tests.processes import Replicas, Terminal
+from click.testing import CliRunner
+from tests.docs.examples import command, load, start
+from tests.docs.pages import DOCS, blocks, commands, page
+from tests.docs.transcripts import MODES, Example, run
 from tests.release.program import CURRENT
 
-from actonce import Agent, Replica
+from actonce import CallRefused, StepsChanged, TaskFailed
+from actonce.cli.main import commands as cli
 from actonce.lab.demo.feed import Feed
-from actonce.testing import Harness
+from actonce.testing import explore
 
-GUIDES = DOCS / "howto"
 WAIT_S = 60
-
-RESULTS: dict[str, object] = {
-    "chat-bot": "You said: hello",
-    "conversations": ["tea"],
-    "cpu-bound": ["3", "12"],
-    "erasure": "Noted.",
-    "hooks": 6,
-    "memory": "Welcome",
-    "quotas": "[hello]",
-    "retries": "fetched news in attempt 2",
-    "sinks": 1,
-    "steps": "[summarize [notes on herons] [notes on owls]]",
-    "streaming": "All about herons",
-    "tasks": ["All about herons", "All about owls"],
-    "tracing": "[herons]",
-    "typed-values": "0.30 by Friday",
-}
-"""Guide -> result of its first `actonce submit` command."""
-
-NEEDS_EXTRA = {
-    "agent-loop",
-    "mcp-tools",
-    "bring-your-agent",
-    "channels",
-    "frameworks",
-    "langgraph",
-    "openai-agents",
-    "pydantic-ai",
-    "several-agents",
-    "typed-answers",
-}
-"""Slow tests, which have the libraries, run the examples of these guides."""
 
 
 @pytest.fixture(autouse=True)
-def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("OPENAI_API_KEY", raising=False)
 
 
-def load(guide: str, feed_url: str = "http://127.0.0.1:7430", *, index: int = 0) -> dict[str, Any]:
-    """Execute the guide's first Python block, or the one at `index`, and return its globals."""
-    code = [block for language, block in blocks(GUIDES / f"{guide}.md") if language == "python"][index]
-    if "import FastAPI" in code:
-        pytest.importorskip("fastapi")
-    if "from openai import" in code:
-        pytest.importorskip("openai")
-    file = Path("example.py")
-    file.write_text(code.replace("127.0.0.1:7421", "127.0.0.1:0").replace("http://127.0.0.1:7430", feed_url))
+def code(name, language="python"):
+    return [block for its_language, block in blocks(page(name)) if its_language == language]
+
+
+def load_source(source):
+    file = Path(f"bot_{len(list(Path().glob('bot_*')))}.py").resolve()
+    file.write_text(source)
     return runpy.run_path(str(file))
 
 
-async def submit(guide: str, agent: Agent) -> Any:
-    words = command(guide, "actonce submit")
-    async with start(agent) as replica:
-        handle = await replica.submit(words[2], json.loads(words[3]), key=words[words.index("--key") + 1])
-        return await handle.result(WAIT_S)
+async def enter(line, replica):
+    """Run one command of a page against this replica, and return its output."""
+    _, *words = shlex.split(line, comments=True)
+    done = await asyncio.to_thread(CliRunner().invoke, cli, [*words, "--at", replica.address])
+    assert done.exit_code == 0, done.output
+    return done.stdout
 
 
-def slow_if_it_opens_with_openai(guide: str) -> Any:
-    """The quick tests run without that package."""
-    opening = blocks(GUIDES / f"{guide}.md")[0][1]
-    return pytest.param(guide, marks=pytest.mark.slow if "from openai import" in opening else ())
+async def enter_all(block, replica):
+    """Run a block's commands, except those that start the servers."""
+    lines = [line for line in commands(block) if line.split()[1] not in ("dev", "feed")]
+    return [await enter(line, replica) for line in lines]
 
 
-@pytest.mark.parametrize(
-    "guide", list(map(slow_if_it_opens_with_openai, sorted({page.stem for page in GUIDES.glob("*.md")} - NEEDS_EXTRA)))
-)
-def test_the_opening_example_declares_a_valid_agent(guide: str) -> None:
-    language, _ = blocks(GUIDES / f"{guide}.md")[0]
-    if language != "python":
-        pytest.skip("the guide opens with commands")
-    agent = load(guide)["agent"]
-    agent.check()
-    assert agent.tasks
+def test_each_page_ends_with_a_link_to_the_next():
+    order = re.findall(r"^\d+\. \[.+\]\(guide/(.+)\)$", (DOCS / "README.md").read_text(), re.MULTILINE)
+    assert sorted(order) == sorted(file.name for file in DOCS.glob("guide/*.md"))
+    endings = [(DOCS / "guide" / name).read_text().splitlines()[-1] for name in order[:-1]]
+    assert [re.fullmatch(r"Next: \[.+\]\((.+)\)\.", ending)[1] for ending in endings] == order[1:]
 
 
-def test_the_matrix_example_declares_a_valid_agent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("MATRIX_HOMESERVER", "http://127.0.0.1:8008")  # The example is loaded, never started.
-    monkeypatch.setenv("MATRIX_TOKEN", "token")
-    agent = load("channels", index=-1)["agent"]
-    agent.check()
-    assert list(agent.tasks) == ["matrix"]
+# Handlers, steps and replay
 
 
-@pytest.mark.slow
-@pytest.mark.anyio
-@pytest.mark.parametrize("guide", RESULTS)
-async def test_the_submitted_task_succeeds(guide: str) -> None:
-    assert await submit(guide, load(guide)["agent"]) == RESULTS[guide]
+def test_a_replay_prints_again_and_pays_once(run_agent, capsys):
+    bot = run_agent(load("guide/replay")["agent"], strict=True)
+    bot.crash(at="after step price")
+    assert bot.submit("sell", "tea").result() == "paid 40 euros"
+    assert capsys.readouterr().out == "selling tea\n" * 2
+    assert bot.submit("sell-cheaper", "tea").result() == "paid 35 euros"
+    assert bot.submit("quote", ["tea", "jam"]).result() == "80 euros"
 
 
-@pytest.mark.slow
-def test_the_chat_bot_gives_a_model_the_history_of_the_terminal_chat(tmp_path: Path) -> None:
-    require("openai")
-    (_, code), (_, variables), *_ = blocks(GUIDES / "chat-bot.md")
-    Path("bot.py").write_text(code)
-    Path(".env").write_text(variables)
-    model = ModelServer(lambda request: say(f"I have read {len(request['messages'])}."))
-    with model, Replicas(tmp_path, **model.environment()) as replicas:
-        replicas.run([*command("chat-bot", "actonce run")[1:], "--listen=127.0.0.1:0"])
-        with Terminal(tmp_path, "chat", "--at", replicas.addresses["a"]) as terminal:
-            terminal.enter("hello")
-            terminal.expect("I have read 1")
-            terminal.enter("again")
-            terminal.expect("I have read 3")
+def test_the_wrong_handler_fails_and_its_cure_works(run_agent, capsys):
+    source = "\n\n".join(code("guide/replay"))
+    with pytest.raises(TaskFailed) as failed:
+        run_agent(load_source(source)["agent"]).submit("ticket", "No coffee").result(within="2h")
+    assert isinstance(failed.value.__cause__, StepsChanged)
+
+    cured = load_source(source.replace("str(uuid4())", "str(await ctx.uuid())"))["agent"]
+    ticket_id = run_agent(cured, strict=True).submit("ticket", "No coffee").result(within="2h")
+    assert capsys.readouterr().out.endswith(f"opened {ticket_id}\n")
+
+
+# Side effects
 
 
 @pytest.mark.anyio
-async def test_the_effect_reaches_the_feed() -> None:
-    bodies: list[object] = []
-    async with Feed(on_post=lambda post: bodies.append(post.body)) as feed:
-        assert await submit("effects", load("effects", feed.url)["agent"]) is not None
-    assert bodies == [{"text": "hello"}]
+async def test_the_payment_reaches_the_feed_with_its_key():
+    posts = []
+    async with Feed(on_post=posts.append) as feed:
+        agent = load_source(code("guide/effects")[0].replace("http://127.0.0.1:7430", feed.url))["agent"]
+        async with start(agent) as replica:
+            await enter_all(code("guide/effects", "console")[0], replica)
+    assert [(post.key, post.body) for post in posts] == [("pay/7/#1", {"euros": 40})]
+
+
+def test_only_the_mail_needs_an_operator(run_agent, capsys):
+    bot = run_agent(load("guide/effects")["agent"])
+    bot.lose_answer("post bank")
+    bot.lose_answer("effect mail")
+    task = bot.submit("pay", {"customer": "ada", "euros": 40}, key=7)
+    with pytest.raises(AssertionError, match=command("guide/effects", "actonce doubts resolve")[3]):
+        task.result()
+    task.resolve("posted", result="mail-1")
+    assert (task.state, bot.posts("bank")) == ("done", [{"euros": 40}])
+    assert capsys.readouterr().out.count("mail to ada") == 1
+
+
+def test_a_declared_effect_is_sent_again_and_a_refusal_reaches_the_handler(run_agent):
+    example = load("guide/effects")
+    bot = run_agent(example["agent"], strict=True)
+    bot.crash(at="during effect charge")
+    assert bot.submit("buy", {"card": "valid", "euros": 40}).result() == "payment-1"
+    assert bot.submit("buy", {"card": "expired", "euros": 40}).result() == "declined"
+    assert len(example["payments"]) == 1
+
+
+# Tasks, children and retries
 
 
 @pytest.mark.anyio
-async def test_the_signal_approves_the_refund() -> None:
-    _, _, kind, payload, _, key = command("waiting", "actonce submit")
-    _, _, task, name, value = command("waiting", "actonce signal")
-    async with start(load("waiting")["agent"]) as replica:
-        handle = await replica.submit(kind, json.loads(payload), key=key)
-        await replica.handle(task).signal(name, json.loads(value))
-        assert await handle.result(WAIT_S) == "refunded"
+async def test_the_client_prints_what_the_page_shows(capsys):
+    async with start(load("guide/tasks", without=["import Client"])["agent"]) as replica:
+        await asyncio.to_thread(load_source, re.sub(r"127\.0\.0\.1:\d+", replica.address, code("guide/tasks")[1]))
+        assert capsys.readouterr().out == code("guide/tasks", "text")[0]
+        listing, explanation = await enter_all(code("guide/tasks", "console")[0], replica)
+    assert "report/monday" in listing
+    assert "acme" in explanation
+
+
+def test_the_hotel_is_cancelled(run_agent):
+    bot = run_agent(load("guide/tasks", without=["import Client"])["agent"], strict=True)
+    bot.submit("trip", "Bern")
+    assert bot.posts("bookings") == [{"book": "hotel in Bern"}, {"cancel": "hotel in Bern"}]
+
+
+# Approvals and waits
+
+
+@pytest.mark.anyio
+async def test_the_commands_approve_the_refund_and_call_the_cart():
+    approval, call = code("guide/waits", "console")
+    async with start(load("guide/waits")["agent"]) as replica:
+        await enter_all(approval, replica)
+        assert await replica.handle("refund/order-7").result(WAIT_S) == "refunded"
+        assert (await enter_all(call, replica))[-1] == "30\n"
+
+
+def test_a_refund_expires_at_its_first_deadline(run_agent):
+    bot = run_agent(load("guide/waits")["agent"], strict=True)
+    task = bot.submit("refund", 40)
+    bot.skip("1d")
+    bot.crash()
+    assert task.result(within="25h") == "expired"
+
+
+def test_an_invoice_is_chased_until_it_is_paid(run_agent):
+    bot = run_agent(load("guide/waits")["agent"], strict=True)
+    task = bot.submit("invoice", 40)
+    bot.skip("29d")
+    task.signal("paid", "ann")
+    assert (task.result(), len(bot.posts("desk"))) == ("paid by ann", 2)
+
+
+def test_a_repeated_call_counts_once(run_agent):
+    bot = run_agent(load("guide/waits")["agent"], strict=True)
+    task = bot.submit("cart", 50)
+    assert task.call("add", 30, key="tea") == 30
+    bot.crash()
+    assert task.call("add", 30, key="tea") == 30
+    with pytest.raises(CallRefused, match="add 1 to 20 euros"):
+        task.call("add", 30, key="jam")
+    task.signal("paid")
+    assert task.result() == 30
 
 
 @pytest.mark.slow
-def test_the_successor_goes_on_with_the_loop_once() -> None:
-    example = load("waiting", index=-1)
+def test_the_successor_goes_on_with_the_loop_once(run_agent):
+    example = load("guide/waits")
     fetch_news = example["fetch_news"]
     fetched = []
 
-    async def fetch(cursor: int) -> Any:
+    async def fetch(cursor):
         fetched.append(cursor)
         return await fetch_news(cursor)
 
     fetch_news.__globals__["fetch_news"] = fetch
-    with Harness(example["agent"], timeout=None) as bot:
-        first = bot.submit("watch", {"cursor": 0})
-        bot.skip("50.5h")
-        bot.crash()
-        bot.skip("51h")
-        second = bot.task(first.result())
-        assert {task.id for task in bot.tasks("watch")} == {first.id, second.id, second.result()}
+    bot = run_agent(example["agent"], timeout=None)
+    first = bot.submit("watch", 0)
+    bot.skip("50.5h")
+    bot.crash()
+    bot.skip("51h")
+    second = bot.task(first.result())
+    assert {task.id for task in bot.tasks("watch")} == {first.id, second.id, second.result()}
     assert fetched == list(range(102))
 
 
-def test_the_custom_sink_finds_only_what_it_published() -> None:
-    example = load("sinks")
-    receipt = example["publish"]({"text": "hello"}, "note/1/#1")
-    assert example["lookup"]("note/1/#1") == receipt
-    assert example["lookup"]("note/2/#1") is None
+# Conversations and memory
 
 
 @pytest.mark.anyio
-async def test_the_poll_creates_tasks() -> None:
-    async with start(load("sources")["agent"]) as replica:
-        assert await replica.handle("ticket/1").result(WAIT_S) == "Working on: No coffee"
+async def test_the_second_turn_reads_the_first():
+    async with start(load("guide/conversations")["agent"]) as replica:
+        _, second, conversation, answers = await enter_all(code("guide/conversations", "console")[0], replica)
+    assert "I have read 3 messages." in second
+    assert "history" in conversation
+    assert json.loads(answers) == 2
 
 
-@pytest.mark.anyio
-async def test_the_webhook_accepts_the_curl_command() -> None:
-    words = command("webhooks", "curl")
-    headers = dict(words[index + 1].split(": ") for index, word in enumerate(words) if word == "-H")
-    async with start(load("webhooks")["agent"]) as replica, httpx.AsyncClient(trust_env=False) as client:
-        url = words[1].replace("127.0.0.1:7420", replica.address)
-        response = await client.post(url, headers=headers, content=words[words.index("-d") + 1], timeout=WAIT_S)
-        assert response.status_code == 202
-        assert await replica.handle("order/1").result(WAIT_S) == "Packing seeds"
+def test_the_last_seat_is_sold_once(run_agent):
+    bot = run_agent(load("guide/conversations")["agent"], strict=True)
+    first = bot.submit("book", {"show": "opera"}, run=False)
+    second = bot.submit("book", {"show": "opera"})
+    assert (first.result(), second.result()) == (True, False)
 
 
-def test_the_embedded_replica_prints_its_result(capsys: pytest.CaptureFixture[str]) -> None:
-    load("embedding")
-    assert capsys.readouterr().out == "You said: hello\n"
+def test_the_reply_goes_to_the_turn_that_asked(run_agent):
+    bot = run_agent(load("guide/conversations")["agent"], strict=True)
+    question = bot.submit("order", {"chat": "ada", "text": "a lamp"})
+    reply = bot.submit("order", {"chat": "ada", "text": "yes"})
+    assert (question.result(), reply.result()) == ("ordered", None)
+
+
+# Testing
 
 
 @pytest.mark.slow
-def test_the_example_tests_pass() -> None:
-    agent, *tests = (block for language, block in blocks(GUIDES / "testing.md") if language == "python")
+def test_the_example_tests_pass():
+    agent, *tests = code("guide/testing")
     Path("bot.py").write_text(agent)
     Path("test_bot.py").write_text("\n\n".join(tests))
     environment = CURRENT.environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_PLUGINS="actonce.pytest_plugin")
-    words = [sys.executable, "-m", *command("testing", "pytest"), "-Werror"]
+    words = [sys.executable, "-m", *command("guide/testing", "pytest"), "-Werror"]
     done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=WAIT_S * 4)
     assert f" {''.join(tests).count('def test_')} passed" in done.stdout, done.stdout + done.stderr
     assert done.returncode == 0
 
 
-def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "bot", SimpleNamespace(agent=load("client")["agent"]))
-    app = load("embedding", index=3)["app"]
-    _, _, method, url = command("client", "curl")
-
-    async def request() -> httpx.Response:
-        transport = httpx.ASGITransport(app)  # In process: no socket is opened for the URL.
-        async with Replica(sys.modules["bot"].agent, name="a", data="data-a", listen="127.0.0.1:0", new=True) as first:
-            await first.settled()
-        async with app.router.lifespan_context(app), httpx.AsyncClient(transport=transport) as client:
-            return await client.request(method, url)
-
-    assert asyncio.run(request()).json() == "You said: hello"
-
-
 @pytest.mark.slow
-@pytest.mark.anyio
-async def test_the_openai_client_gets_a_refund(capsys, monkeypatch) -> None:
-    require("openai")
-    monkeypatch.setenv("no_proxy", "127.0.0.1")
-    _, code = blocks(GUIDES / "chat-ui.md")[2]
-    async with start(load("chat-ui")["agent"]) as replica:
-        await asyncio.to_thread(exec, code.replace("127.0.0.1:7420", replica.address), {})
-    lines = capsys.readouterr().out.splitlines()
-    assert (*lines[:2], lines[-1]) == ("You said: hello", "Refund 40 euros?", "Refunded.")
+def test_explore_finds_a_charge_in_a_step():
+    example = load_source(code("guide/testing")[0].replace("ctx.effect(", "ctx.step("))
+    charges = []
+
+    async def charge(euros):
+        charges.append(euros)
+
+    def scenario(bot):
+        charges.clear()
+        bot.submit("sell", "tea").signal("approval", True)
+        assert charges == [40]
+
+    example["sell"].__globals__["charge"] = charge
+    with pytest.raises(AssertionError) as failed:
+        explore(example["agent"], scenario)
+    assert code("guide/testing", "text")[0].strip() in str(failed.value)
+
+
+# Change code while tasks run
+
+PATCHED = """\
+> submit refund 40
+post desk: "Refund 40 euros?"
+> deploy
+> signal approval true
+pay(40)
+result: "refunded"
+> submit refund 25
+check_fraud(25)
+post desk: "Refund 25 euros?"
+waiting (refund/2)
+"""
+
+
+def test_only_new_tasks_get_the_patched_step(tmp_path):
+    (diff,) = code("guide/changes", "diff")
+    assert run(Example("patched", "diff", diff, PATCHED, MODES), tmp_path) == PATCHED
+
+    unpatched = diff.replace('ctx.patched("fraud-check")', "True")
+    assert "failed: StepsChanged" in run(Example("unpatched", "diff", unpatched, PATCHED, MODES), tmp_path)
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_the_repaired_invoice_is_paid_once(is_renamed, run_agent, capsys):
+    (source,) = code("guide/changes")
+    bot = run_agent(load_source(source)["agent"])
+    task = bot.submit("invoice", {"euros": 300})
+    assert task.state == "failed"
+
+    fixed = source.replace("eruos", "euros")
+    bot.deploy(load_source(fixed.replace('"pay"', '"transfer"') if is_renamed else fixed)["agent"])
+    task.retry()
+    if is_renamed:
+        with pytest.raises(TaskFailed, match="--same"):
+            task.result()
+        task.retry(same=["pay"])
+    assert task.result() == "booked 300 euros"
+    assert capsys.readouterr().out == "paid 300\n"

@@ -1,4 +1,4 @@
-"""Follows the tutorial with real processes. Only its ports, the model's server and the placeholder PID are replaced."""
+"""Follows the tutorial with real processes. Only its ports and the placeholder PID are replaced."""
 
 import asyncio
 import json
@@ -7,21 +7,18 @@ import re
 import shlex
 import signal
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import httpx
 import pytest
 from tests.docs.pages import DOCS, blocks, commands
-from tests.integrations.model_server import ModelServer, say
-from tests.marks import require
 
-from actonce.cli.init import BOT
 from actonce.lab.processes import free_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
-TUTORIAL = DOCS / "tutorial.md"
+TUTORIAL = DOCS / "guide" / "tutorial.md"
 SOURCE_ROOTS = [str(DOCS.parents[1] / name) for name in ("crdt", "transports", "runtime")]
 FIRST_PORT = 7420
 WAIT_S = 60
@@ -106,28 +103,14 @@ async def terminals(tmp_path: Path) -> AsyncIterator[Terminals]:
     await made.close()
 
 
-@pytest.fixture
-def model(monkeypatch: pytest.MonkeyPatch) -> Iterator[ModelServer]:
-    require("openai")
-    with ModelServer(lambda request: say("Hello from a model.")) as server:
-        for name, value in server.environment().items():  # which win over the env file
-            monkeypatch.setenv(name, value)
-        yield server
-
-
 @pytest.mark.promise("The tutorial works as written")
-async def test_the_tutorial_works_as_written(model: ModelServer, terminals: Terminals) -> None:
+async def test_the_tutorial_works_as_written(terminals: Terminals) -> None:
     shown = ""
     outputs = {}
     for language, block in blocks(TUTORIAL):
         if language == "python":
-            bot = terminals.folder / "bot.py"
-            code = bot.read_text()
-            if "def reply" in block:
-                code = code.replace(BOT[BOT.index("async def ask_model") :], "")
-            bot.write_text(f"{code}\n\n{block}")
-        elif language == "ini":
-            (terminals.folder / ".env").write_text(block)
+            with (terminals.folder / "bot.py").open("a") as bot:
+                bot.write(f"{block}\n\n")
         elif language == "text":
             shown = await terminals.wait_for(block.strip())
         else:
@@ -136,11 +119,11 @@ async def test_the_tutorial_works_as_written(model: ModelServer, terminals: Term
                     pid = re.match(r"c +\| process (\d+) ", shown)[1]
                     await terminals.enter(command.replace("PID", pid))
                     await terminals.wait_for("c was killed by signal 9")
-                elif not command.startswith("actonce install "):
+                else:
                     outputs[command.split()[1]] = await terminals.enter(command)
 
     assert "write/owls is done" in outputs["explain"]
-    assert "Hello from a model." in outputs["chat"]
+    assert "You said: hello" in outputs["chat"]
     dashboard = terminals.localized(re.search(r"<(http://.*?)>", TUTORIAL.read_text(encoding="utf-8"))[1])
     await terminals.wait_for(f"dev | dashboard: {dashboard}")
     async with httpx.AsyncClient(trust_env=False, follow_redirects=True, timeout=WAIT_S) as client:

@@ -43,8 +43,8 @@ from actonce import *
 agent = Agent("shop", {modes})
 agent.sink("desk", FileSink("desk.jsonl"))
 """
-MODES = 'replay="exact", on_doubt="pause"'
-"""The options of every page's agent, except on the page of older modes."""
+MODES = 'guard="majority", replay="exact", on_doubt="pause"'
+"""The options of every page's agent, except on the page of the default options."""
 STAND_IN = "async def {0}(*args, **kwargs):\n    return outside({0!r}, args, kwargs)\n"
 CALL = re.compile(r"(\w+)\(.*\)(?: -> (.+)| raises (\w+))?")
 AT_POINT = re.compile(r"> (?:crash|deploy) (.+)")
@@ -76,7 +76,7 @@ def examples(page: Path) -> list[Example]:
         if language in ("python", "diff"):
             program = (language, content)
         elif language == "text" and content.startswith("> "):
-            modes = "" if page.stem == "older-modes" else MODES
+            modes = "" if page.stem == "default-options" else MODES
             name = f"{page.stem}-{len(found) + 1}-{content.split()[2]}"
             found.append(Example(name, *program, content, modes))
     return found

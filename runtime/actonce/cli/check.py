@@ -45,6 +45,19 @@ GC_THRESHOLD = 100_000
 """At the default, collections over the copy of the data take a fifth of the time."""
 SAMPLES = 10
 """A handler that runs at so many samples in a row, spread over its time limit, blocks the event loop."""
+MEANINGS = {
+    Verdict.DIVERGES: "the task would fail, be held or restart, because the code does not fit its saved calls.",
+    Verdict.MISFITS: "its payload or a saved value does not fit the declared type.",
+    Verdict.RAISES: "the handler raises a new error outside a step.",
+    Verdict.UNHANDLED: "the code has no handler for its kind.",
+    Verdict.HANGS: "its replay exceeds --timeout.",
+    Verdict.UNSURE: "it would do something new before it reaches all saved calls, or has passed a changed approval.",
+    Verdict.ADAPTS: 'it runs a new step under on_changed="adapt". What follows that step is not checked.',
+    Verdict.ASKS: "it asks for its approval again after a yes.",
+    Verdict.DIFFERS: "it continues with a reworded post, or fails as its last attempt did.",
+    Verdict.HEALS: "it is held because it does not fit the running code, and it fits this code.",
+    Verdict.FITS: "it continues.",
+}
 
 
 @click.command(epilog="Example: actonce check bot.py:agent --at 127.0.0.1:7421")
@@ -82,9 +95,10 @@ def check(
 ) -> None:
     """Replay the open tasks against new code, before a deploy.
 
-    It lists the tasks that would diverge or ask again. The exit status is 1 if one may act twice, would diverge, raise
-    or hang, has a value that no longer fits its type, or has no handler. It is also 1 if the code lacks a kind that
-    schedules need.
+    Each task gets a verdict, and on a terminal the report explains those that occur. The exit status is 1 for the
+    verdicts diverges, misfits, raises, unhandled, hangs and unsure, and 0 for adapts, asks, differs, heals and fits.
+    It is also 1 if the code lacks a kind that schedules need. --json lists those kinds in `unhandled_schedules`, and
+    --kind turns that check off.
 
     No step or effect runs, nothing is sent to a sink, and nothing is written to the mesh. But YOUR CODE OUTSIDE STEPS
     DOES RUN, once for each task that has a history, and without quotas. A replay stops at the first operation without
@@ -217,6 +231,15 @@ def _print_json(checked: list[Checked], missing_kinds: set[str], as_cells: CellC
     print_json(facts)
 
 
+def _print_legend(checked: list[Checked]) -> None:
+    """Say what each verdict of this report means. Scripts read the piped report, so only a terminal gets this."""
+    if sys.stdout.isatty():
+        found = {one.finding.verdict for one in checked}
+        for verdict, meaning in MEANINGS.items():
+            if verdict in found:
+                click.echo(f"  {verdict}: {meaning}")
+
+
 def _print_text(checked: list[Checked], missing_kinds: set[str], as_cells: CellCheck | None) -> None:
     """Tasks whose findings differ only in the task's id share a paragraph."""
     groups: dict[tuple[Verdict, str, str, str], list[Checked]] = defaultdict(list)
@@ -233,6 +256,7 @@ def _print_text(checked: list[Checked], missing_kinds: set[str], as_cells: CellC
         click.echo("  they would not fire. Keep a handler for that kind, or delete them: see `actonce schedules list`")
     counts = ", ".join(f"{verdict} {count:,}" for verdict, count in _counts(checked).items() if count)
     click.echo(f"open tasks: {len(checked):,}" + (f" ({counts})" if counts else ""))
+    _print_legend(checked)
     if as_cells is not None:
         for refusal in as_cells.refusals:
             click.echo(f"refused: {cell(refusal.what)}\n  {cell(refusal.cure)}")

@@ -239,7 +239,7 @@ def test_one_doubt_puts_no_parallel_action_in_doubt(via):
     run(scenario)
 
 
-@pytest.mark.promise("The task waits until the service or an operator settles it")
+@pytest.mark.promise("a person resolves it if it is in doubt")
 @pytest.mark.parametrize(
     ("via", "answer", "result", "charges"),
     [

@@ -15,7 +15,7 @@ async def result_of(handler):
     return await mesh.result(mesh.begin())
 
 
-@pytest.mark.promise("No handler or model is told that an action failed while it may have happened")
+@pytest.mark.promise("No handler or model is told that a side effect failed while it may have happened")
 def test_a_function_that_charged_before_it_was_refused_returns_the_charge():
     charges = []
 

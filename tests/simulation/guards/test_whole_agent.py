@@ -111,7 +111,7 @@ async def miscounted_in_a_storm(guard, seed, **options):
     return storm.miscounted({f"{kind} {number}" for kind in kinds for number in range(storm.requests)} | ticks)
 
 
-@pytest.mark.promise("A long partition, with a guard")
+@pytest.mark.promise("A long partition splits the mesh")
 @pytest.mark.seeds(slow=[1], soak=range(2, 40))
 def test_nothing_is_doubled_or_lost_under_partitions_kills_and_a_deploy(seed):
     assert run(miscounted_in_a_storm, "majority", seed) == {}

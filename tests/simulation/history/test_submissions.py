@@ -39,7 +39,7 @@ def submit(lab, name, kind, key, **options):
     return answers
 
 
-@pytest.mark.promise("it returns only on the side that has the majority")
+@pytest.mark.promise("returns only when a majority of the replicas has the task")
 @pytest.mark.parametrize("after_s", [0, 4])
 @pytest.mark.parametrize(("minority", "majority"), [("a", "bc"), ("ab", "cde")])
 def test_a_minority_acknowledges_only_unguarded_and_finished_tasks(minority, majority, after_s):

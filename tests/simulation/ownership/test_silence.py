@@ -19,7 +19,7 @@ SHORT_S = GIVEN_UP_S - LAN.heartbeat_s - LAN.tick_s - 0.05
 """A silence that nobody takes for a death, whenever in the rhythm of heartbeats it begins."""
 
 
-@pytest.mark.promise("A replica pauses")
+@pytest.mark.promise("A replica freezes")
 @pytest.mark.seeds(quick=[0], soak=range(1, 8))
 def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     mesh = run(paused_at_the_gate, seed)
@@ -87,7 +87,7 @@ def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], se
     run(scenario)
 
 
-@pytest.mark.promise("At most once on each side")
+@pytest.mark.promise("runs at most once on each side")
 @pytest.mark.seeds(slow=[0], soak=range(1, 6))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("a", "b"), ("ab", "cd")], ids=str)
 def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, str], seed: int) -> None:

@@ -18,7 +18,7 @@ def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 
 
-@pytest.mark.promise("A handler runs again after a retry or a long wait")
+@pytest.mark.promise("A handler is replayed after a retry or a long wait")
 @pytest.mark.seeds(quick=[3], slow=[119], release=[0, 9], soak=[1, 7, 15, *range(5001, 5051)])
 def test_an_exact_agent_goes_on_with_a_steady_program_and_never_goes_wrong(seed):
     assert list(check(seed, replay="exact")) == []

@@ -42,7 +42,7 @@ def expected_while_known(name):
     return pytest.param(name, marks=failure)
 
 
-@pytest.mark.promise("one run of the handler explains all that a task has done")
+@pytest.mark.promise("one run of the handler explains all that the task has done")
 @pytest.mark.seeds(quick=[4], slow=[7, 21046])
 def test_a_few_faults_break_no_promise(seed):
     assert search(seed, 2) == []

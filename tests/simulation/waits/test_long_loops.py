@@ -37,5 +37,5 @@ def test_a_long_loop_gets_one_warning_on_all_replicas_together(limit, warnings, 
 
 
 def test_the_warning_names_a_section_of_the_manual():
-    assert "howto/waiting.md" in long_loops.ADVICE
-    assert "\n## {}\n".format(long_loops.ADVICE.split('"')[1]) in (DOCS / "howto/waiting.md").read_text()
+    assert "guide/waits.md" in long_loops.ADVICE
+    assert "\n## {}\n".format(long_loops.ADVICE.split('"')[1]) in (DOCS / "guide/waits.md").read_text()

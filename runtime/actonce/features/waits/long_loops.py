@@ -15,7 +15,7 @@ from actonce_crdt import Note, read_note
 RECORDS_MAX = 1_000
 ADVICE = (
     f"each wake-up replays its more than {RECORDS_MAX:,} records of steps and waits. If it is a loop, "
-    'see "Hand over to a successor" in howto/waiting.md of the manual'
+    'see "Hand over to a successor" in guide/waits.md of the manual'
 )
 
 log = logging.getLogger("actonce.handlers")

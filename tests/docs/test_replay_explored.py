@@ -1,4 +1,4 @@
-"""`explore` fails each wrong program of `resume.md`, and passes its right form, with the same scenario."""
+"""`explore` fails each wrong program of `replay_programs.md`, and passes its right form, with the same scenario."""
 
 import asyncio
 import re
@@ -7,12 +7,12 @@ from uuid import uuid4
 
 import pytest
 from tests.agents import new_agent
-from tests.docs.pages import DOCS
+from tests.docs.pages import PROGRAMS
 
 from actonce import Context, Effect, FileSink
 from actonce.testing import explore
 
-PAGE = (DOCS / "howto" / "resume.md").read_text(encoding="utf-8")
+PAGE = PROGRAMS.read_text(encoding="utf-8").partition("\n## Parallel steps")[0]
 
 
 def programs(first_words):
@@ -21,7 +21,7 @@ def programs(first_words):
 
 
 WRONG = programs("Wrong")
-RIGHT = programs("Right|Also right") | {  # the page gives these in words
+RIGHT = programs("Right|Also right") | {  # the manual gives these in words
     "order": WRONG["order"].replace("in_stock(item)", 'ctx.step("stock", in_stock, item)'),
     "ticket": WRONG["ticket"].replace("uuid4()", "await ctx.uuid()"),
     "pay": WRONG["pay"].replace("ctx.step", "ctx.effect"),
