@@ -140,9 +140,9 @@ FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     ("lease_ignored_by_voters", 2, CUT_AND_CLAIMED, DOUBLE),
     ("restart_not_waited", 3, RESTART, DOUBLE),
     ("journal_ignored", 5, WIPED, DOUBLE),
-    ("journal_id_kept", 3, DAMAGED, DOUBLE),
+    ("journal_id_kept", 1, DAMAGED, DOUBLE),
     ("read_taken_for_kept", 3, KEPT, DOUBLE),
-    ("adoption_not_waited", 2, TWO_CHANGES, DOUBLE),
+    ("adoption_not_waited", 1, TWO_CHANGES, DOUBLE),
     ("lease_ignored_at_gate", 3, CUT, DOUBLE),
     ("majority_of_the_reachable", 3, SIDES, DOUBLE),
 )
