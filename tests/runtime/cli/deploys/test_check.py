@@ -6,10 +6,13 @@ import subprocess
 from itertools import count, islice
 
 import pytest
+from tests.processes import Terminal
 from tests.release.old_release import old_release
 from tests.runtime.cli.deploys.shop import Shop, source
 from tests.runtime.storage.archives import execute
 
+from actonce.cli.check import MEANINGS
+from actonce.engine.dry_run.findings import Verdict
 from actonce.features.replay.matching import CURE
 
 pytestmark = pytest.mark.slow
@@ -114,6 +117,14 @@ def test_a_reworded_post_is_only_noted(shop):
             "open tasks: 2 (differs 1, fits 1)",
         ],
     )
+
+
+def test_a_terminal_is_told_what_the_verdicts_mean(shop):
+    assert list(MEANINGS) == list(Verdict)
+    (shop.folder / "reworded.py").write_text(source().replace('"sure?"', '"really?"'))
+    at = f"--at=127.0.0.1:{shop.ports['a']}"
+    with Terminal(shop.folder, "check", "reworded.py:agent", "--kind=chat", at) as terminal:
+        terminal.expect(r"fits 1\)\s+differs: it continues with a reworded post.+\s+fits: it continues")
 
 
 def test_payloads_that_do_not_fit_and_missing_kinds(shop):
