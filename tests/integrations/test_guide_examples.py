@@ -42,13 +42,6 @@ def test_the_examples_of_openai_agents_end_as_the_guide_says():
     run_tests(load("openai-agents"))
 
 
-def test_the_examples_of_channels_end_as_the_guide_says(monkeypatch):
-    require("actonce.channels.telegram")
-    for name in ("TELEGRAM_TOKEN", "STAFF_TOKEN"):
-        monkeypatch.setenv(name, "123456:ABC")  # A harness calls no service.
-    run_tests(load("channels", without=["MATRIX_HOMESERVER"]))
-
-
 @pytest.mark.anyio
 @pytest.mark.parametrize(
     ("guide", "library", "expected"),

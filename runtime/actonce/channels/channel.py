@@ -91,11 +91,12 @@ class Channel(ABC):
             merge: wait until the chat has been quiet this long ("0.5s" for True), and handle what one sender has
                 written in a row as one message. That is the last of them, with the texts of all on separate lines,
                 and the `raw` of each in `raw["merged"]`. A command, such as "/reset", is joined with no other text.
+                Telegram delivers an album as several messages, which this joins too.
             interrupt: the texts that cancel the running turn, such as `["stop", "/stop"]`, whatever their case, a final
                 "." or "!", or a mention of the bot. The sender's earlier messages that are still queued do not run
                 either, and their texts are in `raw["stopped"]`. A predicate of the `Message` cancels only the running
                 turn.
-            typing: show a typing indicator while a turn works. True by default.
+            typing: show a typing indicator while a turn works for more than half a second. True by default.
         """
         if "allow" in options:
             raise ConfigError(f"give allow= to the channel itself: {type(self).__name__}(agent, ..., allow=...)")
@@ -170,13 +171,17 @@ class Channel(ABC):
         Args:
             reply_to: the id of the message that this answers.
             markup: the text is in the service's own markup. By default it appears as it is. Mass mentions never notify.
-            markdown: the text is Markdown, as a model writes it. Quote users' text in it with `escape_markdown`.
-            files: each is one more part, after the text.
+                Quote users' text in it with `escape`.
+            markdown: the text is Markdown, as a model writes it. The message gets no link previews, and mentions
+                nobody. Quote users' text in it with `escape_markdown`, except in a code span.
+            files: each is one more part, after the text. Telegram shows an image as a photo, and an `.ogg` file as a
+                voice message.
             key: as in `ctx.post`; needed for sends that run at the same time.
 
         Raises:
             EffectFailed: as `ctx.post`. The later parts are not sent.
-            PayloadTooLarge: a file has more than 20 MiB, or 10 MiB on Discord. Nothing is sent.
+            PayloadTooLarge: a file has more than 20 MiB, or 10 MiB on Discord. Or a text in Telegram's or Matrix's
+                HTML, which cannot be split, is too long for one message. Nothing is sent.
         """
         if markup and markdown:
             raise ConfigError("a text is either markup or markdown")
@@ -223,8 +228,14 @@ class Channel(ABC):
 
         Await it in an async handler. The first valid click counts, and the sender of any other is told why not. A
         replay of the handler gets the same choice. If it has another question, it asks that once the open one is
-        answered. A typed option counts too if it directly follows the question, in the conversation of the turn that
-        asks.
+        answered.
+
+        The user may also type an option, in the conversation of the turn that asks. "Yes please!" counts as a click on
+        Yes, and "yes, but only half" does not. For the options Approve and Deny, "yes" and "no" count too. A typed
+        option must be the next message after the question, and come at least 2 s after it. Otherwise the bot asks for a
+        click. Any other message is queued until the turn has ended.
+
+        In a test, the question's post has the name of a signal as "signal". Send the option as that signal's value.
 
         Args:
             to: the message that prompts the question, or the id of a chat.

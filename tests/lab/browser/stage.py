@@ -75,7 +75,7 @@ class Stage(Mesh):
         (self.folder / "page" / "index.html").write_text(INDEX)
 
     def _start_nginx(self) -> None:
-        manual = next(block for language, block in blocks(DOCS / "howto" / "browser.md") if language == "nginx")
+        manual = next(block for language, block in blocks(DOCS / "howto" / "chat-clients.md") if language == "nginx")
         addresses = {f"10.0.0.{number}:7420": one.address for number, one in enumerate(self.replicas, 1)}
         places = {"listen 80": f"listen {self.url.removeprefix('http://')}", "/srv/page": str(self.folder / "page")}
         for written, used in (addresses | places).items():

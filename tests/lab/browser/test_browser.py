@@ -35,7 +35,7 @@ def test_the_module_with_the_sdks_own_chat(sdk, tmp_path):
     shutil.copy(HERE / "module_agent.py", tmp_path / "bot.py")
     (tmp_path / "secret").touch(0o600)
     (tmp_path / "secret").write_bytes(SECRET)
-    example = next(block for language, block in blocks(DOCS / "howto" / "browser.md") if language == "js")
+    example = next(block for _, block in blocks(DOCS / "howto" / "chat-clients.md") if "bot.answer(" in block)
     with Replicas(tmp_path) as replicas:
         replicas.start("a", "--secret-file=secret")
         address = replicas.addresses["a"]

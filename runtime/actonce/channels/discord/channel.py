@@ -26,6 +26,10 @@ TYPING_REFRESH_S = 8.0
 class Discord(Channel):
     """A Discord bot as the source and sink of an agent.
 
+    Discord resets a token after 1,000 session starts in a day, and each start of a replica uses one. When 50 are left,
+    replicas start no more sessions, and `actonce status` says so. Sharding, which Discord requires from 2,500 servers,
+    is not supported.
+
     Args:
         token: the bot token.
         mentions_only: outside direct messages, handle only those that mention the bot. False needs the privileged
@@ -34,6 +38,7 @@ class Discord(Channel):
         allow: the ids of the users and chats that may use the bot, or a predicate of the `Message`. Anyone by default.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request. After a crash, a message is sent again with the same nonce this much later.
+            Raise it to send large files over a slow link.
         proxy: as for `HttpSink`.
         api_url: the base of the HTTP API, which also names the gateway.
     """

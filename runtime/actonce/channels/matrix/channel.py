@@ -36,12 +36,18 @@ class Matrix(Channel):
 
     Each replica listens, and keeps its position in the file `REPLICA.NAME-position` in the working directory.
 
+    The bot follows an upgraded room to the new one, though a private room must invite it again. Its own mentions never
+    notify, and it cannot turn off link previews.
+
     Args:
         homeserver: its URL, such as `https://matrix.example`.
-        token: an access token of the bot's account.
+        token: an access token of the bot's account. Give all replicas the same one if you can, because the homeserver
+            then discards duplicates, even in a long partition.
         allow: the ids of the users and rooms that may use the bot, or a predicate of the `Message`. Anyone by default.
         accept_invites: join a room if `allow` admits the invitation, as a message without text from the inviter.
-        shared_device: True only if all replicas use one token. An in-doubt post is then resent, and not looked up.
+        shared_device: True only if all replicas use one token. An in-doubt post is then resent within 30 minutes, and
+            not looked up, so tokens of different devices cause duplicates. To replace the token, shut down all
+            replicas, log in with the old `device_id`, and start them with the new token.
         notify: False sends texts as notices, which notify nobody and which other bots do not answer.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request.

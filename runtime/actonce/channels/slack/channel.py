@@ -36,6 +36,7 @@ class Slack(Channel):
         allow: the ids of the users and chats that may use the bot, or a predicate of the `Message`. Anyone by default.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request. After a crash, a message that is not found is sent again this much later.
+            Raise it to send large files over a slow link.
         proxy: as for `HttpSink`.
         api_url: for GovSlack.
     """

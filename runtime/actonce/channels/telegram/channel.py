@@ -32,7 +32,7 @@ class Telegram(Channel):
         token: from BotFather.
         allow: the ids of the users and chats that may use the bot, or a predicate of the `Message`. Anyone by default.
         name: of the sink, the source and the kind of task.
-        timeout: limit for one request.
+        timeout: limit for one request. Raise it to send large files over a slow link.
         proxy: as for `HttpSink`.
         api_url: for a Bot API server of your own.
     """

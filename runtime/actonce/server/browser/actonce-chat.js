@@ -37,9 +37,13 @@ export class ChatError extends Error {
  * @param {object} options
  * @param {string | string[]} options.url The address of a replica or a proxy, or several.
  * @param {string} options.kind A kind that is declared with `agent.chat`.
- * @param {string | (() => string | Promise<string>)} [options.token] A function is called again after a refusal.
+ * @param {string | (() => string | Promise<string>)} [options.token] An end user's token, or a function that gets
+ *   one from your backend. The function is called again if it throws, or if a replica refuses the token. It returns
+ *   nothing if nobody is signed in.
  * @param {number} [options.silenceMs] After so long without a byte, a stream is read from another replica.
- * @param {number} [options.patienceMs] After so long without any replica, a request fails. It may be `Infinity`.
+ *   The default is 3,500. A slow model does not cause silence.
+ * @param {number} [options.patienceMs] After so long without any replica, a request fails. The default is 60,000,
+ *   and it may be `Infinity`.
  */
 export function connect({ url, kind, token, silenceMs = SILENCE_MS, patienceMs = PATIENCE_MS }) {
   const urls = [url ?? []].flat().map((one) => String(one).replace(/\/+$/, ""));
@@ -48,7 +52,7 @@ export function connect({ url, kind, token, silenceMs = SILENCE_MS, patienceMs =
   return new Bot(new Replicas(urls, token, { silenceMs, patienceMs }), kind);
 }
 
-/** The chats of one kind. */
+/** The chats of one kind. `send` and the methods that read take an `AbortSignal` as the option `signal`. */
 class Bot {
   #replicas;
   #kind;
@@ -58,13 +62,26 @@ class Bot {
     this.#kind = segment(kind);
   }
 
-  /** False while a request has found no replica for 5 s. That request goes on trying. */
+  /** False while a request has found no replica for 5 s, which is longer than a failover takes. It goes on trying. */
   isAvailable = () => this.#replicas.availability.isAvailable;
 
   /** Calls `listener(isAvailable)` at each change. Returns a function that ends this. */
   onAvailabilityChange = (listener) => this.#replicas.availability.subscribe(listener);
 
-  /** A `Chat` of the AI SDK, for `useChat({ chat })`. It has `watch()`, `loadEarlier()` and `hasEarlier` as well. */
+  /**
+   * Returns the AI SDK's own `Chat`, for `useChat({ chat })`, and takes its options, such as `id` and `onFinish`.
+   * It uses that class's protected `state` and `setStatus`, and is tested with `ai` 6.0.325 and 7.0.187.
+   *
+   * - `watch()` loads the chat and resumes a running answer. While the tab is visible, it also shows reminders and what
+   *   other tabs do. It returns a function that ends this.
+   * - `stop()` cancels the turn on the replicas too. Closing the page cancels nothing, whatever `stop_on_close=` says.
+   * - `addToolApprovalResponse()` sends the answers once all open approvals have one.
+   * - `await loadEarlier()` adds the previous page of messages, if `hasEarlier` is true.
+   * - `error.status` is the HTTP status of a refusal, or 0 if no replica could be reached. In that case, `regenerate()`
+   *   sends the user's message again, without running it twice.
+   * - After a refused edit or regeneration, the earlier messages come back. An edit removes the later messages, but
+   *   delivered reminders stay, above the edited message.
+   */
   chat({ Chat, DefaultChatTransport }, options = {}) {
     if (!Chat || !DefaultChatTransport)
       throw new TypeError("chat() needs { Chat, DefaultChatTransport } of the AI SDK");
@@ -89,7 +106,10 @@ class Bot {
     return Object.assign(chat, { watch: mirror.watch, loadEarlier: mirror.loadEarlier, stop: mirror.stop });
   }
 
-  /** With a user token, that person's chats: `{ chats: [{ id, title, updated }], earlier }`. */
+  /**
+   * With a user token, that person's chats, newest first: `{ chats: [{ id, title, updated }], earlier }`.
+   * Pass `earlier` as `cursor` to get the next page, here and in `messages` and `turns`.
+   */
   chats({ cursor, limit, signal } = {}) {
     return this.#replicas.json(`/chat/${this.#kind}${query({ cursor, limit })}`, { signal });
   }
@@ -116,7 +136,7 @@ class Bot {
     return this.#replicas.json(path, { signal });
   }
 
-  /** A page of a chat's transcript: `{ turns, earlier }`. */
+  /** A page of a chat's transcript: `{ turns, earlier }`. Pass an unfinished turn's `task` to `answer`. */
   turns(id, { cursor, limit, signal } = {}) {
     return this.#replicas.json(`/chat/${this.#kind}/${segment(id)}${query({ cursor, limit })}`, { signal });
   }
@@ -127,7 +147,10 @@ class Bot {
     return (await this.#replicas.json(`/chat/${this.#kind}/${segment(id)}`, { body, signal })).task;
   }
 
-  /** Yields the whole answer so far, `{ text, tools, approvals, state, error }`, until its turn has ended. */
+  /**
+   * Yields the whole answer so far, `{ text, tools, approvals, state, error }`, until its turn has ended.
+   * `approvals` are the open ones, and `state` is "running", "waiting", "done", "failed" or "stopped".
+   */
   async *answer(task, { signal } = {}) {
     const path = `/chat-stream/${task.split("/").map(segment).join("/")}`;
     const empty = { text: "", tools: [], approvals: [], state: "running", error: null };
