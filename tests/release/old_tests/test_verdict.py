@@ -1,5 +1,7 @@
 """Only listed differences pass the check of a release's own tests, and it cannot pass without running them."""
 
+import re
+
 import pytest
 from tests.release.old_release import LATEST, RELEASES, old_release
 from tests.release.old_tests import __main__ as command
@@ -21,8 +23,13 @@ def test_the_latest_release_is_checked():
 
 def test_the_upgrade_page_says_what_to_do_about_each_waiver():
     page = (ROOT / "runtime/docs/operations/upgrade.md").read_text()
-    section = page.partition("## Changes that a program may notice")[2].partition("\n## ")[0]
-    rows = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("| 0.")]
+    sections = re.findall(r"^## Release (\S+)\n(.*?)(?=^## |\Z)", page, re.MULTILINE | re.DOTALL)
+    rows = [
+        (release, *line.strip("| ").split(" | "))
+        for release, section in reversed(sections)  # the page has the newest release first
+        for table in re.findall(r"^\| Exception \| What to do \|\n.+\n((?:\|.+\n)+)", section, re.MULTILINE)
+        for line in table.splitlines()
+    ]
     assert [(since, change) for since, change, _ in rows] == [
         (waiver["since"], waiver["change"]) for waiver in DIFFERENCES["waivers"]
     ]
