@@ -1,4 +1,4 @@
-# Three replicas on one host. See runtime/docs/operations/deploy.md.
+# Three replicas on one host. See runtime/docs/operations/replicas.md.
 #
 #   AGENT_SECRET=$(cat agent.secret) docker compose -f runtime/deploy/compose.yaml up --build --wait
 name: actonce

@@ -1,4 +1,4 @@
-# Three replicas in a StatefulSet, for Kubernetes 1.30 or later. See runtime/docs/operations/deploy.md.
+# Three replicas in a StatefulSet, for Kubernetes 1.30 or later. See runtime/docs/operations/replicas.md.
 #
 #   kubectl create secret generic bot --from-file=secret=agent.secret
 #   kubectl apply -f runtime/deploy/kubernetes.yaml
@@ -46,7 +46,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: bot-peers
-  # No pod is ready before all founders have met. After an outage, a lone first pod would act on stale state.
+  # No pod is ready before all replicas have met. After an outage, a lone first pod would act on stale state.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -81,7 +81,7 @@ spec:
         - name: replica
           image: actonce-bot:0.1 # built from the Dockerfile in this folder; put your registry in front
           env: # the pod's host name is the replica's name
-            - name: ACTONCE_BOOTSTRAP_EXPECT
+            - name: ACTONCE_BOOTSTRAP_EXPECT # keep it equal to `replicas`
               value: "3"
             - name: ACTONCE_JOIN
               value: bot-peers:7420

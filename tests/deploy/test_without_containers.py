@@ -1,4 +1,4 @@
-"""Runs the commands of the guide "Run the web app in production". Only the ports are replaced, by free ones.
+"""Runs the commands of "Deploy without containers" in the project's README. Only the ports are replaced, by free ones.
 
 The checkout and this environment stand for the installation, and one file for the built page.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 from click.testing import CliRunner
-from tests.docs.pages import DOCS, blocks, commands
+from tests.docs.pages import blocks, commands
 from tests.docs.web_app import add_tool
 from tests.marks import require
 from tests.processes import SOURCES, WAIT_S
@@ -23,12 +23,14 @@ from tests.processes import SOURCES, WAIT_S
 from actonce.cli.main import commands as command_line
 from actonce.lab.processes import Child, free_port
 
+from .deployments import STARTER
 from .origins import bare_environment, run
 from .test_tools import program
 
-GUIDE = DOCS / "operations" / "production.md"
+GUIDE = STARTER / "README.md"
+SECTION = GUIDE.read_text(encoding="utf-8").partition("\n## Deploy without containers\n")[2]
 CONSOLE = re.compile(r"```console\n(.*?)```", re.DOTALL)  # also in a list, where it is indented
-COMMANDS = [line.strip() for block in CONSOLE.findall(GUIDE.read_text(encoding="utf-8")) for line in commands(block)]
+COMMANDS = [line.strip() for block in CONSOLE.findall(SECTION) for line in commands(block)]
 PORTS = {"a": "7420", "b": "7421", "c": "7422", "backend": "8000", "shop": "8001", "caddy": "8080"}
 PAGE = "<title>Assistant</title>"
 

@@ -81,7 +81,7 @@ def left_before(lines: list[Line], stop: Stop) -> set[str]:
 
 def in_the_window(lines: list[Line], stop: Stop, posts: list[dict]) -> set[str]:
     """The effect, if any, that the sleeper held between the gate and its socket: the gate is its last event, and the
-    post arrived after it woke. Only a sink that checks the fence refuses it (runtime/docs/concepts/guarantees.md)."""
+    post arrived after it woke. Only a sink that checks the fence refuses it (runtime/docs/reference/faults.md)."""
     last = [line for line in lines if line.pid == stop.pid and line.at < stop.woke][-1]
     woke_at = stop.woke + time.time() - time.monotonic()
     late = {

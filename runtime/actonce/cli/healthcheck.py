@@ -19,9 +19,13 @@ def healthcheck(at: str, secret_file: Path | None, as_json: bool) -> None:
     """Exit with status 0 if a replica is ready, 1 if not.
 
     A replica is not ready while it starts, copies the mesh's data, leaves, or has lost contact with a replica that it
-    considers live. A paused or stopped replica is still ready: it accepts tasks, and a restart would not help. If the
-    mesh has a secret, the reasons are shown only with --secret-file; otherwise "degraded" is null. It takes one
-    address.
+    considers live. A replica that an operator has paused or stopped is still ready: it accepts tasks, and a restart
+    would not help. If the mesh has a secret, the reasons are shown only with --secret-file; otherwise "degraded" is
+    null. The command takes one address.
+
+    The copy is complete when the replica holds all that the mesh had at its start. A new voter must also have joined
+    the roster. If a large value may be only on a member that is out of reach, the replica waits 10 minutes for it
+    (compact_absent_after_s), or until you retire that member. It then becomes ready without the value, and warns.
     """
     (address,) = check_at(one_address(at, "healthcheck"))
     credentials = read_credentials(secret_file)

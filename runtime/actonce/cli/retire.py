@@ -11,7 +11,7 @@ import click
 from actonce.cli.client import Client, Refused
 from actonce.cli.confirmation import confirm
 from actonce.cli.options import client_options
-from actonce.cli.show import print_json, print_lines
+from actonce.cli.show import on_terminal, print_json, print_lines
 
 
 @click.command(epilog="Example: actonce retire old-host")
@@ -22,9 +22,15 @@ from actonce.cli.show import print_json, print_lines
 def retire(name: str, yes: bool, lose_data: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Give up a replica that is gone for good.
 
-    NAME loses its vote and its quota permits, and upgrades and compaction stop waiting for it. A running replica is
-    refused; if NAME runs on a new data folder, only its earlier folders are retired. A retired replica that returns
-    joins as a member without vote or permits. A replica that may hold the last copy of some data is refused.
+    NAME loses its vote, even if fewer than three voters remain, and upgrades and compaction stop waiting for it. If the
+    mesh has a roster, a majority of the voters must be in reach.
+
+    The replica that you ask takes over NAME's quota permits. It can use them after one window, or in a budget's next
+    period. The permits of a quota with reclaim= return only when that time has passed.
+
+    The command refuses a replica that is running, or that may hold the last copy of some data. If NAME runs on a new
+    data folder, only its earlier folders are retired. A retired replica that returns joins as a member without a vote
+    or permits.
     """
     client = Client(at, secret_file)
     request = {"name": name, "lose_data": lose_data}
@@ -47,6 +53,12 @@ def _lines(result: dict[str, Any]) -> Iterator[str]:
         yield f"{resource}: took back {count} permits; they count as just used"
     for resource, count in result["leased"].items():
         yield f"{resource}: {count} permits return when their lease ends"
+    if result["leased"] and on_terminal():  # programs read the lines above, and get no others
+        yield (
+            f"Until then, `actonce status` warns that they are held by {result['name']}, which is gone. You need do "
+            "nothing: their quota sets reclaim=, so a majority of the voters takes them back after that much silence. "
+            "A budget's permits can then be used from its next period."
+        )
     if result["held_back_by"]:
         yield (
             f"its permits stay with it while {', '.join(result['held_back_by'])} hold the mesh version back: "

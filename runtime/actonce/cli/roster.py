@@ -61,7 +61,11 @@ def recover(yes: bool, at: str, secret_file: Path | None, as_json: bool) -> None
     """Form a new roster after a majority is lost for good.
 
     Start every replica that survived, then run this once, on one of them. If the other voters are only cut off, both
-    sides act, and tasks that need a majority can run twice. In a mesh without a roster, it creates the first one.
+    sides act, and tasks that need a majority can run twice. The new roster has the replica that you ask, and the live
+    members that bear a voter's name.
+
+    In a mesh without a roster, the command creates the first one. Run it if `actonce roster` shows none when you deploy
+    your first guarded kind.
     """
     client = Client(one_address(at, "roster recover"), secret_file)
     facts = client.get("/roster")

@@ -164,14 +164,16 @@ class RunCommand(SectionedOptions, EnvFileCommand):
 @click.option(
     "--name",
     metavar="NAME",
-    help="Name of this replica. It must be unique in the mesh, and stay the same for the same --data.  "
+    help="Name of this replica. It must be unique in the mesh, so several replicas on one host each need one. It must "
+    "stay the same for the same --data.  "
     "[default: the name in the journal, or else the host name]",
 )
 @click.option(
     "--data",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Folder of the journal, on this replica's own disk.  [default: actonce-data/NAME]",
+    help="Folder of the journal, on this replica's own disk. Do not use a folder that is shared with WSL or a virtual "
+    "machine.  [default: actonce-data/NAME]",
 )
 @click.option(
     "--listen",
@@ -179,21 +181,24 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     show_default=True,
     metavar="HOST:PORT",
     help="Address for peers, other commands and HTTP clients. An address that other hosts can reach needs a secret. "
-    "With --bootstrap-expect and other hosts in --join, the default is all interfaces, at the port of --join.",
+    "With --bootstrap-expect and other hosts in --join, the default is all interfaces, at the port of --join. "
+    "[::] takes IPv4 and IPv6, 0.0.0.0 only IPv4, and localhost both loopback addresses.",
 )
 @click.option(
     "--join",
     multiple=True,
     metavar="HOST:PORT",
     help="Address of another replica; may be repeated, or a list with commas. One reachable replica is enough to "
-    "discover the rest. With nats://HOST:4222/NAME, replicas find and reach each other through that broker; its "
-    "credentials come from ACTONCE_NATS_USER and ACTONCE_NATS_PASSWORD.",
+    "discover the rest, and a restarted replica also dials its peers' last known addresses. With "
+    "nats://HOST:4222/NAME, replicas find and reach each other through that broker; its credentials come from "
+    "ACTONCE_NATS_USER and ACTONCE_NATS_PASSWORD.",
 )
 @service_tls_options("nats", "the broker of --join or --directory")
 @click.option(
     "--advertise",
     metavar="HOST:PORT",
-    help='Address at which others reach this replica, if it is not --listen; "" to accept no dials from peers.',
+    help='Address at which others reach this replica, if it is not --listen; "" to accept no dials from peers. '
+    "By default, a replica that listens on all interfaces is reached at the address that it connects from.",
 )
 @secret_option
 @replica_tls_options
@@ -208,14 +213,15 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     "--bootstrap-expect",
     type=click.IntRange(1, VOTERS_MAX),
     metavar="N",
-    help="Found a mesh when N replicas with empty data folders have met, unless one exists. Use the same number on all "
-    "replicas, and keep it for restarts. --join must list all of them, this one included, or be a DNS name for them.",
+    help="Bootstrap a mesh when N replicas with empty data folders have met, unless one exists. Until then, the log "
+    "and `actonce status` say what each waits for. Use the same number on all replicas, and keep it for restarts. "
+    "--join must list all of them, this one included, or be a DNS name with an A or AAAA record for each.",
 )
 @click.option(
     "--new",
     is_flag=True,
-    help="Found a new mesh instead of waiting for one. Use it only for the first start of one replica. Keep it out "
-    "of restart scripts: after a loss of data it would found a second mesh.",
+    help="Bootstrap a new mesh instead of waiting for one. Use it only for the first start of one replica, and start "
+    "the others with --join. Keep it out of restart scripts: after a loss of data it would create a second mesh.",
 )
 @click.option(
     "--slots",
@@ -404,8 +410,10 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     "--lock",
     metavar="URL",
     help="Lock service for fenced kinds, overriding the agent's: nats://HOST:4222/BUCKET or "
-    "etcd://HOST:2379/PREFIX, with commas between hosts. Credentials come from ACTONCE_LOCK_USER and "
-    "ACTONCE_LOCK_PASSWORD.",
+    "etcd://HOST:2379/PREFIX, with commas between hosts. For TLS, add +tls to the scheme. Credentials come from "
+    "user:password@ in the URL, or from ACTONCE_LOCK_USER and ACTONCE_LOCK_PASSWORD. For NATS, ACTONCE_LOCK_CREDS "
+    "names a .creds file or an NKey seed file. An etcd with users enabled accepts only client certificates that have "
+    "no common name.",
 )
 @service_tls_options("lock", "the lock service")
 @click.option(
@@ -430,8 +438,8 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     "--take-slots",
     default="",
     metavar="CODE",
-    help="Confirm that no other mesh acts for this cell's slots. A replica prints the code when it would found a lost "
-    "cell again, or is restored and finds no directory. A code works only for that occasion.",
+    help="Confirm that no other mesh acts for this cell's slots. A replica prints the code when it would bootstrap a "
+    "lost cell again, or is restored and finds no directory. A code works only for that occasion.",
 )
 @click.option(
     "--record-inputs/--no-record-inputs",
@@ -503,11 +511,13 @@ def run(
 
     The argument names the Agent in your code. bot:agent is `agent` in the module bot, in this folder or installed;
     path/bot.py:agent is the same for a file. It can also be given as ACTONCE_AGENT, and every option has an
-    environment variable, too.
+    environment variable, too. The command line wins over a variable. The variable of a flag takes true or false, and an
+    empty variable counts as unset.
 
     Ctrl-C or SIGTERM drains the replica: it takes no new work, finishes its running tasks, and announces that it is
     leaving, so the others take over immediately. A second Ctrl-C exits at once. Nothing that was acknowledged is
-    lost.
+    lost. If a peer is still copying its data, the replica serves that copy for the rest of its drain time, and then
+    exits with status 0 and a warning.
     """
     supervised = click.get_current_context().find_object(Supervised)
     agent = load_agent(target) if supervised is None else supervised.agent

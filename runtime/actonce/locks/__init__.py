@@ -1,4 +1,4 @@
-"""Adapters for the lock services of fenced tasks. See runtime/docs/howto/guards.md."""
+"""Adapters for the lock services of fenced tasks. See runtime/docs/operations/replicas.md."""
 
 from dataclasses import replace
 

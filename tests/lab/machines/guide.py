@@ -1,4 +1,4 @@
-"""The agent and the commands of the guide for two machines, and a verdict on what its relay saw."""
+"""The example agent and the manual's commands for a server and a laptop, and a verdict on what its relay saw."""
 
 from collections import Counter
 from datetime import datetime
@@ -6,8 +6,9 @@ from itertools import pairwise
 
 from tests.docs.pages import DOCS, blocks, commands
 
-BLOCKS = blocks(DOCS / "howto" / "two-machines.md")
-CODE = next(block for language, block in BLOCKS if language == "python")
+BLOCKS = blocks(DOCS / "operations" / "replicas.md")
+EXAMPLE = DOCS.parent / "examples" / "two_machines" / "bot.py"
+CODE = EXAMPLE.read_text(encoding="utf-8")
 NAMES = ("server", "witness", "laptop")
 LIMIT, WINDOW_S = 20, 10
 DIGEST_S = 60

@@ -1,13 +1,14 @@
 """The guide for two machines: its agent, its trial on real processes, and the verdict of that trial."""
 
 import json
+import re
+import runpy
 import shlex
 import subprocess
 import sys
 from dataclasses import replace
 
 import pytest
-from tests.docs.examples import load
 from tests.lab.__main__ import NOT_RUN
 from tests.lab.machines import guide
 from tests.lab.support import ROOT
@@ -29,13 +30,20 @@ REPLY = post(text="You said: Remember 1")
 
 def test_the_agent_is_short_and_answers_like_the_example_that_it_extends(run_agent, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    bot = run_agent(load("two-machines", without=["run_turn"])["agent"])
+    monkeypatch.delenv("OPENAI_API_KEY", raising=False)
+    bot = run_agent(runpy.run_path(str(guide.EXAMPLE))["agent"])
     bot.submit("reply", {"text": "hello"})
     bot.crash(at="during post room")
     bot.submit("reply", {"text": "Remember the milk"})
     assert bot.posts("room") == [{"text": "You said: hello"}, {"text": "You said: Remember the milk"}]
     assert bot.memory("NOTES.md") == "- Remember the milk\n"
-    assert len(guide.CODE.splitlines()) <= 30
+    without_imports_and_tool = guide.CODE[guide.CODE.index("RELAY =") : guide.CODE.index('if "OPENAI_API_KEY"')]
+    assert len(without_imports_and_tool.strip().splitlines()) <= 26
+
+
+@pytest.mark.parametrize("text", ["openssl", "actonce status", "actonce memory", *map("--name {}".format, guide.NAMES)])
+def test_the_page_has_exactly_one_of_each_command_that_the_trial_runs(text):
+    assert "agent.secret" in guide.command(text)
 
 
 @pytest.mark.slow
@@ -48,11 +56,11 @@ def test_the_tool_pays_once_through_a_lost_answer(run_agent, tmp_path, monkeypat
     require("openai")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("OPENAI_API_KEY", "unused")
-    example = load("two-machines")
+    example = runpy.run_path(str(guide.EXAMPLE))
     example["MODEL"]["client"] = model
     bot = run_agent(example["agent"])
     bot.lose_answer("post bank")
-    kind, payload = shlex.split(guide.command("actonce submit"))[2:4]
+    kind, payload = shlex.split(re.search("actonce submit .*", guide.CODE)[0])[2:4]
     task = bot.submit(kind, json.loads(payload))
     bot.skip("5s")
     assert task.result() == "Paid."

@@ -68,7 +68,7 @@ def test_a_task_that_lost_a_process_before_is_counted_apart() -> None:
 
 
 def stopped_after_the_gate(lines: list[Line], posts: list[dict]) -> int:
-    """The number of duplicates that runtime/docs/concepts/guarantees.md allows: a process was stopped between the gate
+    """The number of duplicates that runtime/docs/guide/guarantees.md allows: a process was stopped between the gate
     and the socket. Its gate is then its last event until it resumes, and its post arrives after its successor's."""
     arrivals = defaultdict(list)
     for post in posts:

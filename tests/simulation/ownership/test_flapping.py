@@ -12,7 +12,7 @@ from actonce.mesh.suspicion import REENTRY_DOUBLINGS_MAX
 pytestmark = pytest.mark.modes(guard="available")
 
 WAIT_S = 3.0
-"""The limit that concepts/partitions.md gives."""
+"""The limit that reference/faults.md gives."""
 RECORDS = ("ab", "cb", "ba", "bc")
 """A replica, and the peer whose removals it counts. The counts differ after a restart, or after short cuts."""
 

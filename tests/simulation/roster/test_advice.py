@@ -206,6 +206,19 @@ def test_permits_of_a_replica_that_may_only_be_cut_off(operator):
     assert not operator.warnings("held by c")
 
 
+@pytest.mark.parametrize(("is_terminal", "reclaim"), [(True, 3600), (False, 3600), (True, None)])
+def test_retire_tells_a_person_why_status_still_warns_of_leased_permits(operator, monkeypatch, is_terminal, reclaim):
+    monkeypatch.setattr("actonce.cli.retire.on_terminal", lambda: is_terminal)
+    operator.form(reclaim=reclaim)
+    operator.lose_disk("c")
+    operator.wait(lambda: operator.fleet.engine("c").electorate.votes)
+    output = operator.type("actonce retire c --yes").stdout
+    is_leased = reclaim is not None
+    assert ("permits return when their lease ends" in output) is is_leased
+    assert bool(operator.warnings("held by c, which is gone")) is is_leased
+    assert ("`actonce status` warns that they are held by c, which is gone" in output) is (is_leased and is_terminal)
+
+
 def test_the_founder_is_lost_when_a_limit_is_raised(operator, monkeypatch):
     fleet = operator.form("ba", guard="available", reclaim=None)
     operator.do(fleet.leave("b"))
