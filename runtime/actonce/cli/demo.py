@@ -17,9 +17,9 @@ from click.core import ParameterSource
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 from rich.text import Text
 
+from actonce.cli import show
 from actonce.cli.console import make_console
 from actonce.cli.failure import Failure
-from actonce.cli.show import print_facts
 from actonce.core.errors import ConfigError
 from actonce.lab.demo.chat.driver import run_chat_demo
 from actonce.lab.demo.chat.models import RemoteModel, ScriptedModel
@@ -104,15 +104,20 @@ def demo(
 ) -> None:
     """Run a local mesh under faults and count the results.
 
-    The replicas are real processes, and each message is delivered to all of them. While they answer, one is killed
-    and restarted, one is stopped for a while, and one is partitioned from the others. The answers go to a feed that
-    keeps duplicates. Exit status 1 if an answer is missing or arrived twice.
+    The replicas are real processes, and each message is delivered to all of them. While they answer, one is killed and
+    restarted, one is frozen for 3 s, and one is cut off from the others for 0.7 s. The answers go to a feed that keeps
+    duplicates. Exit status 1 if an answer is missing or arrived twice. On a terminal, the report explains its counts.
 
     With --chat, the agent is a support bot that keeps a history, calls tools, and waits for an approval before a
     refund. Each message is delivered twice. The run also fails if a turn is out of order, a finished step runs again,
-    or a refund is wrong. In a file of --messages, "chat" or "channel" names the conversation.
+    or a refund is wrong. In a file of --messages, "chat" or "channel" names the conversation. The model is a script, so
+    the demo needs no key or network. The bot has the recommended options, but no guard with --replicas 2, since one
+    survivor is no majority. The agents of the other demos have no guard.
 
-    With --ui, a shop's agent runs until Ctrl-C, and you inject the faults yourself, in the browser.
+    With --ui, a shop's agent runs until Ctrl-C, and you inject the faults yourself, in the browser. Kill a replica, and
+    watch another continue its `research` task. Partition one, heal it after half a minute, and read the partition
+    report. Click a replica's name to see its view. On the Chat page, ask where your order is, or ask to cancel it,
+    which needs your approval.
     """
     if ui:
         if chat or any(option is not None for option in (chats, model_url, file, rate)):
@@ -158,7 +163,10 @@ def demo(
             click.echo(f"journals and logs are in {folder}", err=True)
         else:
             shutil.rmtree(folder, ignore_errors=True)
-    print_facts(report.as_json(), report.rows(), as_json)
+    show.print_facts(report.as_json(), report.rows(), as_json)
+    if show.on_terminal() and not as_json:
+        click.echo("\nWhat the counts mean:")
+        show.print_rendered(show.table(("", ""), report.meanings()))
     if not report.ok:
         raise Failure(f"{report.fault}: seed {seed}, see {folder}")
 

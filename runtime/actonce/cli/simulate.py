@@ -12,6 +12,7 @@ from typing import Any
 import click
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
+from actonce.cli import show
 from actonce.cli.console import make_console
 from actonce.cli.durations import DurationRange
 from actonce.cli.stopping import INTERRUPTED
@@ -19,22 +20,53 @@ from actonce.core.errors import ConfigError
 from actonce.core.naming import parse_duration_s
 from actonce.core.text_files import NotText, decode_file
 from actonce.core.values.payloads import pack_payload
+from actonce.features.effects.doubts import RESULT_BYTES_MAX
 from actonce.lab.sim.batch import REFUSED, Order, Summary, run_batch
 from actonce.lab.sim.checkers import MISSING, UNDONE
 from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.waits import STILL_WAITING
+from actonce.lab.sim.waits import SKIPS_MAX, STILL_WAITING
 from actonce_transports.files import read_file
 
 SHOWN_MAX = 5
 FAILED = "failed "
 """Begins the name of what is counted for each kind whose tasks fail."""
 
+MEANINGS = {
+    "violations": "Broken guarantees, such as a lost task or a turn out of order. There must be none.",
+    "doubled": "Posts that arrived twice, and functions of `ctx.effect` that returned twice outside their "
+    "dedupe_window. This is no violation without a guard if faults add up to a long partition, or if a function's own "
+    "lookup missed the first call.",
+    MISSING: "Side effects that were begun and never happened, such as in-doubt posts that were skipped. This is no "
+    "violation where posts need not wait for an operator, as with a channel's replies.",
+    "doubts": "Side effects that a fault left in doubt.",
+    "rare branches": "How often the runs came to failovers and other rare paths. A path that is not listed was not "
+    "tested.",
+}
+"""The counts that every report has."""
+RARE_MEANINGS = {
+    STILL_WAITING: f"Tasks that wait for a signal without a timeout, or still wait after {SKIPS_MAX} skips of the "
+    "clock.",
+    "due later": "Tasks that were delayed past the end of the run. Raise --patience to run them.",
+    "a person said posted": "The simulated operator found that the post had arrived or the function had returned. The "
+    f"handler got the function's result if that fits in {RESULT_BYTES_MAX // 1024} KiB.",
+    "a person said resend": "The simulated operator found that the request had never left, or was refused.",
+    "a person said skip": "The simulated operator could not tell what had happened, and gave the effect up, so the "
+    "handler got an error. The function had timed out, had raised an error that proves no refusal, or was waiting for "
+    "its killed replica in a call of `ctx`.",
+}
+"""The counts that a report has only if they are above zero."""
+
 
 @click.command()
 @click.argument("target", metavar="MODULE:AGENT")
 @click.option("--replicas", default="3", show_default=True, metavar="N|N-M", help="How many replicas, or a range.")
 @click.option("--seeds", default=200, show_default=True, help="Number of seeds; each is a run with different faults.")
-@click.option("--first", default=1, show_default=True, help="The first seed: with --seeds 1 it repeats just that one.")
+@click.option(
+    "--first",
+    default=1,
+    show_default=True,
+    help="The first seed. With --seeds 1 it repeats just that one, and shows what the handlers print.",
+)
 @click.option(
     "--seconds",
     type=DurationRange(min=1),
@@ -87,7 +119,12 @@ FAILED = "failed "
     help="Send this value to each handler that waits for the signal NAME, which may be a glob pattern. Waits for other "
     "signals time out. Long sleeps and timeouts are skipped by setting the clocks forward.",
 )
-@click.option("--plan", metavar="JSON|FILE", help="Run this fault plan, instead of one drawn from each seed.")
+@click.option(
+    "--plan",
+    metavar="JSON|FILE",
+    help="Run this fault plan, instead of one drawn from each seed, such as "
+    """`[["Crash", {"at": 1, "replica": "a", "for_s": 2}]]`. The module actonce.lab.sim.plan defines the faults.""",
+)
 @click.option("--jobs", default=os.cpu_count() or 1, show_default=True, help="Worker processes.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line at the end.")
 def simulate(target: str, payloads: tuple[str, ...], plan: str | None, as_json: bool, **options: Any) -> None:
@@ -96,10 +133,23 @@ def simulate(target: str, payloads: tuple[str, ...], plan: str | None, as_json: 
     It counts what happened twice or not at all. The unchanged runtime runs in virtual time: minutes pass in
     milliseconds, and a seed always gives the same run. Sinks are replaced by one that records, and that answers
     look-ups if yours do. Handlers must use nothing that the simulation does not control (real time, threads, sockets,
-    other programs, `random`); those that do are named. Files that they write are really written.
+    other programs, `random`); those that do are named. Files that they write are really written, and clients that are
+    not written in Python, such as gRPC and libpq, reach the network. Simulate such an agent in a copy of its folder,
+    without its credentials.
+
+    Each replica imports the agent's file anew, so keep a fake service in another module, which all replicas share.
+    Equal examples form one conversation. Sources do not run, and a schedule runs only if it is due within --seconds.
+    Submit any other with `--payload 'cron:NAME={"slot": "2026-11-21T07:00:00Z"}'`.
+
+    A simulated operator truthfully resolves the in-doubt effects that no service can resolve. The function of an effect
+    goes on after its replica is killed, like a request that has left, and the operator waits for its end.
+
+    The fault "offline" refuses a replica's posts, fails its lookups, and loses the answer to a post that is under way.
+    So handlers may get `EffectFailed`, and a post that they give up counts as missing. The functions of steps and
+    effects still work, and so does a lock service.
 
     Exit status 1 if a rule was violated, a handler is not deterministic, or all tasks of a kind failed. Ctrl-C shows
-    the results so far.
+    the results so far. On a terminal, the report explains its counts.
 
     \b
     Example:
@@ -286,6 +336,10 @@ def _print(summary: Summary, repeat: str) -> None:
         click.echo(f"not submitted      {', '.join(unsubmitted)}: {cure}")
     if scheduled:
         click.echo(f"not due            {', '.join(scheduled)}: no occurrence falls within the simulated time")
+    if show.on_terminal():
+        reached = {name: meaning for name, meaning in RARE_MEANINGS.items() if summary.sometimes[name]}
+        click.echo("\nWhat the counts mean:")
+        show.print_rendered(show.table(("", ""), (MEANINGS | reached).items()))
     for seed, difference in sorted(summary.nondeterministic.items()):
         click.echo(f"\nseed {seed} is not deterministic: {difference}")
     for seed in sorted(summary.failing)[:SHOWN_MAX]:

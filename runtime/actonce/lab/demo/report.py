@@ -91,6 +91,19 @@ class Report:
             ("duration", seconds(self.seconds)),
         ]
 
+    def meanings(self) -> list[tuple[str, str]]:
+        """Explain the rows whose names do not say enough."""
+        return [
+            ("lost", "Messages without an answer at the feed. This must be 0."),
+            ("doubled", "Posts that arrived again at the feed, which keeps duplicates. This must be 0."),
+            (
+                "refused for their fence",
+                "Posts that the frozen replica sent late, and that the feed refused. One is allowed, if an in-doubt "
+                "post was sent again.",
+            ),
+            ("doubts", "Posts that a fault left in doubt, and how they were resolved."),
+        ]
+
 
 def seconds(value: float | None) -> str:
     """A duration, or that there was none."""

@@ -63,6 +63,20 @@ class ChatReport(Report):
             *plain[after_counts:],
         ]
 
+    def meanings(self) -> list[tuple[str, str]]:
+        """See `Report`. They are in the order of the rows."""
+        meanings = dict(super().meanings()) | {
+            "out of order": "Turns that were answered after a later one, or with an incomplete or reordered history. "
+            "This must be 0.",
+            "finished steps repeated": "Calls that ran again after their turn had made a later call or post. This must "
+            "be 0.",
+            "interrupted steps rerun": "Calls that ran again because they had failed, or their replica had died or "
+            "frozen. This is expected.",
+            "approvals": "A refund is wrong if it was paid twice, paid without approval, or approved and not paid. "
+            "None may be wrong. The shop pays once for each idempotency key, as payment APIs do.",
+        }
+        return [(name, meanings[name]) for name, _ in self.rows() if name in meanings]
+
 
 def find_out_of_order(messages: Sequence[Message], posts: Sequence[dict[str, Any]], calls: Iterable[Call]) -> set[str]:
     """The ids of the turns that `ChatReport.out_of_order` counts. `posts` are those of the feed, oldest first."""
