@@ -56,8 +56,9 @@ def chat(kind: str | None, conversation: str | None, at: tuple[str, ...], secret
     KIND is declared with `agent.chat`, and may be left out if there is only one. Ctrl-C stops the running turn, and
     Ctrl-D leaves. The chat continues on another replica when one dies.
 
-    Each line of piped input is a message, or the y or n for an approval. Only answers go to stdout. Exit status 1: a
-    piped turn failed or was stopped; 3: the input ended while a turn waits for it.
+    Each line of piped input is a message, or the y or n for an approval. Only answers go to stdout, and a pipe gets the
+    text only when the turn asks a question or succeeds. Exit status 1: a piped turn failed or was stopped; 3: the input
+    ended while a turn waits for it.
     """
     if conversation == "":
         raise click.BadParameter("it is empty", param_hint="--conversation")

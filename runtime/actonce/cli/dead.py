@@ -60,6 +60,14 @@ def dead() -> None:
 
     Dead tasks are those that failed, were quarantined ("set aside"), were cancelled or arrived late. A stopped turn
     of a chat is none. Every replica has the same list, and a command given to one reaches all.
+
+    A crash uses up no attempt, but a task that keeps killing its process is quarantined. Its error names its last
+    finished step, and the tasks that died with it continue. Finding that task costs three processes or more, so run the
+    replicas under a supervisor that restarts them.
+
+    The same filters list, retry and drop tasks in all cells, and `actonce cancel` takes them too. A command first
+    selects its tasks, and then changes each once, oldest first. If it is interrupted, repeat it. It then selects anew,
+    so a repeated retry also retries what has failed again.
     """
 
 
@@ -135,9 +143,10 @@ def retry(
 
     Each TASK gets all its attempts back, and keeps the records of its finished steps and side effects. --all and
     filters retry the oldest failure first. They skip turns that a user has replaced, held and cancelled tasks, and late
-    ones, which may have run already: name those explicitly.
+    ones, which may have run already: name those explicitly. If you name tasks, retry a failed child before its parent,
+    and a task before those that have it in `after=`.
 
-    A task of an agent with `replay="exact"` stops before it sends anything that could replace a finished side effect,
+    A task of an agent with `replay="exact"` fails before it sends anything that could replace a finished side effect,
     and its error gives the commands that go on. With the default options, changed code may make a side effect again.
 
     FINISHED is the id of a side effect, or the name of a sink, an effect or a kind. An id answers for the new side

@@ -18,7 +18,10 @@ from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.text_files import NotText, decode_file, detect_encoding, strip_padding
 from actonce_transports.files import read_file
 
-HELP = "File with lines of NAME=VALUE, such as API keys and ACTONCE_* options. Variables that are already set win."
+HELP = (
+    "File with lines of NAME=VALUE, such as API keys and ACTONCE_* options. Variables that are already set win. "
+    "`actonce dev --help` describes the form."
+)
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 REFERENCE = re.compile(r"\$\{(?P<name>\w+)(:-(?P<default>[^}]*))?\}")
 QUOTED_LINE = re.compile(

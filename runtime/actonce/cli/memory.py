@@ -150,6 +150,9 @@ def set_(
 
     It replaces every value that this replica knows there, including conflicting ones. With --text, VALUE is plain
     text and only the differing parts are edited, so concurrent edits elsewhere in the text survive.
+
+    `memory get --file` exports a text with the same bytes. If you import that file again, it also replaces what tasks
+    have written since the export.
     """
     if file is not None:
         if value is not None:

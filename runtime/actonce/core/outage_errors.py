@@ -212,6 +212,15 @@ def is_outage(error: BaseException) -> bool:
     """Whether an error says that a service is down or busy, so that `retry_for` waits for it.
 
     The call may have acted all the same, so this is no permission to repeat a side effect.
+
+    An outage is a connection error, a call's timeout, the status 408, 429 or 5xx, such an error in a stream, or a
+    sink's refusal that is not permanent. A rate limit also counts if it comes as GitHub's or Google's 403, or as AWS's
+    400. The status 429 with `insufficient_quota` is no outage, and neither is the task's own `timeout`. The function
+    reads the status, the headers and the causes of an error, so your code may raise another error `from` it.
+
+    With `retry_for`, an attempt follows every 60 to 90 s after the first minute, until the time is up and the task
+    fails. That time runs on through crashes and deploys. It starts anew when the failed step has succeeded, and with an
+    operator's retry. Create a model's client with `max_retries=0`, or it makes several calls in each attempt.
     """
     return outage_wait_s(error) is not None
 

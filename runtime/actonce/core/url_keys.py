@@ -22,7 +22,12 @@ _AFTER_A_PREFIX = re.compile(
 def mask_url_keys(text: str) -> str:
     """The text with `***` in place of each part of a URL that may be a key, as a stored error has it.
 
-    Use it where a step returns or posts the message of an error. A second call changes nothing.
+    Actonce masks each error before it stores it, so a handler that gets a saved error in a replay sees the masked text
+    too. Results and posts are never masked, so call this function where a step returns or posts the message of an
+    error. A second call changes nothing.
+
+    It masks the user and password of a URL, the token in a Telegram, Slack or Discord path, and the values in the
+    query, except short numbers and words under harmless names. It does not recognize a key in any other path.
     """
     if "=" not in text and "/" not in text and "?" not in text:  # the patterns are slow on a long text
         return text

@@ -299,10 +299,12 @@ class Agent(SourceDeclarations, MergeDeclarations):
         annotated with a dataclass, a pydantic model or a msgspec struct arrives as that type.
 
         Args:
-            retries: attempts after the first, counted over all replicas.
+            retries: attempts after the first, counted over all replicas. The default of 3 covers an outage of about 8
+                s, and 20 cover about four minutes. A task is not retried after `NonRetryable`, even as a cause or in an
+                exception group, nor after `PayloadInvalid`, `PayloadTooLarge` or `StepsChanged`.
             retry_for: how long to wait out an outage, such as "2h". Connection errors, timeouts of calls, and the
                 statuses 408, 429 and 5xx are then retried for this long, no sooner than `Retry-After` asks, and do not
-                count against `retries`.
+                count against `retries`. `is_outage` has the details.
             timeout: limit for one attempt: seconds, or text such as "90s", "2m", "1h"; None for no limit.
             on_doubt: what to do with an in-doubt effect: one that was in flight when its replica stopped, so that it
                 may or may not have happened. A sink that can look up a key is always asked. Otherwise "resend" sends it
@@ -319,7 +321,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
             placement: which replica takes the tasks. "spread": all replicas share them. "primary": the replica with the
                 highest --priority takes all, and the others stand by. "local": the replica that received the task, so
                 the same key submitted on two replicas is two tasks. "region=NAME": replicas started with --region NAME
-                come first.
+                come first. Placement is a preference: a replica without a free worker slot passes an unguarded task to
+                another. A replica never gets a kind for which it has no handler. `actonce explain --internals` shows
+                the order in which the replicas are preferred.
             stand_in_after: how long other replicas wait before they take over a "primary", "local" or "region" kind
                 whose replica or region is gone, in addition to the time to detect that. Default: 0, and "10s" for
                 regions.
@@ -334,9 +338,12 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 keeps the tasks of kinds that it no longer declares.
             conversation: a function from the payload to a key: text, an integer or a UUID. Tasks with the same key are
                 the turns of one conversation. They run one at a time, in order, and share `ctx.conversation`. The
-                function runs where the task is submitted, and must not block.
+                function runs where the task is submitted, and must not block. If it raises an error, the submission is
+                refused with `PayloadInvalid`, and a source's item becomes a dead letter. If you add the option to an
+                existing kind, its unfinished tasks are queued in their conversations too.
             conversation_idle: delete a conversation's memory this long after its last successful turn, such as "30d".
-                By default it is kept until `actonce conversations delete`.
+                By default it is kept until `actonce conversations delete`. The deletion may come a tenth of that time
+                later, and never while the conversation has an unfinished turn or a schedule.
             executor: "inline" runs the handler in the replica's process. "process" runs it in a worker process, for
                 code that holds the GIL, may crash or must be stopped: a timeout, a cancellation or a failover kills
                 it. The worker imports the handler's module, and shares no variables with the replica.
@@ -344,7 +351,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 `executor="process"`. They get SIGTERM, and SIGKILL 5 s later, also if their replica is cut off or
                 frozen. Each attempt starts 7 s late. With `timeout=None`, a drain stops the task at once.
             interrupt: a predicate of the payload. A turn that matches cancels the running turn of its conversation,
-                even a waiting one, and runs next. The predicate runs where the key function does.
+                even a waiting one, and runs next. The predicate runs where the key function does. The interrupted turn
+                is no dead letter, but a side effect that it was sending may still happen. See
+                `examples/recipes/interrupt_turn.py`.
             concurrency: how many tasks of this kind run at once across all replicas. With
                 `Concurrency(2, key=lambda payload: payload["user"])`, each key has a limit of its own.
             send_result: whether the text that a task returns goes to the chat whose turn has scheduled it. "auto"
@@ -391,6 +400,13 @@ class Agent(SourceDeclarations, MergeDeclarations):
         The hook gets a `Failure`. It is a task of the kind `failure:KIND`, so it may post, and has no hook itself. For
         a turn, it is the next turn of the conversation. With `on_doubt="pause"`, it first waits for the task's
         side effects that are still under way.
+
+        It also waits for those of children that have failed or were cancelled. An answer that never comes delays the
+        hook by the side effect's `timeout` and `lookup_lag`, or by 60 s if it has no timeout. If an operator retries
+        the task during that wait, the hook is skipped. If a retried task fails again, the hook runs again.
+
+        Before the hook apologizes to a user, check that `failure.cause` is not "interrupted". Before it undoes an entry
+        of `failure.effects` that has `in_doubt`, ask the service whether the request with that `key` has happened.
 
         Args:
             kind: a kind, or the name of a schedule, that is already declared. The hook has its other options.

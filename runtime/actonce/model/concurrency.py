@@ -12,7 +12,12 @@ from actonce.model.conversations import KeyFunction, call_payload_function, chec
 
 @dataclass(frozen=True, slots=True)
 class Concurrency:
-    """At most `limit` tasks of a kind with the same key run at once, across all replicas. See `Agent.task`."""
+    """At most `limit` tasks of a kind with the same key run at once, across all replicas. See `Agent.task`.
+
+    The other tasks wait without a worker slot, and start by priority and then by age. A task keeps its place between
+    attempts and while it gathers, so `ctx.gather` refuses a task that shares its limit. In a durable wait, a task gives
+    its place up after 1 s, and is first in line when the wait ends. The key function runs where the task is submitted.
+    """
 
     limit: int
     key: KeyFunction | None = None

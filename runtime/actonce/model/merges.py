@@ -64,8 +64,9 @@ class MergeDeclarations:
         it, a survivor runs it again, and its result is applied once, with the task's outcome.
 
         Not guaranteed: that it runs only once if replicas are partitioned for longer than the failover timeout, or have
-        read different subsets of the writes. The two merged values are then a new conflict, which is merged in turn. So
-        make the function commutative: its result should depend on the values, not on their order.
+        read different subsets of the writes. The two merged values are then a new conflict, which is merged in turn. Of
+        three values, the function may also get two first, and then its own result with the third. So its result should
+        not depend on how the values are ordered or grouped. See `examples/recipes/merge_function.py`.
 
         Args:
             pattern: an `fnmatch` pattern such as "mood" or "profile/*". If several match, the first declared applies.

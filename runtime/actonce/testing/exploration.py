@@ -77,6 +77,36 @@ def explore(
     returns its `trials`, its `takeovers`, the trials that `needed_operator`, the side effects that replays `left_out`,
     and the `risks` of signals that would be ignored if they came earlier.
 
+    The last three fail no trial. To forbid one, write `assert not explore(agent, scenario).left_out`. The list
+    `left_out` also names a side effect that was made again because its key had changed.
+
+    Each trial has one of these faults, which hits the replica that runs the task:
+
+    - "crash": The replica dies, and another takes over. A request that has left still arrives.
+    - "cut": The replica loses its peers, and the answer to its open side effect comes late. It returns when the others
+      are at rest, or are about to finish the task.
+    - "offline": The replica is cut off, its steps and side effects fail meanwhile, and it loses the lock service.
+    - "fail": One call fails. A step raises `ConnectionRefusedError`. A side effect is refused "before" it happens, or
+      loses its answer "during" it.
+    - "rerun": The replica dies, and in the replay, parallel calls end in reverse order. So do overlapping calls of
+      `asyncio.sleep` of up to 3 s.
+    - "repair": The task fails after an operation, as through a bug, and an operator retries it at once. No `except`
+      clause, failure hook or other task sees that failure. If the retry asks the operator about a side effect, the
+      trial ends there, and counts as one that needed an operator.
+    - "cancel": The task is cancelled.
+
+    The agent keeps its guards, but the other limits of `Harness` apply, and so do these:
+
+    - Because the replicas share their globals, no trial finds a handler that relies on a global which a real failover
+      would lose.
+    - Each call of the harness takes a moment of virtual time, and a failover takes some seconds, so assert no exact
+      times.
+    - `bot.crash` and `bot.deploy` restart all three replicas.
+    - Skipping days is cheap. It lets keys and idle conversations expire and renews budgets, but it does not refill a
+      rate limit.
+    - A wait for a rate limit, a lookup or `asyncio.sleep` passes heartbeat by heartbeat, so shorten those of more than
+      a few minutes.
+
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
         faults: the kinds to try: by default "crash", "cut", "offline", "fail", "rerun" and "repair". With "cancel",

@@ -91,10 +91,28 @@ def dev(
     others take over. Ctrl-C drains all of them, and a second Ctrl-C kills them. The next start resumes their work.
 
     When you save the agent, a module that it imports or the env file, open tasks continue under the new code. If that
-    cannot be imported, the error is shown and the old code keeps serving.
+    cannot be imported, the error is shown and the old code keeps serving. A reload waits up to 30 s for side effects
+    that are under way, and starts a killed replica again. All ports close for a moment: `actonce chat` and `Client`
+    wait, but you may have to repeat other commands. An agent with a new name gets a new data folder, unless you gave
+    --data.
 
     Options after `--` go to `actonce run`, with `--slots auto` and `--record-inputs` as defaults. The environment
-    variables of `run` count only in the env file, apart from the secret's.
+    variables of `run` count only in the env file, apart from the secret's. Those that would change the local mesh, such
+    as ACTONCE_JOIN, are ignored.
+
+    Modules in site-packages, text files and files that the agent writes are not watched. So save the agent to make it
+    read a prompt again, and restart this command after you upgrade a package.
+
+    The env file of `dev` and `run` has the form below. A flag takes precedence over a variable of the environment, and
+    that over the file. A malformed line is an error, and so is a `${NAME}` that is not set. In double quotes, a
+    backslash before n, r or t is an escape, except in a Windows path. Relative paths count from the current folder. An
+    error at the start shows `$NAME` in place of a value from the file, but what your handlers print or raise is not
+    hidden.
+
+    \b
+    API_KEY=sk-example  # a comment
+    export MODEL_URL="http://${MODEL_HOST:-localhost}:8000/v1"
+    PASSWORD='taken${literally}'
     """
     require_posix("a replica")
     _check_run_options(run_options)

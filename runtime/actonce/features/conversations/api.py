@@ -30,6 +30,14 @@ class Conversation(MemoryView):
 
     A turn sees the writes of all earlier turns. Its own writes commit together with those to `ctx.memory`, and count
     towards the same limits. Merge functions do not apply.
+
+    Once `submit` has returned, every later turn runs after that one, whichever replica receives it and whatever the
+    clocks say. Turns that are submitted at the same moment run in either order, and `priority` decides only between
+    conversations. A turn with `delay=`, `not_before=` or `after=` joins the end of the queue when it is due. So does a
+    failed turn that an operator retries.
+
+    Two kinds never share a conversation, even for the same key. Only failure hooks and reminders run in the
+    conversation that they came from. The attribute `key` is the conversation's key, as text.
     """
 
     def __init__(self, memory: MemoryView, run: Run) -> None:
@@ -54,7 +62,10 @@ class Conversation(MemoryView):
         """Keep a name to one turn at a time. Call it before any step or post.
 
         A reminder may run while an earlier turn waits for a person. If that turn has used or reserved the name, the
-        reminder stops here, and runs again when the turn has ended.
+        reminder goes no further than this call, and is replayed when the turn has ended.
+
+        Without this call, a reminder that replaces the value also finishes only after that turn. But its steps may run
+        again, and its posts may have quoted the old value.
         """
         self._transaction.reserve(self._name(name))
 

@@ -21,6 +21,11 @@ RetryOn = type[Exception] | tuple[type[Exception], ...] | Callable[[Any], bool]
 class Step:
     """A step's name with options: `ctx.step(Step("model", retries=3, timeout="30s"), ask, prompt)`.
 
+    A retry of the step does not repeat the side effects that its function has made. After the last retry, `ctx.step`
+    raises the last error. If that fails the attempt, the next attempt gives the step all its retries again. So with
+    `retries=3` on both the step and the task, a service that stays down is called 16 times. `NonRetryable` ends the
+    retries of both.
+
     Args:
         name: as in `Context.step`.
         key: tells this call from others of the same name, whatever their order and arguments. Text, an int or a

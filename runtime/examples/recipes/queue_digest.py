@@ -1,0 +1,35 @@
+"""A digest that empties a queue in memory, so that each message is in exactly one digest.
+
+    actonce dev queue_digest.py:agent
+    actonce submit chat '{"user": "ann", "text": "hello"}' --wait 10    # in a second terminal
+    actonce submit digest '"ann"'
+
+The digest pops the messages that it has read. A message that arrives meanwhile stays for the next digest, whereas
+`clear()` could remove it unread. A replay reads fresh memory, unless that would change what a finished step was given,
+so the digest keeps to the messages that its model has seen.
+
+The messages leave the list only when the handler returns, so let one digest end before the next begins.
+"""
+
+from actonce import Agent, Context
+
+agent = Agent("queue-digest", guard="majority", replay="exact", on_doubt="pause")
+
+
+async def sum_up(messages: list[str]) -> str:
+    return ", ".join(messages)  # Call your model here.
+
+
+@agent.task("chat")
+async def chat(ctx: Context, message: dict[str, str]) -> None:
+    queue = ctx.memory.list(f"queue/{message['user']}")
+    queue.append(message["text"])
+
+
+@agent.task("digest")
+async def digest(ctx: Context, user: str) -> str:
+    queue = ctx.memory.list(f"queue/{user}")
+    messages = [queue.pop(0) for _ in range(len(queue))]
+    summary: str = await ctx.step("model", sum_up, messages)
+    await ctx.sleep("1h")  # A long wait, as for an approval, replays the handler.
+    return summary
