@@ -23,6 +23,8 @@ from actonce.lab.processes import free_port
 pytestmark = pytest.mark.slow
 WAIT_S = 90
 REQUESTS = 60
+DEV = {"a": "127.0.0.1:7420", "b": "127.0.0.1:7421", "c": "127.0.0.1:7422"}
+JOIN = ",".join(DEV.values())
 
 
 class Guide:
@@ -32,6 +34,9 @@ class Guide:
         self.commands = [line for language, block in found if language == "console" for line in commands(block)]
         self.replicas = replicas
         self.addresses = defaultdict(lambda: f"127.0.0.1:{free_port()}")
+
+    def program(self, text):
+        return next(program for program in self.programs if text in program)
 
     def command(self, prefix):
         return shlex.split(next(line for line in self.commands if line.startswith(prefix)))
@@ -45,10 +50,11 @@ class Guide:
         return str(file)
 
     def start_replicas(self):
+        """The replicas of `actonce dev`, as processes that a test can kill by name."""
         self.save("bot.py", self.programs[0])
-        for line in self.commands:
-            if line.startswith("actonce run"):
-                self.replicas.run(shlex.split(self.localized(line))[1:], waits=False)
+        for name, address in DEV.items():
+            line = f"run bot.py:agent --name {name} --listen {address} --bootstrap-expect 3 --join {JOIN}"
+            self.replicas.run(self.localized(line).split(), waits=False)
         for name in self.replicas.processes:
             self.replicas.until_started(name)
 
@@ -59,16 +65,16 @@ def replicas(tmp_path):
         yield replicas
 
 
-def test_the_client_programs_need_only_one_of_the_replicas(replicas, capsys):
+def test_the_script_needs_no_particular_replica(replicas, capsys):
     guide = Guide(replicas)
     guide.start_replicas()
-    runpy.run_path(guide.save("asynchronous.py", guide.programs[1]))
+    script = guide.save("script.py", guide.program("with SyncClient"))
+    runpy.run_path(script)
     replicas.kill("a")
-    runpy.run_path(guide.save("blocking.py", guide.programs[2]))
+    runpy.run_path(script)
     assert capsys.readouterr().out == "You said: hello\n" * 2
-    submit_patiently = runpy.run_path(guide.save("patient.py", guide.programs[3]))["submit_patiently"]
     with SyncClient(replicas.addresses.values()) as client:
-        assert not submit_patiently(client, "hello", "message-1").new
+        assert not client.submit("reply", "hello", key="message-1").new
 
 
 @contextlib.contextmanager
@@ -94,7 +100,7 @@ def uvicorn(words, folder):
 async def test_four_workers_answer_every_request_while_a_replica_is_killed(replicas):
     guide = Guide(replicas)
     guide.start_replicas()
-    guide.save("app.py", guide.programs[4])
+    guide.save("app.py", guide.program("from fastapi"))
     _, _, method, url = guide.command("curl")
 
     async def send(number):

@@ -1,4 +1,4 @@
-"""The web servers of howto/embedding.md under gunicorn and uvicorn: no deploy doubles a schedule."""
+"""The web servers of howto/client.md under gunicorn and uvicorn: no deploy doubles a schedule."""
 
 import os
 import re
@@ -8,8 +8,7 @@ from contextlib import suppress
 
 import httpx
 import pytest
-from tests.docs.examples import command
-from tests.docs.pages import DOCS, blocks
+from tests.docs.web_servers import embedding_app, program
 from tests.marks import require
 from tests.processes import WAIT_S, Process, Replicas
 
@@ -17,6 +16,7 @@ from actonce.lab.processes import free_port
 
 pytestmark = pytest.mark.soak
 
+JOIN = "127.0.0.1:7420,127.0.0.1:7421,127.0.0.1:7422"
 BOT = """
 import os
 from actonce import Agent
@@ -47,12 +47,11 @@ import app
 
 
 class Site(Replicas):
-    """A folder with the agent and a guide's web app. Free ports take the place of the guide's."""
+    """A folder with the agent and a web app of the page. Free ports take the place of the page's."""
 
-    def __init__(self, folder, guide, marker):
+    def __init__(self, folder, code):
         super().__init__(folder, NOTES=os.environ["NOTES"])
         self.ports = defaultdict(free_port)
-        code = next(code for _, code in blocks(DOCS / "howto" / f"{guide}.md") if marker in code)
         (folder / "mysite").mkdir(parents=True)
         for name, text in {"bot.py": BOT, "app.py": self.local(code), "mysite/wsgi.py": WSGI}.items():
             (folder / name).write_text(text)
@@ -60,10 +59,10 @@ class Site(Replicas):
     def local(self, text):
         return re.sub(r"742\d", lambda port: str(self.ports[port[0]]), text)
 
-    def run_replicas(self, guide, names):
+    def run_replicas(self, names, *options):
         for name in names:
-            words = command(guide, f"actonce run bot.py:agent --name {name}")[1:]
-            self.run([self.local(word) for word in words], waits=False)
+            line = f"run bot.py:agent --name {name} --listen 127.0.0.1:742{'abcd'.index(name)} --join {JOIN}"
+            self.run([*self.local(line).split(), *options], waits=False)
         for name in names:
             self.until_started(name)
 
@@ -101,22 +100,22 @@ def await_occurrences(server, notes):
 
 
 @pytest.mark.parametrize(
-    ("guide", "framework", "line"),
+    ("framework", "line"),
     [
-        ("embedding", "django", "gunicorn mysite.wsgi --workers 2 --preload --bind 127.0.0.1:{port}"),
-        ("client", "fastapi", "uvicorn app:app --workers 2 --port {port}"),
+        ("django", "gunicorn mysite.wsgi --workers 2 --preload --bind 127.0.0.1:{port}"),
+        ("fastapi", "uvicorn app:app --workers 2 --port {port}"),
     ],
     ids=["django", "fastapi"],
 )
-def test_several_workers_and_an_overlapping_deploy_do_everything_once(tmp_path, notes, guide, framework, line):
+def test_several_workers_and_an_overlapping_deploy_do_everything_once(tmp_path, notes, framework, line):
     require(framework)
     require(line.split()[0])
-    with Site(tmp_path, guide, f"from {framework}") as site:
-        site.run_replicas("client", "abc")
+    with Site(tmp_path, program(f"from {framework}")) as site:
+        site.run_replicas("abc", "--bootstrap-expect", "3")
         old = site.serve(line)
         assert say(old, "before") == "You said: before"
 
-        site.run_replicas("embedding", "d")
+        site.run_replicas("d")
         new = site.serve(line)
         assert {say(server, "during") for server in (old, new) * 3} == {"You said: during"}
         await_occurrences(new, notes)
@@ -131,7 +130,7 @@ def test_several_workers_and_an_overlapping_deploy_do_everything_once(tmp_path, 
 
 def test_a_copy_of_the_embedding_server_without_its_data_runs_no_schedule(tmp_path, notes):
     line = "uvicorn app:app --port {port}"
-    site, copy = (Site(tmp_path / name, "embedding", "from fastapi") for name in ("old", "new"))
+    site, copy = (Site(tmp_path / name, embedding_app()) for name in ("old", "new"))
     with site, copy:
         site.start("a", "--data", "./data-a")
         assert site.processes["a"].stop(WAIT_S) == 0

@@ -16,15 +16,48 @@ from tests.release.program import CURRENT
 from actonce import Client, NonRetryable, Replica
 from actonce.cli.main import commands
 
-GUIDE = blocks(DOCS / "howto" / "mcp.md")
-AGENT, PROGRAM = (block for language, block in GUIDE if language == "python")
+GUIDE = blocks(DOCS / "howto" / "client.md")
+AGENT = """
+from actonce import Agent, Context
+
+agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+
+
+@agent.task("refund")
+async def refund(ctx: Context, order: dict) -> str:
+    if not await ctx.wait_for("approval", timeout="2d", returns=bool):
+        return "declined"
+    ctx.memory.list("refunds").append(order)
+    return f"refunded {order['euros']} euros"
+"""
+PROGRAM = """
+import asyncio
+import sys
+
+from mcp import Client, StdioServerParameters
+
+SERVER = StdioServerParameters(command=sys.executable, args=["-m", "actonce", "mcp", "--at", "127.0.0.1:7420"])
+
+
+async def main() -> None:
+    async with Client(SERVER) as client:
+        await client.call_tool("submit", {"kind": "refund", "payload": {"euros": 40}, "key": "order-7"})
+        await client.call_tool("signal", {"task": "refund/order-7", "name": "approval", "value": True})
+        answer = {"finished": False}
+        while not answer["finished"]:
+            answer = (await client.call_tool("result", {"task": "refund/order-7"})).structured_content
+        print(answer["result"])
+
+
+asyncio.run(main())
+"""
 WAIT_S = 60
 SECRET = b"0123456789abcdef" * 4
 
 
 @asynccontextmanager
 async def shop(folder, **options):
-    """A replica of the guide's agent, with some more kinds."""
+    """A replica of `AGENT`, with some more kinds."""
     (folder / "bot.py").write_text(AGENT)
     agent = runpy.run_path(str(folder / "bot.py"))["agent"]
 
@@ -83,9 +116,9 @@ async def in_process(address, **options):
 async def test_the_official_client_calls_every_tool_over_stdio(tmp_path):
     mcp = require("mcp")
     (tmp_path / "secret").write_bytes(SECRET)
-    host = json.loads(next(block for language, block in GUIDE if language == "json"))["mcpServers"]["shop"]
+    host = json.loads(next(block for language, block in GUIDE if language == "json"))["mcpServers"]["helper"]
     async with shop(tmp_path, secret=SECRET) as replica:
-        arguments = [word.replace("127.0.0.1:7421", replica.address) for word in host["args"]]
+        arguments = [word.replace("127.0.0.1:7420", replica.address) for word in host["args"]]
         arguments = ["-m", "actonce", *arguments, "--secret-file", str(tmp_path / "secret")]
         server = mcp.StdioServerParameters(command=sys.executable, args=arguments, env=CURRENT.environment())
         async with mcp.Client(server) as client:
@@ -122,10 +155,10 @@ async def test_the_official_client_calls_every_tool_over_stdio(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.anyio
-async def test_the_program_of_the_guide(tmp_path):
+async def test_a_program_submits_approves_and_reads_a_refund(tmp_path):
     require("mcp")
     async with shop(tmp_path) as replica:
-        program = PROGRAM.replace("127.0.0.1:7421", replica.address)
+        program = PROGRAM.replace("127.0.0.1:7420", replica.address)
         process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, stdout=asyncio.subprocess.PIPE)
         assert (await process.communicate())[0] == b"refunded 40 euros\n"
 

@@ -17,7 +17,11 @@ from actonce.model.webhooks import check_path
 
 @click.command(epilog="Example: actonce hook shop/orders --at example.org:7421 --secret-file ./secret")
 @click.argument("path")
-@click.option("--in-url", is_flag=True, help="Put the token into the URL, for a sender that cannot set a header.")
+@click.option(
+    "--in-url",
+    is_flag=True,
+    help="Put the token into the URL, for a sender that cannot set a header. Replicas never log it, but a proxy may.",
+)
 @client_options
 def hook(path: str, in_url: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Print the URL and authorization header of a webhook.

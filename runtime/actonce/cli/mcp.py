@@ -37,6 +37,10 @@ def mcp(at: str, secret_file: Path | None, instructions: str, read_only: bool, m
 
     An MCP host, such as an editor or a chat application, starts this command. Its tools are submit, result, signal,
     memory, status, schedules, schedule and change_schedule. It needs the extra "mcp".
+
+    The server keeps no state, and fails over between the addresses in --at. If a call fails, the model gets a tool
+    error with the reason. Bytes arrive as base64. In a tool's "payload" or "value", a string that holds a JSON object,
+    list or null is parsed, because some hosts send those as strings. A string in "text" arrives unchanged.
     """
     try:
         from actonce.integrations.mcp import create_server

@@ -31,6 +31,13 @@ def quota(found: bool, at: str, secret_file: Path | None, as_json: bool) -> None
     "free" and "in_use" count the permits that this replica holds; a used permit stays in use for a whole window.
     "waiting" counts the units that calls wait for. To see why a task's call waits, run `actonce explain TASK` on the
     replica that runs it. In a cell, all figures are those of the cell's share.
+
+    Busy replicas get fair shares of the permits, and a replica that is drained hands its permits over.
+
+    One replica, the founder, creates all permits. At first that is the one that bootstrapped the mesh. A raised limit
+    takes effect when the founder runs the new code, and a lowered limit shrinks as permits return to it. When the
+    founder shuts down cleanly, another member acts for it until it returns. That member creates new quotas at once. It
+    raises a limit only after the founder has been away for 10 minutes, so that its older code cannot undo a deploy.
     """
     if found:
         Client(one_address(at, "quota --found"), secret_file).post("/quota/found", {})

@@ -28,6 +28,14 @@ class Client(Operations[ClientHandle]):
     Create one for each process, and share it between tasks. It connects on first use. Every call fails over between
     the replicas, and raises what `Replica` and `Handle` raise. In addition, any call may raise `Unreachable` if no
     replica answers within `timeout_s`, and `ConfigError` if its secret or token is refused.
+
+    A signal that the client sends again after a failure counts once. `retry`, `drop`, `control` and
+    `delete_conversation` are not safe to send twice. Once such a request may have arrived, the client raises
+    `NotSettled` instead of sending it again.
+
+    A client sends up to 64 requests at once. Further calls queue, and that time does not count towards `timeout_s`.
+    It ignores proxy variables and redirects. If it has the addresses of all replicas, it reads a stream from the one
+    that runs the task, so the mesh need not relay the events.
     """
 
     def __init__(

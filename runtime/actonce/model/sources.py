@@ -106,7 +106,10 @@ class SourceDeclarations:
         """Run the decorated `async def listen(ctx)` on every replica. It submits messages with `ctx.submit(...)`.
 
         Use it as `@agent.source` or `@agent.source(name="room")`; the name defaults to the function's. Every replica
-        receives every message, and equal keys are one task. A listener that fails is restarted. See `SourceContext`.
+        receives every message, and equal keys are one task. See `SourceContext`.
+
+        A listener that fails or returns is restarted, with a backoff of up to a minute. A replica that shuts down
+        cancels its listeners only after its handlers have ended, so a listener can keep a client open for a sink.
         """
 
         def register(listen: Function) -> Function:
@@ -137,10 +140,15 @@ class SourceDeclarations:
         call that raises, or returns an invalid cursor, changes nothing and is retried with backoff. An item that
         cannot be stored goes to the dead letters.
 
+        One call returns at most 1,000 items, and a cursor of at most 16 KiB. After an error, the next call comes no
+        sooner than the response's `Retry-After` asks, unless a restart or a failover comes first. To interrupt the
+        polling, run `actonce pause --kind poll:NAME`, and later `actonce resume` with the same option.
+
         Args:
             kind: the task kind of items that name none. It cannot have "local" placement.
             name: the source's name; the function's name by default. A new name starts without a cursor.
-            timeout: limit for one call.
+            timeout: limit for one call. In a sync function, give your HTTP client a shorter timeout of its own.
+                `requests` has none by default, and each call that hangs keeps its thread and its socket.
             placement, stand_in_after, guard: which replica polls: as for `task`, but not "local". With "majority", the
                 minority side of a partition does not poll.
         """
@@ -182,13 +190,25 @@ class SourceDeclarations:
         """Make tasks of `kind` from what is sent to `POST /hook/PATH` on any replica's port.
 
         Without `id_header`, `id_field` and `signature`, events are CloudEvents 1.0, named by their `source` and `id`.
+        They may come in structured or binary mode, but not in batches. The payload is the whole event, with its content
+        under `data`, or under `data_base64` if that is neither JSON nor text. A sender that validates the webhook with
+        `OPTIONS` is granted any origin and rate.
+
+        A signed webhook also accepts forms, which GitHub sends by default, and Slack for commands and interactions. The
+        payload is then a dict of the form's fields. If the form has only a field `payload`, it is the JSON in that
+        field. The replica answers Slack's `url_verification` itself, without a task.
+
+        Of two different events with one id, the first counts, and the replica logs a warning. It logs none if they
+        reach two replicas at the same moment. If several webhooks feed one kind, their keys begin with the path, but
+        webhooks for CloudEvents and for plain JSON do not change each other's keys.
 
         Args:
             path: such as "orders" or "shop/orders".
             id_header: the header that names an event, such as "X-Delivery-Id", for senders of plain JSON.
             id_field: the field of the body that names an event, such as "id" or "event.id"; or several together.
             signature: "github", "slack", "stripe", "standard" (Standard Webhooks) or "telegram". Every request must
-                then be signed, and needs no token. Events are named by the sender's own id by default.
+                then be signed, and needs no token. Events are named by the sender's own id by default. The Ed25519
+                signatures of Standard Webhooks are not supported.
             secret: the sender's signing secret, or a list of them while it is being rotated.
             headers: request headers that the handler needs, such as "X-GitHub-Event". With them the payload is
                 `{"headers": {name: value}, "body": event}`.

@@ -77,7 +77,19 @@ async def _in_thread(call: Callable[[], Answer]) -> Answer:
 
 
 class Replica(Operations[Handle]):
-    """One replica of an agent, running for the duration of an `async with` block. It needs asyncio."""
+    """One replica of an agent, running for the duration of an `async with` block.
+
+    It needs asyncio, directly or under anyio, and does not run on trio. A `Replica` starts once: to restart, create
+    another with the same name and data. If the replica fails, it logs the cause, cancels the body of the block, and
+    raises the error there and in every waiting call.
+
+    `sys.exit()` in a handler fails only that attempt, unless it is called in an asyncio task that the handler has
+    started. A sync handler that hangs keeps Python from exiting. So does an async handler that ignores its
+    cancellation, although the replica stops waiting for it after 15 s. `actonce run` exits after 5 s in both cases.
+
+    If your program forks, the replica stays with the parent. The child cannot use it, and holds neither its data folder
+    nor its port.
+    """
 
     def __init__(
         self,
@@ -120,10 +132,10 @@ class Replica(Operations[Handle]):
                 its connections.
             secret: shared by all replicas of the agent. Trailing line breaks are ignored. Without a secret, only
                 loopback addresses are allowed. With one, links are encrypted.
-            new: found a new mesh. Set it on one replica only; it is ignored once that replica has acted.
-            bootstrap_expect: in place of `new`, and the same on all replicas: found a mesh when this many replicas with
-                empty journals have met, unless one exists. `join` must then list all of them, this one included, or
-                be a DNS name for them. They become the first voters.
+            new: bootstrap a new mesh. Set it on one replica only; it is ignored once that replica has acted.
+            bootstrap_expect: in place of `new`, and the same on all replicas: bootstrap a mesh when this many replicas
+                with empty journals have met, unless one exists. `join` must then list all of them, this one included,
+                or be a DNS name for them. They become the first voters.
             settings: heartbeat and failure detection timing. Use the same on all replicas.
             traits: this replica's weight, priority and region: see `placement` of `Agent.task`.
             roster: names of the replicas that vote on tasks with guard="majority". They are added automatically, one

@@ -1,4 +1,4 @@
-"""`exclusive=True`: the recipes of howto/programs.md on real processes, judged by what their programs saw."""
+"""`exclusive=True`: the recipes of howto/processes.md on real processes, judged by what their programs saw."""
 
 import asyncio
 import signal
@@ -124,7 +124,7 @@ def short_waits(monkeypatch):
 
 
 def write_recipes(cron):
-    _, code = blocks(DOCS / "howto" / "programs.md")[0]
+    code = "\n\n".join(block for language, block in blocks(DOCS / "howto" / "processes.md") if language == "python")
     Path("bot.py").write_text(code.replace("0 3 * * *", cron))
 
 

@@ -102,7 +102,8 @@ class Spend:
         """Report an HTTP response. All replicas obey its rate-limit signals (429, 503, 529, Retry-After, quota
         headers).
 
-        A refused call (`UNBILLED`) spends only the requests of a budget, unless `used` says otherwise.
+        A call that is refused with 401 to 404, 429, 503 or 529 spends only the requests of a budget, unless `used` says
+        otherwise. Under `retry_for`, a call that gets 408, 429 or 5xx spends nothing of a budget.
         """
         notice = read_complaint(status, headers, self._wall())
         self._refused = status in UNBILLED and self._refused is not False

@@ -105,6 +105,14 @@ def _warn(*, key: str, item: str, reason: str) -> None:
 def follow_jsonl(path: str | os.PathLike[str], id_field: str | None = None) -> Callable[[Any, Any], Polled]:
     """Return a poll function that turns each line of `path` into the payload of one task.
 
+    A line goes to the dead-letter list if it is not JSON, exceeds 32 MiB or lacks the `id_field`.
+
+    You may truncate the file, or rotate it to a name such as `orders.jsonl.1`. If you rotate it straight into a `.gz`
+    file, the poll skips the lines that it had not read yet, and logs a warning. If a replica's copy of the file lags
+    behind what the poll has read, the poll waits, and `actonce status` names the file. If you edit lines that the poll
+    has read, it continues after the last of them. With `id_field` it also runs the edited lines that have new ids, if
+    it first read the file within the kind's `retention`.
+
     Args:
         id_field: the field holding a line's key, a string or an integer. Without it the key derives from the
             line's offset and content, so the same line at the same offset in two rotated files is one task.
