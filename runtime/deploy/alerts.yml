@@ -1,8 +1,8 @@
 # Example alert rules for Prometheus. They assume one scrape job for each agent, with all its replicas as targets,
 # in all its cells.
 #
-# Each `runbook_url` is a path in the repository. To get links, set the external label `actonce_docs` to the address under
-# which its files can be read. The thresholds suit an interactive agent: adjust them to yours.
+# Each `runbook_url` is a path in the repository. To get links, set the external label `actonce_docs` to the address
+# under which its files can be read. The thresholds suit an interactive agent: adjust them to yours.
 groups:
   - name: actonce-mesh
     rules:
@@ -29,7 +29,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} effects are in doubt and wait for an operator."
+          summary: "{{ $value }} side effects are in doubt and wait for an operator."
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actonceeffectsindoubt"
 
       - alert: ActoncePostsSkipped
@@ -37,7 +37,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} posts were skipped in doubt and may be missing."
+          summary: "{{ $value }} in-doubt posts were skipped and may be missing."
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncepostsskipped"
 
       - alert: ActonceScheduleBlocked
@@ -82,7 +82,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Tasks have been taken over again and again for 30 minutes.
+          summary: Failovers have recurred for 30 minutes.
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncetakeoversrecurring"
 
       - alert: ActonceMeshSplit
@@ -122,7 +122,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} claims no tasks and sends no effects."
+          summary: "{{ $labels.instance }} claims no tasks and sends no side effects."
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncecannotact"
 
       - alert: ActonceDegraded
@@ -230,5 +230,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Another cell stores {{ $value }} messages or requests for cell {{ $labels.to }}."
+          summary: "Another cell has {{ $value }} queued calls to cell {{ $labels.to }}."
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actonceerrandswaiting"

@@ -37,7 +37,7 @@ def cells() -> None:
     show_default=True,
     help="Give up after this long without progress.",
 )
-@click.option("--abort", is_flag=True, help="End an unfinished split. The cell of --at keeps all its slots.")
+@click.option("--abort", is_flag=True, help="End an unfinished split. The cell of --at keeps all its hash slots.")
 @click.option("--directory", metavar="URL", help="URL of the directory.  [default: the one that --at uses]")
 @service_tls_options("nats", "the directory")
 @secret_option
@@ -54,11 +54,20 @@ def split(
     nats_tls_key: Path | None,
     secret_file: Path | None,
 ) -> None:
-    """Move half of a cell's slots to a new, empty mesh.
+    """Move half of a cell's hash slots to a new, empty mesh.
 
     All replicas of both must be running, with --cell and --directory. The cell of --at serves during the copy. Then
-    the moving conversations finish their running turns, and pause until the switch. If the command is interrupted, run
-    it again.
+    the moving conversations finish their running turns, and wait for the switch.
+
+    A turn that runs for over 30 s moves after its current step. A step that still runs after --max-pause is cancelled,
+    and runs again in the new cell. A side effect is never cancelled, so the split tries again later. If a turn moves
+    while it streams to an OpenAI, Vercel or AG-UI client, the stream ends with an error, but the turn continues.
+
+    If the command is interrupted, the conversations resume after 10 s. Run it again to continue the split. If NATS
+    fails during the switch, they wait until it is back.
+
+    Before the switch, --abort ends the split. A mesh that has never finished a split can then restart without --cell,
+    and is an ordinary mesh again.
     """
     if not to and not abort:
         raise click.UsageError("give the address of the new cell with --to")

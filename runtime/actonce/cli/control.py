@@ -57,7 +57,7 @@ def resume(
 ) -> None:
     """End a pause, drain or stop.
 
-    Give the same target as before. Waiting tasks start, and stopped tasks continue where they were.
+    Give the same target as before. Waiting tasks start, and interrupted tasks continue from their saved results.
 
     Only the commands that the contacted replica knows of are ended. One issued on the other side of a partition
     stays in force and is shown: resume again once the partition has healed.
@@ -74,8 +74,12 @@ def drain(kind: str | None, replica: str | None, reason: str, at: str, secret_fi
     drained replica starts nothing and finishes what it is running; the others take its tasks. "open" in the output
     counts the remaining tasks, which `actonce tasks` lists. It leaves out those in a long sleep or wait.
 
+    Draining a kind does not hold back a source of another name that feeds it. For that, drain the agent, or pass
+    `--kind poll:NAME`.
+
     A paused or stopped target cannot be drained, because that would run the tasks being held back. Run `actonce
-    resume` first. The contacted replica checks that, so without --replica, --at takes one address.
+    resume` first. The contacted replica checks that, so without --replica, --at takes one address. The Python and HTTP
+    APIs make no such check.
     """
     if replica is None:
         _refuse_held(kind, Client(one_address(at, "drain without --replica"), secret_file))

@@ -110,6 +110,11 @@ def erase(
 
     That includes its turns, their descendants, its memory and its schedules. A replica that is down follows when it
     returns. The exit status is 1 while any replica is pending.
+
+    A running backup, or an archive under repair, also keeps a replica pending. With cells, the row "copies in all
+    cells" stays pending while any cell is down, or while `actonce stop` is in force for the agent.
+
+    With --user, thousands of chats may take minutes. If the command times out, repeat it.
     """
     client = Client(at, secret_file)
 

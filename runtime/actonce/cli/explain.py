@@ -27,7 +27,12 @@ def explain(task: str, internals: bool, at: str, secret_file: Path | None, as_js
     """Show the history of a task and why it waits.
 
     On a terminal, it tells the task's story: its steps, waits, posts, effects and children, and its failures, retries
-    and failovers. Long repetitions are counted instead of listed.
+    and failovers. Long repetitions are counted instead of listed, but the first and last three calls to each sink or
+    effect always stay. A compaction of the journal may remove earlier retries and failed attempts from the story.
+
+    It also shows the tokens that all attempts of the task have used, which --json has under `usage`. For every
+    provider, the input is the whole prompt, and the cached tokens are the part of it that came from a cache. The output
+    includes the model's reasoning.
     """
     client = Client(at, secret_file)
     facts: Any
@@ -46,7 +51,7 @@ def explain(task: str, internals: bool, at: str, secret_file: Path | None, as_js
 def _story_page(facts: dict[str, Any]) -> Iterator[str]:
     result = facts["result"]
     error_lines = result.splitlines() if facts["state"] == "failed" and isinstance(result, str) else []
-    if len(error_lines) > 1:  # as that of a stop, whose further lines show two actions and the commands that go on
+    if len(error_lines) > 1:  # as that of `StepsChanged`, which goes on with two side effects and the commands
         yield from _summary(facts | {"result": error_lines[0]})
         yield from (f"         {line}" for line in error_lines[1:])
     else:

@@ -49,6 +49,12 @@ def journal() -> None:
     and its archive in the background. If the journal is damaged and there are other replicas (--join), the replica
     quarantines it, copies what is readable into a new one, and acts again once it has fetched the rest from a peer.
     That is automatic. These commands are for inspection, for backups, and for when there is no other replica.
+
+    Damage to the document is found only at the next start or backup. Damage to the archive is found when a row is read,
+    or by a check that runs every six hours. A journal that a power loss has truncated looks like an incomplete last
+    write, which the replica discards.
+
+    Reading or copying the folder does not harm a running replica on Linux. No other program may write to its files.
     """
 
 
@@ -177,6 +183,9 @@ def backup(file: Path, data: Path, skip_lost_blobs: bool, if_ready: str | None, 
     The file is the same as from `export`: a snapshot of one moment, with every row verified. Backups cover the loss
     of all replicas at once; the other replicas cover the loss of some. An import forgets everything after the
     backup: effects sent since then may be sent again, unless a lookup finds them or their sink refuses the key.
+
+    The file is about a third larger than the data, and an existing file is never overwritten. If some data is damaged
+    or has not arrived yet, the command fails and writes no file. Repeat it later, or on another replica.
 
     If FILE is -, the backup goes to standard output, by way of a temporary file.
     """

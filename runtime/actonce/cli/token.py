@@ -24,6 +24,9 @@ def token() -> None:
 
     A token gives a program a part of the HTTP API, on every replica, without the secret. These commands need the
     secret or an admin token; for those of conversations and users, a submit or chat token is enough.
+
+    If a command gets both a token and the secret, a flag wins over the environment, and otherwise the token wins. A
+    mesh without a secret needs no token from local programs, but still limits a token to its scopes.
     """
 
 
@@ -146,6 +149,9 @@ def revoke(key: str, at: str, secret_file: Path | None, as_json: bool) -> None:
 
     It returns once every live member refuses the token. Open streams and waits with it end, and so do the conversation
     tokens that it minted. A replica that is cut off accepts the token until it is back in contact.
+
+    If a cell is down, the command fails, but the other cells refuse the token. That cell refuses it within seconds of
+    its return.
     """
     if key.strip().startswith(PREFIX):
         raise click.UsageError(

@@ -1,4 +1,4 @@
-"""NATS JetStream as a source of tasks and a sink. Needs the extra `nats`. See runtime/docs/operations/nats.md."""
+"""NATS JetStream as a source of tasks and a sink. Needs the extra `nats`. See runtime/docs/operations/cells.md."""
 
 from actonce.core.extras import needs_extra
 

@@ -42,7 +42,13 @@ REFUSED_FOR_NOW = {10002, 10023, 10077}
 
 
 class JetStreamSink:
-    """Publishes a body as JSON, or as it is if it is bytes. The receipt is `{"stream": ..., "sequence": ...}`."""
+    """Publishes a body as JSON, or as it is if it is bytes. The receipt is `{"stream": ..., "sequence": ...}`.
+
+    The `Nats-Msg-Id` consists of the subject and the idempotency key, so the stream drops a resend. A server that
+    restarts rebuilds its duplicate window from the messages that it still has. So on a stream with work-queue or
+    interest retention, or in memory, the sink declares no window, and does not resend an in-doubt post. Pass
+    `dedupe_window=0` to avoid the warning about that.
+    """
 
     can_lookup = False
     dedupe_concurrent = True
@@ -59,9 +65,9 @@ class JetStreamSink:
         """
         Args:
             url: `nats://HOST:4222/STREAM`, with commas between the hosts of a cluster. The stream must exist.
-            subject: such as "replies", or "replies.{chat}" to take a token from that field of each body.
-            dedupe_window: at most the stream's duplicate window. An effect in doubt is resent safely for this long.
-                It becomes 0 for a stream with work-queue or interest retention, or in memory.
+            subject: such as "replies", or "replies.{chat}" to take a token from that field of each body. The
+                field is percent-encoded.
+            dedupe_window: at most the stream's duplicate window. An in-doubt post is resent safely for this long.
             timeout: for connecting, and for the stream's acknowledgement.
             tls: the CA of the servers, and a client certificate.
 

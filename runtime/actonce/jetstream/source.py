@@ -50,7 +50,20 @@ class SourceUnreachable(ActonceError):
 
 
 class JetStreamSource:
-    """Declares a listener on the agent that submits each message of `STREAM.CONVERSATION` as a turn."""
+    """Declares a listener on the agent that submits each message of `STREAM.CONVERSATION` as a turn.
+
+    The conversation is the subject's last token, percent-decoded. The stream hashes each conversation to a partition.
+    The source acknowledges a message after it has submitted it, and otherwise the stream offers it again after 5 s. A
+    partition offers its next message only after that, so the order survives a failover. While the mesh is overloaded or
+    draining, messages stay in the stream. A message that cannot be decoded or stored becomes a dead letter, and its
+    partition continues. A stream that the source creates is on disk, and keeps messages for the mesh's retention.
+
+    Mesh `m` of `n` reads the partitions whose number is `m` modulo `n`. A conversation's memory cannot move between
+    meshes, so a source refuses a partition that another mesh has read, and `actonce status` reports it. That includes a
+    mesh with the same number, and one that was bootstrapped again on empty disks. To change `meshes` anyway, shut down
+    all sources, let their open tasks finish, and start them with the new numbers and `take_over=True`. They continue
+    where the others left off. Remove that option afterwards, because it turns the check off.
+    """
 
     def __init__(
         self,
@@ -71,7 +84,8 @@ class JetStreamSource:
         Args:
             url: `nats://HOST:4222/STREAM`, with commas between the hosts of a cluster. A missing stream is created.
             kind: of the tasks.
-            partitions: fixed when the stream is created. Each submits one message at a time.
+            partitions: fixed when the stream is created, and the most meshes that can share it. Each submits one
+                message at a time.
             mesh, meshes: this mesh's number, from 0, and how many share the stream. Several rule out a split.
             take_over: read partitions that another mesh has read so far. Their conversations' memory stays there.
             copies: of a stream that is created. By default 3, or one on each node if there are fewer.

@@ -72,7 +72,7 @@ async def warning(replica, words):
 
 @pytest.mark.slow
 async def test_two_meshes_share_the_stream_of_the_manual(server, tmp_path, monkeypatch):
-    (example,) = [code for language, code in blocks(DOCS / "operations" / "nats.md") if language == "python"]
+    (example,) = [code for language, code in blocks(DOCS / "operations" / "cells.md") if language == "python"]
     (tmp_path / "bot.py").write_text(example)
     monkeypatch.setenv("NATS", server.url("").removesuffix("/"))
     monkeypatch.setenv("MESHES", "2")

@@ -15,7 +15,7 @@ from actonce.locks.directory import open_directory
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 
-GUIDE = Path(__file__).parents[3] / "runtime/docs/operations/nats.md"
+GUIDE = Path(__file__).parents[3] / "runtime/docs/operations/cells.md"
 PASSWORD = "never-to-be-shown"
 
 

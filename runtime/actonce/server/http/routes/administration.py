@@ -235,9 +235,9 @@ class Founded(TypedDict):
     founded: bool
 
 
-@Route("POST /quota/found", scope=Scope.ADMIN, guard=Exempt.OUTAGE, place=this_cell, answer="It is the founder.")
+@Route("POST /quota/found", scope=Scope.ADMIN, guard=Exempt.OUTAGE, place=this_cell, answer="It has bootstrapped them.")
 async def found_quotas(call: Call) -> Founded:
-    """Make this replica the founder of quotas, when the founder is lost."""
+    """Bootstrap the quotas on this replica, when the replica that had done so is lost."""
     if (reason := call.commands.found_quotas()) is not None:
         raise Refused(409, reason)
     return Founded(founded=True)

@@ -23,7 +23,7 @@ from actonce.server.http.routes.tasks import guard_of_task
 from actonce_transports import HttpResponse
 
 CHECK_S = 5.0
-"""How long an answer waits for the handler to check its result. A later rejection only opens the doubt again."""
+"""How long an answer waits for the handler to check its result. A later rejection leaves the effect in doubt."""
 CHECK_POLL_S = 0.05
 
 EffectPath = Annotated[str, Meta(description="The id of an effect, percent-encoded.", examples=["reply/m-1/#1"])]
