@@ -13,9 +13,9 @@ from django.db import models
 from django.db.transaction import atomic
 from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
-from tests.docs.pages import DOCS, blocks
 
 from actonce import Agent
+from examples.integrations.hooks import django_hooks, sqlalchemy_hooks
 
 POSTGRES = os.environ["POSTGRES"]
 URL = f"postgresql+psycopg://postgres@/postgres?host={POSTGRES}"
@@ -26,15 +26,11 @@ settings.configure(DATABASES={"default": django_database | {"OPTIONS": {"applica
 django.setup()
 
 agent = Agent("shop")
-recipe = {
-    "agent": agent,
-    "engine": create_engine(URL, pool_pre_ping=True),
-    "async_engine": create_async_engine(URL, pool_pre_ping=True),
-}
-for language, code in blocks(DOCS / "howto" / "hooks.md"):
-    if language == "python" and ("from sqlalchemy" in code or "from django" in code):
-        exec(code, recipe)
-session = recipe["session"]
+sqlalchemy_hooks.install(
+    agent, create_engine(URL, pool_pre_ping=True), async_engine=create_async_engine(URL, pool_pre_ping=True)
+)
+django_hooks.install(agent)
+session = sqlalchemy_hooks.session
 
 
 class Order(models.Model):
@@ -55,9 +51,9 @@ def with_django(item):
 
 INSERTS = {"sqlalchemy": with_sqlalchemy, "async": with_sqlalchemy, "django": with_django}
 DECORATORS = {
-    "sqlalchemy": recipe["transaction"],
-    "async": recipe["async_transaction"],
-    "django": lambda function: recipe["database"](atomic(function)),
+    "sqlalchemy": sqlalchemy_hooks.transaction,
+    "async": sqlalchemy_hooks.async_transaction,
+    "django": lambda function: django_hooks.database(atomic(function)),
 }
 ADD = {name: DECORATORS[name](insert) for name, insert in INSERTS.items()}
 

@@ -15,12 +15,12 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import openai
 import sentry_sdk
 from sentry_sdk.transport import Transport
-from tests.docs.pages import DOCS, blocks
 
 from actonce import Agent
 from actonce.core.user_keys import chat_key, user_prefix
 from actonce.tasks.turns import terms as turn_terms
 from actonce.testing import Harness
+from examples.integrations.hooks import sentry_hooks
 
 TEXT = sys.stdin.read()  # not in this file or in the arguments, which Sentry quotes
 sent = []
@@ -53,8 +53,7 @@ model = openai.OpenAI(base_url=f"http://127.0.0.1:{server.server_port}", api_key
 agent = Agent("bot")
 os.environ["SENTRY_DSN"] = f"{url}/1"
 sentry_sdk.init = functools.partial(sentry_sdk.init, transport=Local)
-(recipe,) = (code for _, code in blocks(DOCS / "howto" / "hooks.md") if "sentry_sdk" in code)
-exec(recipe, {"agent": agent})
+sentry_hooks.install(agent)
 
 
 def ask(name, text):

@@ -14,7 +14,7 @@ from tests.marks import others_soak, require
 from tests.processes import WAIT_S, Replicas
 from tests.release.program import CURRENT
 
-from actonce import Client, TaskFailed
+from actonce import Client, Context, TaskFailed
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 
@@ -148,7 +148,7 @@ async def test_a_misuse_fails_with_its_cure(recipe, misuse, cure, database, addr
     assert query(database, "SELECT item FROM orders") == []
 
 
-def test_the_guides_order_is_written_once_in_a_strict_harness(run_agent, tmp_path):
+def test_the_guides_order_is_written_once_in_a_strict_harness(run_agent, tmp_path, monkeypatch):
     require("sqlalchemy")
     from sqlalchemy import Column, Integer, String, create_engine, select
     from sqlalchemy.orm import declarative_base
@@ -160,10 +160,10 @@ def test_the_guides_order_is_written_once_in_a_strict_harness(run_agent, tmp_pat
 
     engine = create_engine(f"sqlite:///{tmp_path}/shop.db")
     Order.metadata.create_all(engine)
-    guide = {"agent": new_agent("shop", **OLDER_MODES), "engine": engine, "Order": Order}
-    for _, code in blocks(DOCS / "howto" / "hooks.md"):
-        if "@transaction" in code and "django" not in code:
-            exec(code, guide)
+    guide = {"agent": new_agent("shop", **OLDER_MODES), "engine": engine, "Order": Order, "Context": Context}
+    monkeypatch.syspath_prepend(DOCS.parent / "examples" / "integrations" / "hooks")
+    (code,) = (code for _, code in blocks(DOCS / "howto" / "hooks.md") if "@transaction" in code)
+    exec(code, guide)
 
     bot = run_agent(guide["agent"], strict=True)
     bot.crash(at="after step add")

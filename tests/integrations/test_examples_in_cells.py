@@ -13,6 +13,7 @@ pytestmark = pytest.mark.slow
 
 EXAMPLES = Path(__file__).parents[2] / "runtime/examples/integrations"
 CASES = {
+    "langgraph_editable": ("langchain_openai", "reply", lambda user: {"chat": user, "text": "hello", "messages": []}),
     "langgraph_mail": ("langchain_openai", "chat", lambda user: {"chat": user, "text": "hello"}),
     "openai_agents_support": ("agents", "chat", lambda user: {"user": user, "text": "hello"}),
     "pydantic_ai_support": ("pydantic_ai", "chat", lambda user: {"chat": user, "text": "hello"}),

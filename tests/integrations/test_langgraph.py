@@ -672,7 +672,7 @@ async def test_the_example_of_the_guide_keeps_its_history(lg, tmp_path):
     file = tmp_path / "bot.py"
     file.write_text(blocks(DOCS / "howto" / "langgraph.md")[0][1])
     async with running(load_agent(f"{file}:agent"), tmp_path) as replica:
-        replies = [await outcome(replica, "chat", {"chat": "ada", "text": "hello"}) for _ in range(2)]
+        replies = [await outcome(replica, "reply", {"chat": "ada", "text": "hello"}) for _ in range(2)]
     assert replies == ["Message 1", "Message 2"]
 
 

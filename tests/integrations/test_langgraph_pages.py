@@ -1,5 +1,7 @@
 """A page on a guarded, exact agent with `history="client"`: it edits, regenerates and approves, live and reopened."""
 
+from typing import Any
+
 import pytest
 from tests.agents import new_agent
 
@@ -10,12 +12,13 @@ from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
 from langgraph.types import interrupt
-from tests.docs.pages import DOCS, blocks
+from tests.docs.pages import DOCS
 from tests.integrations.langgraph_apps import Script
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
 from tests.simulation.chats.ui_pages import Page, reopen, screen, without_metadata
 
+from actonce import Context
 from actonce.integrations.langgraph import durable
 
 pytestmark = pytest.mark.slow
@@ -46,11 +49,11 @@ async def buy(item: str) -> str:
 
 
 async def open_page():
-    """The handler is the guide's."""
-    (code,) = [code for _, code in blocks(DOCS / "howto" / "langgraph.md") if "pass_turn_ids" in code]
+    """The handler is that of the example, and the graph is the clerk."""
+    source = (DOCS.parent / "examples" / "integrations" / "langgraph_editable.py").read_text()
     agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
     graph = durable(create_agent(Clerk(lines=[]), [buy]), stream=True, approve=True)
-    exec(code.replace('"editable"', '"reply"'), {"agent": agent, "graph": graph})
+    exec(source[source.index("agent.chat(") :], {"agent": agent, "graph": graph, "Context": Context, "Any": Any})
     lab = Lab(agent, "abc", SETTINGS, roster=tuple("abc"))
     await lab.form()
     return Page(User(lab))

@@ -445,4 +445,4 @@ async def test_the_guides_example_answers(ai, tmp_path):
     _, code = blocks(DOCS / "howto/pydantic-ai.md")[0]
     (tmp_path / "bot.py").write_text(code)
     async with running(runpy.run_path(str(tmp_path / "bot.py"))["agent"], tmp_path) as replica:
-        assert "9 to 5" in await outcome(replica, "chat", {"chat": "ada", "text": "When are you open?"})
+        assert "9 to 5" in await outcome(replica, "reply", {"chat": "ada", "text": "When are you open?"})

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 from tests.marks import require
-from tests.release.program import ROOT
+from tests.release.program import CURRENT, ROOT
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +17,9 @@ def test_a_failed_turn_makes_one_event_with_its_user_and_without_its_text():
     require("sentry_sdk")
     require("openai")
     command = [sys.executable, "-m", "tests.integrations.sentry_app"]
-    ended = subprocess.run(command, input=TEXT, cwd=ROOT, capture_output=True, text=True, timeout=300)
+    ended = subprocess.run(
+        command, input=TEXT, cwd=ROOT, env=CURRENT.environment(), capture_output=True, text=True, timeout=300
+    )
     assert ended.returncode == 0, ended.stderr
     found = json.loads(ended.stdout)
     assert found["calls"].count("sync") == 4

@@ -356,5 +356,5 @@ def test_the_guide_keeps_the_agent_and_the_context_across_turns(run_agent):
     bot = run_agent(agent)
     bot.crash(at="before return")
     for text in ("A seat, please", "Thanks"):
-        bot.submit("travel", {"user": "ada", "text": text}).result()
+        bot.submit("travel", {"chat": "ada", "text": text}).result()
     assert (CALLS["triage"], bot.memory("trip", conversation=("travel", "ada"))) == (1, {"seats": 1})

@@ -1,7 +1,8 @@
-"""Each bot.py of the guide "Bring your agent", in a new project, with an agent that finds and refunds orders."""
+"""Each bot.py of `examples/integrations/web_app`, in a new project, with an agent that finds and refunds orders."""
 
+import ast
+import re
 import sys
-import textwrap
 from pathlib import Path
 
 import pytest
@@ -17,8 +18,8 @@ from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
 
-GUIDES = [DOCS / "howto" / "bring-your-agent.md", DOCS / "howto" / "frameworks.md"]
-CODE = [code for guide in GUIDES for language, code in blocks(guide) if language == "python"]
+CODE = [code for language, code in blocks(DOCS / "howto" / "frameworks.md") if language == "python"]
+EXAMPLES = DOCS.parent / "examples" / "integrations" / "web_app"
 TOOLS = '''
 refunds = []
 
@@ -63,12 +64,12 @@ find_order, refund = beta_async_tool(find_order), beta_async_tool(refund)
 }
 """By its library, the rest of the agent that a team brings."""
 BOTS = {
-    "langgraph": "durable(graph",
-    "agents": "session=ConversationSession(",
-    "pydantic_ai": "assistant.run(",
-    "anthropic": "ask_model",
+    "langgraph": (EXAMPLES / "with_langgraph.py").read_text(),
+    "agents": (EXAMPLES / "with_openai_agents.py").read_text(),
+    "pydantic_ai": (EXAMPLES / "with_pydantic_ai.py").read_text(),
+    "anthropic": (EXAMPLES / "with_anthropic.py").read_text(),
 }
-"""By its library, a text that only that bot.py has."""
+"""By its library, the bot.py."""
 CALLS = [("find_order", {"order": 7}, "call_1"), ("refund", {"order": 7, "euros": 40}, "call_2")]
 GUARDED_AGENT = """
 from agents import Agent, GuardrailFunctionOutput, OpenAIChatCompletionsModel, input_guardrail
@@ -177,9 +178,10 @@ def model(monkeypatch):
 
 def follow_guide(library):
     require(library)
-    start = block_with("ActonceDurability(") if library == "pydantic_ai" else ""
+    docstring = ast.get_docstring(ast.parse(BOTS[library]))
+    start = "".join(re.findall(r"^    (.*\n)", docstring, re.MULTILINE))  # its code, which only PydanticAI's has
     Path("app/mine.py").write_text(start + TOOLS + AGENTS[library])
-    Path("app/bot.py").write_text(block_with(BOTS[library]))
+    Path("app/bot.py").write_text(BOTS[library])
 
 
 @pytest.fixture
@@ -275,7 +277,7 @@ def test_the_daily_limit_holds_for_a_sync_node_whose_model_has_no_http_client(lo
     require("langgraph")
     monkeypatch.setenv("DAILY_MODEL_CALLS", "1")
     Path("app/mine.py").write_text(SYNC_GRAPH)
-    Path("app/bot.py").write_text(block_with(BOTS["langgraph"]))
+    Path("app/bot.py").write_text(BOTS["langgraph"])
     with Harness(load("app.bot").agent) as bot:
         assert bot.submit("reply", {"chat": "ada", "text": "Hello."}).result() == "Fine."
         with pytest.raises(TaskFailed, match="daily limit"):
@@ -284,10 +286,8 @@ def test_the_daily_limit_holds_for_a_sync_node_whose_model_has_no_http_client(lo
 
 def test_a_message_that_a_guardrail_refuses_stays_out_of_later_turns(load, monkeypatch):
     require("agents")
-    head, _, _ = block_with(BOTS["agents"]).partition("    result = ")
-    body = textwrap.indent(block_with("pop_item"), "    ")
     Path("app/mine.py").write_text(GUARDED_AGENT)
-    Path("app/bot.py").write_text("from agents import InputGuardrailTripwireTriggered\n" + head + body)
+    Path("app/bot.py").write_text(BOTS["agents"])
 
     with ModelServer(lambda request: say(f"{len(request['messages'])} read")) as server:
         for name, value in server.environment().items():
@@ -303,7 +303,7 @@ def test_a_marked_mcp_tool_answers_and_is_not_repeated_after_a_crash(load, monke
     require(library)
     mine = MCP_AGENTS[library].replace("MARKING", block_with(MARKINGS[library]))
     Path("app/mine.py").write_text(WRITE_FILE + mine)
-    Path("app/bot.py").write_text(block_with(BOTS[library]))
+    Path("app/bot.py").write_text(BOTS[library])
 
     def script(request):
         last = request["messages"][-1]

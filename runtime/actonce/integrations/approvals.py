@@ -16,7 +16,11 @@ from actonce.integrations.handler_loop import run_async
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApprovalRequest:
-    """A tool call that needs approval."""
+    """A tool call that needs approval, as an approver gets it.
+
+    An approver runs again in a replay, so it must get its answer from a wait or a step. In a sync handler, it can be a
+    plain function that blocks.
+    """
 
     tool: str
     arguments: str

@@ -1,5 +1,8 @@
 """Raises where a model's stream breaks off. The providers' clients take a closed connection for the end of the answer.
 
+A stream has broken off if it has neither a finish reason nor a last event such as `[DONE]`. This module checks the
+protocols of OpenAI, Anthropic and Gemini, in clients that use httpx.
+
 It reads the server's events, because a framework's result cannot tell a cut stream from a fake model, or from a server
 that ends with `[DONE]` and gives no finish reason. Other protocols, and other compressions than gzip, pass unchecked.
 """

@@ -222,11 +222,18 @@ def effect(
     Put it on the plain function, sync or async, below the framework's own decorator. In a task, each call goes through
     `Context.effect`, and can read `actonce.idempotency_key()`. Outside a task, the function is simply called.
 
-    With `Agent(on_doubt="pause")`, a call in doubt pauses its task. The errors by which a framework's tool declines a
-    call, such as `ToolException` and `ModelRetry`, are refusals unless they come from a lost answer or a 5xx.
+    With `Agent(on_doubt="pause")`, the task waits while a call is in doubt. The errors by which a framework's tool
+    declines a call, such as `ToolException` and `ModelRetry`, are refusals. If the function raises one while it handles
+    a timeout or a 5xx, the call is still in doubt. If an operator confirms a call without a result, the framework gets
+    "The action was carried out, but its result is not available."
 
-    In other agents it raises `EffectInDoubt`, and the task begins no effect that could repeat it, unless the code that
-    catches the error names that class. In an exact agent, a timeout or a closed connection is such a doubt too.
+    With the default `on_doubt`, an in-doubt call raises `EffectInDoubt`, and the task begins no effect that could
+    repeat it, unless the code that catches the error names that class. With `replay="exact"`, a timeout or a closed
+    connection leaves the call in doubt too.
+
+    Limit a sync tool with `timeout` or the framework's own timeout, and not with `asyncio.wait_for` in a loop. Actonce
+    notices an abandoned thread only when the node or tool around it ends. If your own LangGraph node calls a
+    `content_and_artifact` tool, annotate the tool's result as a pair, such as `tuple[str, dict]`.
 
     Args:
         name: the effect's name. It defaults to the function's.

@@ -568,7 +568,7 @@ async def test_the_guide(server, tmp_path, capsys):
     file = tmp_path / "bot.py"
     file.write_text(blocks(DOCS / "howto" / "openai-agents.md")[0][1])
     async with running(runpy.run_path(str(file))["agent"], tmp_path) as replica:
-        assert await outcome(replica, "chat", {"user": "ada", "text": "Tell Bob"}) == "sent"
+        assert await outcome(replica, "reply", {"chat": "ada", "text": "Tell Bob"}) == "sent"
     assert capsys.readouterr().out == "to Bob: Late\n"
 
 

@@ -1,4 +1,4 @@
-"""Runs a LangGraph graph on Actonce: its threads are replicated, and a takeover resumes in the middle of a turn.
+"""Runs a LangGraph graph on Actonce: its threads are replicated, and a failover resumes in the middle of a turn.
 
 graph = durable(builder.compile(), quota="llm")
 

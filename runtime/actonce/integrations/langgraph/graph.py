@@ -53,8 +53,26 @@ def durable(
     """Return a copy of a compiled graph for use in Actonce tasks. It has all the methods of the original.
 
     Its threads live in the task's conversation, and `thread_id` defaults to the conversation's key. When the handler
-    runs again, as after a takeover, each call of `invoke` or `stream` continues where it stopped: finished nodes,
+    is replayed, as after a failover, each call of `invoke` or `stream` continues where it stopped: finished nodes,
     tasks, model calls and tool calls do not repeat. A call may override `stream`, `tool_details` and `approve`.
+
+    A replay skips edges, middleware, tool wrappers, output parsers and inner agents together with their node or tool
+    call. Reducers run again, on the saved writes. Callback handlers are not called for skipped code, but the totals of
+    a `UsageMetadataCallbackHandler` are restored. Nodes and tools that run at once while one of them changes an object
+    in place are saved together, so a replay runs them all again unless all had ended. It fails the turn if one of them
+    is an effect or a `@task`, or if its subgraph has continued. Values that a node returns have no such limit.
+
+    An unfinished node asks its model again if the prompt or the options differ, as when the prompt holds the current
+    time. It also does so in time travel, if the handler calls the graph again after an error, if the node did not read
+    the model's stream to its end, or if it called `stream_events(version="v3")`.
+
+    When a `RetryPolicy` tries a node again, it resumes each subgraph and `@task` that has made a side effect, and one
+    that has finished returns its result again. The others start anew. `ToolRetryMiddleware` and `with_retry` resume a
+    sub-agent too. If an operator retries a turn after its chat has continued, the graph starts anew, and the turn
+    fails if it had made a side effect.
+
+    Each input of a `batch` needs its own `thread_id`. `durability` is always "sync". `TranscriptChannel` is not
+    supported, and a replay cannot continue `astream_log` or events of version 1.
 
     Args:
         graph: from `StateGraph.compile`, `@entrypoint` or a prebuilt agent. Its checkpointer is replaced, but for its
@@ -67,7 +85,10 @@ def durable(
         tool_details: the tool events also have the arguments, results and error texts.
         approve: answers each interrupt and breakpoint within the call. True asks the chat's user. A function is given
             an `ApprovalRequest`: True approves it, `Command(resume=value)` gives an interrupt that value, and anything
-            else denies. False leaves them to the handler.
+            else denies. False leaves them to the handler. Return a `Command` for an `edit` decision, for Agent Inbox's
+            list of responses, or for a `response_schema` that refuses True. A denial of such a schema's interrupt ends
+            the run. With True, the user's next message answers an interrupt that has `response_schema=str`, or a
+            request that allows a response but no approval.
 
     Raises:
         ConfigError: this is not a compiled graph, or an option has a value that it cannot use.

@@ -42,6 +42,7 @@ def read_state(
     """What `graph.get_state(config, **options)` gives after the finished turns of a conversation.
 
     Await it, unless the client is a `SyncClient`. An unknown conversation has an empty state. No node runs.
+    It also finds a thread of the graph's old checkpointer that no turn has imported yet.
 
     Raises:
         ConfigError: `graph` is not a compiled graph.

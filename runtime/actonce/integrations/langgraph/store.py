@@ -49,8 +49,9 @@ class Store(BaseStore):
     """Keeps LangGraph's long-term memory in `ctx.memory`, where all conversations share it. `durable` installs it.
 
     Writes commit with the task's result, and of concurrent writes to one key the latest counts. A `ttl` runs from the
-    last write, or the last read without `refresh_ttl=False`. There is no vector index: as in LangGraph's other stores
-    without one, `search` ignores its `query`, and warns of that. It returns the most recently updated items first.
+    last write, or the last read without `refresh_ttl=False`. A read in a `ctx.step` outside the graph does not restart
+    it. There is no vector index: as in LangGraph's other stores without one, `search` ignores its `query`, and warns of
+    that. It returns the most recently updated items first.
 
     Every method raises `ConfigError` outside a task.
     """

@@ -1,4 +1,4 @@
-"""Runs agents of the OpenAI Agents SDK in a task, so that no finished model or tool call repeats after a takeover.
+"""Runs agents of the OpenAI Agents SDK in a task, so that no finished model or tool call repeats after a failover.
 
 Needs the extra `openai-agents`. See docs/howto/openai-agents.md.
 """

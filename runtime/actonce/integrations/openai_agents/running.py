@@ -60,6 +60,11 @@ async def run(
     That includes the agents that it reaches through handoffs, tools and guardrails. Outside a task nothing is recorded,
     charged or emitted.
 
+    A tool's result keeps its type if it is JSON data, an image or a file, or if it fits the return annotation.
+    Otherwise the SDK's hooks and `final_output` get the text that the model sees. A model call that `cancel()` cuts
+    short is not saved, so a replay makes it again. With `conversation_id=`, the provider stores a request twice if a
+    failover repeats it.
+
     Args:
         agent: also accepted under the SDK's name, `starting_agent`.
         quota: the quota that pays for the model calls.
@@ -68,7 +73,8 @@ async def run(
         approve: gets an `ApprovalRequest` for each call that needs approval. Only True approves it, and a text is the
             reason for a rejection. With None, an interrupted result is returned as `Runner.run` returns it.
         effects: names of tools to treat as if they had `@effect`, such as those of an MCP server. An `Effect` in
-            place of a name gives that tool its options, apart from `key` and `returns`.
+            place of a name gives that tool its options, apart from `key` and `returns`. Leave the
+            server's `max_retry_attempts` at 0, because those retries would repeat the call inside the effect.
         key: tells this run from others of the task. Only parallel runs whose input can differ in a replay need one.
         options: the other arguments of `Runner.run`.
 
@@ -120,6 +126,8 @@ def run_streamed(
     **options: Any,
 ) -> StreamedRun:
     """As `Runner.run_streamed`, with the guarantees and the options of `run`. A replay yields the events again.
+
+    The run begins when you read its events, and they continue after an approval.
 
     Raises:
         ConfigError: the handler is sync.

@@ -64,8 +64,21 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
 
     Outside a task the agent runs as if it did not have this capability.
 
+    A replay skips finished tool calls, `args_validator`, MCP's `process_tool_call`, a dynamic toolset's function, a
+    `@durable_operation`, and a handler that takes a resume token. It restores their changes to `deps`. For the first
+    three, it also restores what they have enqueued or emitted, and their changes to `usage`, `messages`, `metadata` and
+    `validation_context`.
+
+    A replay skips an output function too, unless that makes a step, a post or a wait, writes to memory, changes a
+    variable of its closure, or returns something that cannot be stored. Mark it with `@effect` if it must not run
+    twice.
+
+    A run's `timeout=` counts from its start in each attempt. A workspace is not continued from the stored history, so
+    pass `workspace=`.
+
     Args:
-        history: keep the messages in `ctx.conversation`, in the list "messages" or in the one of this name.
+        history: keep the messages in `ctx.conversation`, in the list "messages" or in the one of this name. A run
+            with `message_history=` starts from those messages instead, and appends only its new ones.
         stream: emit the model's text and the tool calls to the task's stream.
         tool_details: add the tools' results and error texts to those events.
         quota: the name of a quota to which model requests are charged.
