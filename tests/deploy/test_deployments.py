@@ -28,7 +28,7 @@ def form(site, order):
     """Start the hosts, the last one only after the others have met, and run a task that needs the whole mesh."""
     for index in order[:2]:
         site.start(index)
-    site.processes[order[0]].line("found 2 of 3 founders")
+    site.processes[order[0]].line("found 2 of 3 expected replicas")
     site.start(order[2])
     settled = [site.processes[index].line(": settled: ") for index in range(3)]
     assert [line.partition(":")[0] for line in settled] == [host.name for host in site.hosts]
@@ -129,7 +129,7 @@ def test_pods_behind_one_name_form_one_mesh_and_wiped_ones_found_nothing(tmp_pat
         for index in (0, 1):
             shutil.rmtree(site.root(index))
             site.start(index)
-        site.processes[0].line("found 2 of 3 founders (assistant-0, assistant-1) and no existing mesh")
+        site.processes[0].line("found 2 of 3 expected replicas (assistant-0, assistant-1) and no existing mesh")
         renamed = site.start(2, host_name="another")
         assert renamed.line("listening").startswith("assistant-2: ")
         for index in (0, 1):

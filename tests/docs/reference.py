@@ -646,7 +646,7 @@ LISTED_UNDER = {
 def route_blocks() -> Iterator[str]:
     yield paragraph(
         "Any one of a route's scopes is enough. *Conversation* and *user* stand for an "
-        "[end user's token](../operations/tokens.md#tokens-for-end-users) that opens that conversation or that user's "
+        "end user's [token](../operations/tokens.md#tokens-for-end-users) that opens that conversation or that user's "
         "chats. Required fields are bold. `/openapi.json` has the full schemas, for client generators and API browsers."
     )
     tables: dict[str, list[str]] = {}

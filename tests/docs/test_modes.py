@@ -1,4 +1,4 @@
-"""The README, the guides and the examples create agents in the modes that `actonce init` writes."""
+"""The README and the manual teach the recommended options. The examples and `actonce init` may lack only the guard."""
 
 import re
 
@@ -14,11 +14,13 @@ FILES = {
     "examples": list(RUNTIME.glob("examples/**/*.py")),
     "guides": [
         page
-        for folder in (".", "howto", "concepts", "operations")
+        for folder in ("guide", "howto", "operations")
         for page in (DOCS / folder).glob("*.md")
         if page.name != "upgrade.md"
     ],
 }
+MAY_LACK_THE_GUARD = ("init", "examples")
+"""Released programs start these on two replicas, of which one would be no majority."""
 CALL = re.compile(r"(\w+) = (actonce\.)?Agent\(((?:[^()]|\([^()]*\))*)\)")
 FRAMEWORK_IMPORT = re.compile(r"^from (?:agents|pydantic_ai) import .*\bAgent\b", re.MULTILINE)
 
@@ -33,7 +35,8 @@ def agent_arguments(file):
 
 
 @pytest.mark.parametrize("group", FILES)
-def test_every_agent_is_exact_and_pauses(group):
+def test_every_agent_has_the_recommended_options(group):
+    modes = [mode for mode in MODES.split(", ") if not (group in MAY_LACK_THE_GUARD and mode.startswith("guard="))]
     agents = [(file.name, arguments) for file in FILES[group] for arguments in agent_arguments(file)]
     assert agents
-    assert [(name, mode) for name, arguments in agents for mode in MODES.split(", ") if mode not in arguments] == []
+    assert [(name, mode) for name, arguments in agents for mode in modes if mode not in arguments] == []

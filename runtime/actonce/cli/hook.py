@@ -28,7 +28,8 @@ def hook(path: str, in_url: bool, at: str, secret_file: Path | None, as_json: bo
 
     The header opens the webhook PATH and nothing else; a webhook with a signature needs none. Any replica accepts its
     events, and an event sent to several becomes one task. This command makes no network request. The header lasts
-    as long as the secret; for one that can be revoked, use `actonce token create --scope hook:PATH`.
+    as long as the secret; for one that can be revoked, use `actonce token create --scope hook:PATH`. If the secret
+    file lists several secrets, the header is derived from the last one.
     """
     at = one_address(at, "hook")
     check_path(path)

@@ -71,7 +71,7 @@ def _dry_run_lines(plan: dict[str, Any], *, is_rewind: bool) -> Iterator[str]:
     yield f"{task} has made these side effects so far:" if plan["actions"] else f"{task} has made no side effect so far"
     yield from map(_action_line, plan["actions"])
     if (stop := plan["stop"]) is not None:
-        yield "It has stopped over:"
+        yield "It has failed at these side effects:"
         yield from map(_action_line, filter(None, [*stop["earlier"], stop["new"]]))
         yield "To go on:"
         if stop["advice"]:

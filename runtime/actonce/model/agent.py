@@ -311,7 +311,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 again if the sink still rejects repeated keys (its `dedupe_window_s`), and skips it if not; "skip" never
                 sends again; "ask" is like "resend", but instead of skipping, the handler waits until an operator
                 resolves the effect (`actonce doubts`). In every case the effect is listed as in doubt. In an agent
-                with `on_doubt="pause"`, only "skip" has a meaning: it exempts the task's posts from pausing.
+                with `on_doubt="pause"`, only "skip" has a meaning: it exempts the task's posts from pausing. A
+                channel's replies never pause, so all three values apply to them.
             on_changed: what to do if the handler runs again and its steps, posts or children differ from the recorded
                 ones, as after a code update. "fail" fails the task, and its outcome names the place; "hold" keeps it
                 open until a rollback, a fix or an operator lets it continue; "restart" runs the steps again, except
@@ -346,7 +347,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 later, and never while the conversation has an unfinished turn or a schedule.
             executor: "inline" runs the handler in the replica's process. "process" runs it in a worker process, for
                 code that holds the GIL, may crash or must be stopped: a timeout, a cancellation or a failover kills
-                it. The worker imports the handler's module, and shares no variables with the replica.
+                it. The worker imports the handler's module, and shares no variables with the replica. Each call of
+                `ctx` in a worker, including each read of memory, is a round trip to the replica.
             exclusive: end the worker and all its processes before the task starts anywhere else. It needs a guard and
                 `executor="process"`. They get SIGTERM, and SIGKILL 5 s later, also if their replica is cut off or
                 frozen. Each attempt starts 7 s late. With `timeout=None`, a drain stops the task at once.
@@ -534,6 +536,10 @@ class Agent(SourceDeclarations, MergeDeclarations):
 
         The handler is called with a `Context` and ``{"slot": "2026-11-21T09:00:00Z"}``, the scheduled time in UTC. The
         task id is ``cron:{name}:{slot}``.
+
+        Schedules follow the median of the replicas' clocks, and never move backwards. If that time jumps ahead by more
+        than a minute, the occurrences in between are missed. If a lone replica has started a schedule with a clock that
+        was ahead, the schedule waits for that time, as `actonce status` shows. A new `name` restarts it.
 
         Args:
             line: five fields, or six with the seconds first; or @hourly, @daily, @weekly, @monthly, @yearly.
@@ -770,8 +776,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
         """Declare the lock service for fenced kinds. It must be the same for all replicas.
 
         Args:
-            service: a URL, `nats://host:4222/bucket` or `etcd://host:2379/prefix` (see `actonce.core.lock_address` for
-                several hosts, TLS and credentials), or anything that keeps the contract of `actonce.locks.LockService`.
+            service: a URL, `nats://host:4222/bucket` or `etcd://host:2379/prefix`, or anything that keeps the contract
+                of `actonce.locks.LockService`. The option `--lock` of `actonce run` describes several hosts, TLS and
+                credentials.
             tls: for a URL, the authority of the servers and a client certificate. It implies TLS.
         """
         if isinstance(service, str):

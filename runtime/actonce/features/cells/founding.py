@@ -81,7 +81,7 @@ class Founding:
         elif is_taken and self.confirmation != self._code(layout):
             raise ConfigError(
                 f"cell {cell!r} is another mesh: join its replicas on an empty folder, restore its backup, or choose "
-                f"another --cell. If it is lost for good, found it again without its data: add --take-slots "
+                f"another --cell. If it is lost for good, bootstrap it again without its data: add --take-slots "
                 f"{self._code(layout)}"
             )
         if is_restored or not is_taken:
@@ -104,7 +104,9 @@ class Founding:
         """A living member puts its address back. One that is away stops when it reads `founded`."""
         cell = self._slots.cell
         if behind := sorted(set(layout.owners) - layout.signing - {cell}):
-            raise ConfigError(f"cell {behind[0]!r} is below mesh version 5: upgrade it before you found {cell!r} again")
+            raise ConfigError(
+                f"cell {behind[0]!r} is below mesh version 5: upgrade it before you bootstrap {cell!r} again"
+            )
         await directory.replace(structs.replace(layout, revision=layout.revision + 1, cells=layout.cells | {cell: {}}))
         await anyio.sleep(ROLL_CALL_S)
         found = await directory.read()

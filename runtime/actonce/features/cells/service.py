@@ -176,7 +176,7 @@ class Cell:
         if cell != self.configured:
             yield f"this mesh is cell {cell!r}. Restart this replica with --cell and --directory."
         if self.directory_trouble and self.founding.is_founder:
-            yield f"this replica cannot bootstrap a mesh until it reaches {self.directory}: {self.directory_trouble}"
+            yield f"this replica bootstraps no mesh yet, and waits for {self.directory}: {self.directory_trouble}"
         elif self.directory_trouble:
             yield (
                 f"the directory at {self.directory} cannot be used: {self.directory_trouble}. The cells go on serving, "

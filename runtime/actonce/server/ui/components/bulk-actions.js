@@ -73,7 +73,7 @@ function repairFields() {
   return h(
     "details",
     null,
-    h("summary", null, "Answer for tasks that have stopped"),
+    h("summary", null, "Answer for tasks that have failed with StepsChanged"),
     h(
       "div",
       { class: "fields" },
@@ -106,7 +106,7 @@ async function confirmAnswers(plan, { refs, repair, skip_continued }) {
     repair.unrelated &&
       callout("warn", ["New side effects are sent, even if they do repeat one of these:", listed(repair.unrelated)]),
     h("p", null, "The oldest task is ", h("code", null, oldest.task), ". The others may differ from it."),
-    stop ? comparison(stop) : h("p", null, "It has not stopped over a side effect, so there is no new one to show."),
+    stop ? comparison(stop) : h("p", null, "It has not failed at a side effect, so there is no new one to show."),
   ];
   const confirm = repair.unrelated ? "Retry and send" : "Retry";
   const tone = repair.unrelated ? "danger" : "primary";

@@ -8,15 +8,15 @@ import { badge, callout, prose } from "./widgets.js";
 const TYPES = { post: "Post to", effect: "Effect", child: "Child of kind", step: "Step" };
 const TONES = { finished: "good", "in doubt": "warn", refused: "bad", new: "info" };
 const SITUATIONS = {
-  "other input": "It has stopped, because it now gives other input to a side effect that it has already made.",
-  refused: "It has stopped, because it now gives other input to a side effect that was refused.",
-  "left out": "It has stopped, because it no longer comes to a side effect that it has already made.",
-  "new action": "It has stopped before a new side effect, because that could repeat one that it has already made.",
+  "other input": "It has failed, because it now gives other input to a side effect that it has already made.",
+  refused: "It has failed, because it now gives other input to a side effect that was refused.",
+  "left out": "It has failed, because it no longer comes to a side effect that it has already made.",
+  "new action": "It has failed before a new side effect, because that could repeat one that it has already made.",
 };
 
 /** A dry run runs no handler, so this is all that can be said about a retry beforehand. */
 export const RETRY_CAVEAT =
-  'With replay="exact", a task stops before it sends anything that could replace a finished side effect, ' +
+  'With replay="exact", a task fails before it sends anything that could replace a finished side effect, ' +
   "unless an operator has allowed that. With the default options, changed code may make a side effect again.";
 
 function actionTitle({ id, type, target, state }) {

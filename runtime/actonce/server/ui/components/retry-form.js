@@ -24,7 +24,7 @@ export function retryForm(past, { labels, way = past.stop ? null : PLAIN, step }
   const choices = (stop?.choices ?? []).map(({ request, meaning, sends }, index) =>
     option(index, choiceTitle(request, stop), `${capitalize(meaning)}.`, sends),
   );
-  const plainMeaning = stop ? "After a rollback or a fix. With the same code, expect the same stop." : RETRY_CAVEAT;
+  const plainMeaning = stop ? "After a rollback or a fix. With the same code, it will fail again." : RETRY_CAVEAT;
   return [
     stop && comparison(stop, { canPick: needsPick(stop) }),
     pastView(past),
