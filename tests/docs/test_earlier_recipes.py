@@ -1,4 +1,4 @@
-"""Recipes of `several-agents.md` from before attributes and `ctx.first`. Programs that copied them keep working."""
+"""Recipes for several agents from before attributes and `ctx.first`. Programs that copied them keep working."""
 
 import asyncio
 

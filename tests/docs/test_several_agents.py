@@ -1,17 +1,20 @@
-"""The recipes of `several-agents.md`, in a strict test and under the faults of `explore`."""
+"""The recipes of `examples/recipes/team_agent.py`, in a strict test and under the faults of `explore`."""
 
 import asyncio
 import json
+import runpy
+import shlex
 from uuid import uuid4
 
 import pytest
-from tests.docs.examples import command, load
+from tests.docs.pages import DOCS
 from tests.marks import require
 
 from actonce import NonRetryable
 from actonce.testing import explore
 
 pytestmark = pytest.mark.slow
+EXAMPLE = DOCS.parent / "examples" / "recipes" / "team_agent.py"
 CALLS = {"support": ("ask_billing", {"request": "Refund invoice 7"}), "billing": ("refund", {"invoice": 7})}
 
 
@@ -36,9 +39,15 @@ def agent(tmp_path, monkeypatch):
     require("openai")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("OPENAI_API_KEY", "none")
-    guide = load("several-agents")
-    guide["MODEL"]["client"] = model
-    return guide["agent"]
+    example = runpy.run_path(str(EXAMPLE))
+    example["MODEL"]["client"] = model
+    return example["agent"]
+
+
+def command(prefix):
+    """Return the words of the command with this prefix in the example's docstring."""
+    lines = EXAMPLE.read_text(encoding="utf-8").splitlines()
+    return shlex.split(next(line for line in lines if line.strip().startswith(prefix)))
 
 
 def gathered_workers(bot):
@@ -57,9 +66,9 @@ def first_answer(bot):
 
 
 def progress(bot):
-    _, _, kind, payload, _, key = command("several-agents", "actonce submit survey")
+    _, _, kind, payload, _, key = command("actonce submit survey")
     assert bot.submit(kind, json.loads(payload), key=key).result() == ["All about herons", "All about owls"]
-    assert bot.task(command("several-agents", "actonce explain")[-1]).attributes() == {"progress": "2 of 2"}
+    assert bot.task(command("actonce explain")[-1]).attributes() == {"progress": "2 of 2"}
 
 
 SCENARIOS = [gathered_workers, sub_agent, first_answer, progress]

@@ -1,4 +1,4 @@
-"""The examples of `typed-answers.md`."""
+"""The examples of typed answers in `guide/tools.md` and `howto/models.md`."""
 
 import pytest
 from tests.docs.examples import load
@@ -7,19 +7,24 @@ from tests.marks import require
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def guide(tmp_path, monkeypatch):
+@pytest.fixture(autouse=True)
+def empty_folder(tmp_path, monkeypatch):
     require("openai")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("OPENAI_API_KEY", "none")
-    return load("typed-answers")
 
 
-def test_its_own_test_passes(guide, run_agent, monkeypatch):
-    guide["test_an_invoice_is_read"](run_agent, monkeypatch)
+def test_a_fake_model_answers_in_json(run_agent):
+    async def model(ctx, messages):
+        return {"content": '{"cents": 1250, "due": "2030-05-01"}'}
+
+    guide = load("guide/tools")
+    guide["MODEL"]["client"] = model
+    assert run_agent(guide["agent"], strict=True).submit("read", "Please pay.").result().cents == 1250
 
 
-def test_the_chat_shows_only_the_answer(guide, run_agent):
+def test_the_chat_shows_only_the_answer(run_agent):
+    guide = load("models", without=["from mcp import"])
     replies = iter(['{"value": "billing"}', "It is paid."])
 
     async def model(ctx, messages):

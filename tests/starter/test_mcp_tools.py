@@ -139,9 +139,9 @@ async def test_a_server_that_dies_is_asked_again_for_a_read_but_not_for_a_mail(t
 def test_the_agent_of_the_guide_sends_a_mail(provider, monkeypatch, run_agent):
     monkeypatch.setenv("OPENAI_API_KEY", "none")
     monkeypatch.setenv("MAIL_SERVER_URL", "")
-    guide = examples.load("mcp-tools")
-    guide["reply"].__globals__["MAIL"] = require("tests.starter.mail_server").server
+    guide = examples.load("models")
+    guide["mail"].__globals__["MAIL"] = require("tests.starter.mail_server").server
     provider.replies = [call("send_mail", to="ada")]
-    assert run_agent(guide["agent"], strict=True).submit("reply", {"chat": "1", "text": "Hi"}).result() == "Done."
+    assert run_agent(guide["agent"], strict=True).submit("mail", "Hi").result() == "Done."
     assert [one["function"]["name"] for one in provider.requests[0]["tools"]] == ["search", "send_mail"]
     assert sent() == ["ada"]

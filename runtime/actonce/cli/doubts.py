@@ -91,12 +91,21 @@ def resolve(
 ) -> None:
     """Record what happened to an in-doubt or skipped effect.
 
-    Any replica takes the answer for EFFECT. If two answers conflict, the one that sends nothing wins, unless the resend
-    has begun. The other command fails. An answer covers one send: if that also ends in doubt, you are asked again. A
-    skipped effect is resent with its recorded body and key, also after its task has finished.
+    Any replica takes the answer for EFFECT. An answer covers one send: if that also ends in doubt, you are asked again.
+    A skipped effect is resent with its recorded body and key, also after its task has finished.
 
-    A result that does not fit the effect's type is an error. If a task has failed because --posted lacked the right
-    result, run the command again with --result, and then `actonce dead retry`.
+    Without --result, `ctx.effect` returns None. `ctx.post` returns {"confirmed_by": "operator"} in an agent with
+    on_doubt="pause". If the task fails on that, run this command again with --result, and then `actonce dead retry`.
+    Add --from STEP to the retry if a finished step has made the call. You can correct a wrong result in the same way,
+    unless the handler has since finished a step or made a side effect.
+
+    If the result does not fit the dataclass or model that the function returns, the command fails, and the effect stays
+    in doubt. If no handler checks the result within 5 s, the command succeeds, and a result that does not fit later
+    puts the effect in doubt again.
+
+    If two operators give conflicting answers, the one that sends nothing wins, unless the resend has already begun. The
+    other command fails with WrongState (HTTP 409), and says what has happened instead. Without a guard, each side of a
+    partition confirms its own answer.
     """
     answers = [name for name, is_given in (("posted", posted), ("resend", resend), ("skip", skip)) if is_given]
     if len(answers) != 1:

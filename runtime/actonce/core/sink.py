@@ -27,6 +27,12 @@ class Sink(Protocol):
     Three attributes are optional. `dedupe_concurrent` declares that the service also deduplicates requests that
     overlap, as a unique index does, so that an effect in doubt is resent at once. `lookup_lag_s` is how long a
     performed effect may stay invisible to `lookup`. With `short_key`, the sink gets each key as 32 hex digits.
+
+    If your lookup needs the body of the post, for example to know its chat, add an async method `locate(key, body)`.
+    Actonce then calls that in place of `lookup`.
+
+    Each replica has a circuit breaker for each endpoint of a sink. After five failures in a row, it sends nothing there
+    for 1 s. That time doubles with each further failure, up to 30 s.
     """
 
     dedupe_window_s: float

@@ -13,7 +13,16 @@ KEEP_ALIVE_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class StreamReset:
-    """Discard the events read so far: the stream starts again, as after a failover or a retry."""
+    """Tells a reader to discard the events so far, because the stream starts again. Two runs are never mixed.
+
+    A reader gets it in these cases:
+
+    - Another replica continues the task, after a failover or after a long wait.
+    - The task is retried, or a step that has emitted events is retried.
+    - A replay on the same replica emits other events than before. If it emits the same events, there is no reset, and
+      the reader does not get them twice.
+    - A partition heals, and the other side's run wins.
+    """
 
     attempt: int
     """`ctx.attempt` of the handler whose events follow. A failover does not advance it."""

@@ -96,12 +96,36 @@ async def mcp_tools(
 
     Args:
         client: a new `mcp.Client`, which is not connected yet.
-        effects: the tools that act, each as a name or as an `Effect` of that name.
+        effects: the tools that act, each as a name or as an `Effect` of that name. With `atomic=False`, a result with
+            `isError` is in doubt too. A `lookup` or a `dedupe_window` needs a server that stores the call's key, which
+            it gets in `_meta` as `actonce/idempotency-key`.
         reads: the tools that are safe to repeat.
-        approvals: who must approve each call of a tool, as in `{"send_mail": "user", "refund": "operator"}`.
+        approvals: who must approve each call of a tool, as in `{"send_mail": "user", "refund": "operator"}`. The
+            question shows the call with its arguments.
         errors_are_refusals: the effects that have changed nothing if they report an error. The model may try again.
-        prefix: goes before each tool's name, for two servers that use the same names.
-        optional: if the server is down, the model is told so, and the turn goes on. Otherwise that is an outage.
+        prefix: goes before each tool's name, for two servers that use the same names. It also shows in
+            `actonce explain` and in the ids of effects.
+        optional: if the server fails or does not connect within 30 s, the model is told that its tools are down, the
+            log says why, and the turn goes on. Otherwise that is an outage, which `retry_for` waits out.
+
+    Each run of the handler connects and lists the tools anew. Before each effect, it lists them again to see that the
+    server answers. So an effect also waits out an outage that has begun earlier, whatever its status.
+
+    While an optional server is down, its tools keep their names, nobody is asked to approve a new call, and your own
+    `client` is not connected. Finished calls replay without the server, and an effect that was under way is still in
+    doubt. During a slow read, an optional server must list its tools every 30 s. The read is given up if that takes
+    30 s, or shortly before the task's `timeout`: a minute before, if that much time is left.
+
+    Providers accept only 64 letters, digits, `_` and `-` in a name, so the model gets `page.edit` as `page_edit`. An
+    argument such as `$filter` is renamed likewise. Gemini also needs a letter or `_` first, which a `prefix` provides.
+    The model gets a schema that providers accept, in which an `anyOf` at the top becomes one object with all the
+    arguments. Each call is still checked against the server's whole schema. Only a pattern that Python cannot compile,
+    or a reference to another document, is left to the server.
+
+    Actonce sees HTTP statuses if the client has a URL, or `streamable_http_client(url, http_client=...)`, to whose HTTP
+    client it adds two event hooks. With another HTTP transport, a 429 or a 503 is no outage, and puts an effect in
+    doubt. A transport of your own cannot connect twice, so the handler is replayed if its session is lost. You can use
+    your `client` inside the block, but only the tools' calls move to a new session.
 
     Raises:
         ConfigError: an argument is invalid, or the server lacks a named tool.

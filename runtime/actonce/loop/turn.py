@@ -104,23 +104,55 @@ async def run_turn(
 
     Args:
         message: a text, or the payload of a chat. Unless that holds the earlier "messages", they are kept in the task's
-            conversation, if it has one.
-        client: for any server with OpenAI's chat completions. In tests, an async function can stand in. It gets the
-            context and the chat's messages, and returns the next message.
+            conversation, if it has one. In a messenger's group, the model also reads each sender's user id, once a
+            second person has written.
+        client: for any server with OpenAI's chat completions. In tests, it can be an async function that fakes the
+            model. That gets the context and the chat's messages, and returns the next message. With `returns`, its
+            content can be the answer as JSON, or `{"value": ...}` for a type without fields, such as a `Literal`.
         model: the model's name for that client, or else a model of PydanticAI, such as an `AnthropicModel`.
         prompt: the system prompt.
-        tools: async functions that take the context, and then annotated arguments. The model reads their docstrings.
-        quota: the name of a quota that counts the model's requests.
+        tools: async functions that take the context, and then annotated arguments. The model reads their docstrings. A
+            tool returns text, or data that becomes JSON, of which the model gets 20,000 characters. A wrong or unknown
+            argument goes back to the model, and the tool does not run.
+        quota: the name of a quota that counts the model's requests, including the client's own retries, and the tokens
+            that the provider reports.
         context_chars: the most characters that the model gets of the message and the earlier turns. Old tool results
-            are shortened first, and then the oldest messages are left out.
+            are shortened first. Then the older half of the chat is left out, and a note tells the model so, and which
+            tools it called there. Most requests thus start like the one before, so that providers can cache them.
         max_rounds: after so many rounds of tool calls, the model must answer.
-        max_silence: how long a member of a `FallbackModel` may send nothing, until the next is asked. None is no limit.
-        extra_body: further fields for the requests of `client`, such as `{"max_tokens": 500}`.
+        max_silence: how long a member of a `FallbackModel` may send nothing, at the start of its answer or within it,
+            until the next is asked. That includes the SDK's own retries. None is no limit.
+        extra_body: further fields for the requests of `client`, such as `{"max_tokens": 500}`. The loop asks for token
+            usage in `stream_options`. Until the server has once accepted that field, the request after an error goes
+            without it, and its tokens may not be counted. `{"stream_options": None}` always leaves it out.
         on_incomplete: what a cut, missing or unfinished answer does. "notice" returns what there is, with a notice for
-            the user, and is the default in a conversation. "raise" is the default elsewhere.
-        returns: the answer's type, such as a model of Pydantic, a dataclass or a `Literal`. The model has three tries.
+            the user, and is the default in a conversation. "raise" raises `NonRetryable`, and is the default elsewhere.
+            This also covers a message that is too long, a spent daily limit, and a model that still calls tools after
+            `max_rounds`. With "notice", the model is asked to sum up after its last round. If its last message is
+            empty, the turn returns the text that came with its tool calls, unless one of them has failed.
+        returns: the answer's type. It can be any that Pydantic validates, such as a model, a dataclass, a list or a
+            `Literal`.
         aside: this call neither reads nor writes the conversation, and streams nothing, as suits a classifier. Asides
-            without tools may run at the same time.
+            without tools may run at the same time. The `approve` of an aside's tool still asks.
+
+    A finished tool call never runs again, so a deploy may change or remove its tool. Its writes to memory are kept, and
+    count when the turn succeeds. Its changes to Python variables are not kept, and a strict test fails if a side effect
+    follows one.
+
+    With `returns`, the model may use its tools first, and then answers by calling the tool `final_answer`. If one of
+    your tools has that name, it is `final_answer_2`. An invalid answer goes back to the model with its errors, and an
+    unknown key is an error unless its type has `extra="allow"`. The third invalid answer raises `NonRetryable`, and so
+    does a cut or missing one: a notice never takes the place of the object. A conversation stores the answer as JSON.
+    The stream shows the tool calls and the notice of a failure, but none of the model's words.
+
+    With a `FallbackModel`, a `fallback_on` of your own still decides which errors lead to the next model. Readers of
+    the stream get a reset, which takes back the words of a broken answer. A model that has hung or broken off is left
+    out of the turn's later rounds, and the next turn tries it again. `max_silence` applies only while there is another
+    model to ask. Once the others have failed too, a model gets six times as long, and then the silent ones are asked
+    again with more time. If all are down, the turn waits for the one with the shortest `Retry-After`. It fails at once
+    only if all refuse.
+
+    If a provider's refusal of a chat may be a stray one, the loop repeats the request before it asks with less.
 
     Raises:
         ConfigError: an argument is invalid, or this call cannot run beside another.

@@ -60,7 +60,10 @@ class SinkBench(Protocol):
 
 
 class SinkContract:
-    """The sink contract tests. Subclass it as `Test...` and provide a `bench` fixture."""
+    """A test suite that finds false declarations in a sink.
+
+    Subclass it as `Test...`, and give it a pytest fixture `bench` that returns a `SinkBench` for your service.
+    """
 
     @pytest.fixture
     def bench(self) -> SinkBench:

@@ -60,6 +60,9 @@ VISIBLE = string.ascii_letters + string.digits + string.punctuation.replace("%",
 class HttpSink:
     """POSTs each effect as JSON to one URL.
 
+    Each request has two headers. `Idempotency-Key` is the same whichever replica sends the post. `Actonce-Fence` is a
+    number that grows with each failover, so that a service can reject a late request from a replaced owner.
+
     Args:
         url: the URL to post to.
         lookup_url: a URL that returns the receipt for a key, such as `https://a.example/posts?key={key}`. 200 with a
@@ -67,11 +70,14 @@ class HttpSink:
             the effect in doubt. Without it, an in-doubt effect cannot be looked up. Put the key in the query: keys
             contain slashes, so many web frameworks would answer 404 for one in the path, which causes a duplicate.
         headers: sent with each request, such as `Authorization`. A `Content-Type` replaces ours: with that of a form a
-            dict is sent as a form, and with any other that is not JSON, text is sent as it is.
-        timeout_s: limit for one whole publish or lookup, including the connection.
+            dict is sent as a form, in which `{"metadata": {"id": 7}}` becomes `metadata[id]=7`. With any other that is
+            not JSON, text is sent as it is.
+        timeout_s: limit for one whole publish or lookup, including the connection. It must exceed the service's slowest
+            response. Otherwise a lookup can miss a request that is still being processed, and the post is sent twice.
         dedupe_window_s: how long the server rejects a repeated key: 0 for never, `math.inf` for always.
         dedupe_concurrent: the server acts once even if a key is repeated while its first request runs, as Stripe or a
-            unique index does. A post in doubt is then resent at once, and otherwise after `timeout_s`.
+            unique index does. An in-doubt post is then resent at once. Otherwise the sink first waits for `timeout_s`,
+            because many services remember a key only when its request has finished. It repeats its lookup meanwhile.
         lookup_lag_s: how much longer than `timeout_s` the service may take to show a post to a lookup.
         short_key: send and look up 32 hex digits in place of the key, for a service that limits its length or signs.
         quote_key: True sends the header as a structured field, `"key"` with its quotes, as the IETF draft says. A
@@ -79,13 +85,55 @@ class HttpSink:
             is as True, and logs a warning if there is a `lookup_url`.
         classify: called with the `Response` to each post. It returns "posted", "retry" (certainly not performed, try
             later), "failed" (certainly not performed, give up), "unknown" (in doubt), or None for the default verdict.
+            If it raises an error, the post is in doubt.
         found: called with each 2xx `Response` to a lookup. It returns whether the effect was performed, or None if the
-            response does not tell. With `Agent(on_doubt="pause")` it also gets a bare "404 page not found", which may
-            be a proxy's, and which means not performed only if it returns False.
-        proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
-        ssl_context: for a private authority or a client certificate. By default all sinks share one context.
+            response does not tell. After None or an error, the post stays in doubt. With `Agent(on_doubt="pause")` it
+            also gets a bare "404 page not found", which may be a proxy's, and which means not performed only if it
+            returns False.
+        proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. By default the
+            sink connects directly. The proxy's URL must begin with `http://`.
+        ssl_context: for a private authority or a client certificate. By default all sinks share one context, which
+            trusts the authorities of the system and of certifi, and follows `SSL_CERT_FILE`.
 
     Characters of a key that the header cannot carry, and `%`, are percent-encoded, in lookups too.
+
+    `classify` and `found` are sync functions. Their argument, an `actonce.sinks.responses.Response`, has the `status`
+    and the `headers`, and the first 40 kB of the body as `content`, `text` and `json`. `json` is None if the body is
+    not JSON. These two read a service that rejects a post with a 200, and answers a lookup with a count:
+
+        classify=lambda response: "failed" if response.status == 200 and response.json["state"] == "rejected" else None
+        found=lambda response: response.json["total"] > 0
+
+    By default a 2xx counts as posted. 408, 425, 429 and 529 are retried, and so is a 403 or 503 with `Retry-After`.
+    302, 303, 409 and any other 5xx are in doubt, and any other 3xx or 4xx is refused. These are the exceptions:
+
+    - A 200 with `"ok": false` is refused if it has a known error code of Slack, such as `channel_not_found`, or the
+      header `X-Slack-Req-Id`. It is retried if its code is `ratelimited`. Otherwise it is in doubt, and so are Slack's
+      `internal_error` and `fatal_error`, which may have partly succeeded.
+    - A 200 with GraphQL's `errors` is in doubt if it has no `data`, or only nulls in it.
+    - A 403 is also retried if its headers show an exhausted rate limit, or its body names Google's `rateLimitExceeded`
+      or `userRateLimitExceeded`, or GitHub's "secondary rate limit". If GitHub names no time, the sink waits 60 s.
+    - A 503 with nginx's own page is retried, because nginx sends it only for a request that it did not pass on. If your
+      `error_page` rewrites 502 or 504 to that page, classify 503 as "unknown".
+    - Traefik answers "404 page not found" while a service has no ready server, unless it has `allowEmptyServices`. With
+      `Agent(on_doubt="pause")`, such a post is retried, and such a lookup is unclear. Go's `http.NotFound` sends the
+      same page. If your service means "absent" by it, pass `found=lambda response: response.status == 200`.
+
+    A lookup's 200 is also unclear if it has no content, is `{}` or an HTML page, has over 40 kB of JSON, or reports an
+    error. So is one with an empty `result`, `data` or `items` beside other content, or with any empty field outside a
+    record that has an id. An unclear lookup is repeated. A 400 or 422 for a key in quotes means not performed.
+
+    Before it tries a post again, the sink waits for as long as the first of these headers says. Matrix and quotas read
+    them in the same way:
+
+    - `retry-after-ms`.
+    - `Retry-After`, in seconds or as a date.
+    - The reset time of a limit that has 0 remaining, in `X-RateLimit-*`, `anthropic-ratelimit-*` or `RateLimit`. It may
+      be seconds, a duration such as `6m0s`, a unix time, or ISO 8601. If several limits are used up, the latest reset
+      counts.
+
+    A successful response can report 0 remaining too. The sink then holds back its replica's next posts until the reset,
+    for at most an hour. That wait does not count as a failed try.
     """
 
     def __init__(

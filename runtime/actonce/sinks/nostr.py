@@ -57,7 +57,10 @@ class NostrSink:
         proxy: as for `HttpSink`.
 
     A body is a text, or `{"content": text, "kind": number, "tags": [[text, ...], ...], "created_at": unix seconds}` of
-    which only the content is needed. Each publish takes a connection of its own. Needs the extra `nostr`.
+    which only the content is needed. Each publish takes a connection of its own. The sink answers a NIP-42
+    challenge with its key. A relay may reject a delayed event as too old.
+
+    It needs the extra `nostr`, which works up to Python 3.13, because coincurve 21 does not install on later versions.
     """
 
     dedupe_window_s = float("inf")

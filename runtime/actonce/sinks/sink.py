@@ -108,6 +108,9 @@ class FileSink:
     Replicas on one host may share the file on a local disk: it is locked while a line is written. A line torn by a
     crash does not count as an effect, and the next one starts on a new line. The file's keys are kept in memory, at
     about 150 bytes each.
+
+    The sink reads its whole file when it starts, so rename the file from time to time. The sink then begins a new one.
+    An effect that is in doubt at that moment may appear in both files.
     """
 
     dedupe_window_s = math.inf

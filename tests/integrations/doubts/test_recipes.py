@@ -1,4 +1,4 @@
-"""The recipes of `effects.md`, as they are printed, against services that act and then fail."""
+"""The recipes of `howto/services.md`, as they are printed, against services that act and then fail."""
 
 import contextlib
 import runpy
@@ -21,12 +21,17 @@ def using(name):
     return pytest.mark.parametrize("client", [name], indirect=True)
 
 
-@contextlib.contextmanager
-def recipe(library, service, folder):
-    opening, *others = [code for language, code in blocks(DOCS / "howto" / "effects.md") if language == "python"]
+def recipe(library, folder):
+    """Write the page's opening example and its recipe for this library into one file, and return that."""
+    opening, *others = [code for language, code in blocks(DOCS / "howto" / "services.md") if language == "python"]
     (code,) = [code for code in others if f"import {library}\n" in code]
     (folder / "bot.py").write_text(opening + code)
-    with Harness(runpy.run_path(str(folder / "bot.py"))["agent"]) as bot:
+    return folder / "bot.py"
+
+
+@contextlib.contextmanager
+def running(file, service):
+    with Harness(runpy.run_path(str(file))["agent"]) as bot:
         service.clock = lambda: bot.now.timestamp()
         yield bot
 
@@ -40,7 +45,7 @@ def test_stripe_charges_once_or_declines(client, fault, monkeypatch, tmp_path):
     monkeypatch.setattr(stripe, "api_key", "sk_test_local")
     monkeypatch.setattr(stripe, "api_base", service.url)
     monkeypatch.setattr(stripe, "default_http_client", stripe.RequestsClient(timeout=service.timeout_s))
-    with recipe("stripe", service, tmp_path) as bot:
+    with running(recipe("stripe", tmp_path), service) as bot:
         told = bot.submit("pay", ORDER, key="заказ-7").result(within="20m")
     assert (told, len(service.orders())) == (("declined", 0) if fault == "refusal" else ("pi_1", 1))
 
@@ -52,7 +57,7 @@ def test_a_row_is_inserted_once(client, fault, monkeypatch, tmp_path):
     service.query("ALTER TABLE orders ADD UNIQUE (key)")
     service.fault = fault
     monkeypatch.setenv("DATABASE_URL", service.url)
-    with recipe("psycopg", service, tmp_path) as bot:
+    with running(recipe("psycopg", tmp_path), service) as bot:
         row = bot.submit("order", "lamp").result(within="10m")
         with pytest.raises(TaskFailed, match="CheckViolation"):
             bot.submit("order", "").result()
@@ -60,11 +65,11 @@ def test_a_row_is_inserted_once(client, fault, monkeypatch, tmp_path):
 
 
 @using("smtplib")
-def test_a_mail_in_doubt_waits_for_an_operator(client, monkeypatch, tmp_path):
+def test_a_mail_in_doubt_waits_for_an_operator(client, monkeypatch):
     service = client.service
     monkeypatch.setenv("SMTP_HOST", f"127.0.0.1:{service.port}")
     monkeypatch.setattr("socket.getfqdn", lambda: "shop.example.org")  # asks no name server
-    with recipe("smtplib", service, tmp_path) as bot:
+    with running(DOCS.parent / "examples" / "recipes" / "mail_agent.py", service) as bot:
         service.fault = "lost answer"
         task = bot.submit("welcome", "ann@example.org")
         bot.skip("1h")

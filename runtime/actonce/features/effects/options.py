@@ -31,21 +31,30 @@ class Effect:
             in a task declared with `on_doubt="ask"`, and otherwise "raise". In an agent with `on_doubt="pause"`, every
             value but "skip" pauses, and only `dedupe_window` allows a resend.
         lookup: a function that gets the idempotency key, and returns the effect's result if it happened, or else None,
-            False or an empty list.
+            False or an empty list. With `on_doubt="pause"`, the task also waits while the lookup's service is down.
         timeout: after this long the call is in doubt. Before the function is called again, this much time passes so
             that the earlier request cannot arrive any more. With `lookup`, `dedupe_window` or "resend" it defaults to
             60 s.
         returns: the type of the result. It defaults to the function's return annotation.
         refusals: the classes of errors which prove that nothing has happened, such as a declined card. They reach the
             handler at once in an agent with `on_doubt="pause"`.
-        dedupe_window: how long the service remembers `idempotency_key()`. A call in doubt is repeated within it.
+        dedupe_window: how long the service remembers `idempotency_key()`. An in-doubt call is repeated within it. It
+            helps only if it exceeds twice the `timeout` plus 5 s, or with `dedupe_concurrent` the `timeout` plus 5 s.
         dedupe_concurrent: the service acts once even if a key is repeated while its first request runs, as Stripe or a
-            unique index does. A call in doubt is then repeated without waiting for `timeout`.
+            unique index does. An in-doubt call is then repeated without waiting for `timeout`.
         lookup_lag: how long a performed effect may stay invisible to `lookup`, as in a search index.
         short_key: `idempotency_key()` and the argument of `lookup` are 32 hex digits, which any service accepts.
-        atomic: False for a function that writes several times, so that it can fail halfway. Each of its errors is then
-            a doubt, except `refusals` and `SinkRefused`. It can have no `lookup`, and `dedupe_window` must hold for
-            every write.
+        atomic: False for a function that writes several times, so that it can fail halfway. Without it, a refused
+            connection for the second write would make the whole function look unsent, so that it is called again. With
+            it, each error leaves the effect in doubt, whatever the agent's `on_doubt`. Only `refusals` and
+            `SinkRefused` still say that nothing has happened, so raise them only before the first write.
+            `dedupe_window` repeats the whole function, so every write must use the key. It can have no `lookup`,
+            because neither answer is right for a call that got halfway.
+
+    With `Agent(on_doubt="pause")`, a handler that cancels an effect midway, as with `asyncio.wait_for` or
+    `Task.cancel`, is replayed and gets the real outcome. If it cancels the effect even then, as after a race, it
+    continues, and the log says that the effect has happened. `actonce explain` shows the errors of an effect's first
+    ten failed calls.
 
     Raises:
         ConfigError: an option is invalid.
