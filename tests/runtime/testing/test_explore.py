@@ -356,3 +356,23 @@ def test_a_signal_that_would_be_ignored_while_the_handler_works_is_named(second,
     found = explore(one_task(job), scenario, only="crash before return job")
     assert len(found.risks) == is_named
     assert ("gets the signal 'vote' twice" in str(found)) == is_named
+
+
+def test_a_signal_just_after_a_healed_cut_is_delivered_before_the_call_returns():
+    agent = new_agent("shop")
+    agent.sink("desk", FileSink("desk.jsonl"))
+
+    @agent.task("order")
+    async def order(ctx, _):
+        ctx.set_attributes(stage="pricing")
+        euros = await ctx.step("price", lambda: 150)
+        ctx.set_attributes(stage="approval", euros=euros)
+        await ctx.post("desk", f"Approve {euros} euros?")
+        return await ctx.wait_for("approval", timeout="2d")
+
+    def scenario(bot):
+        task = bot.submit("order")
+        task.signal("approval", True)
+        assert task.result() is True
+
+    explore(agent, scenario, faults=["cut"])
