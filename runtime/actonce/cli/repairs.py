@@ -27,7 +27,7 @@ def show_dry_runs(tasks: Sequence[str], body: dict[str, Any], client: Client, *,
     for plan in plans:
         for line in _dry_run_lines(plan, is_rewind=bool(body.get("step") or body.get("repeat"))):
             click.echo(line)
-    click.echo("dry run: nothing was changed, and no code has run, so a retry may still stop", err=True)
+    click.echo("dry run: nothing was changed, and no code has run, so a retry may still fail", err=True)
 
 
 def rewind(task: str, body: dict[str, Any], client: Client, *, yes: bool, as_json: bool) -> None:
@@ -57,7 +57,9 @@ def _plan_lines(plan: dict[str, Any]) -> Iterator[str]:
     for label in plan["questions"]:
         yield f"{label!r} waits again, and its answer is void"
     for action in plan["behind"]:
-        if action["repeats"]:
+        if action["repeats"] and action["id"] in refused:
+            fate = "was refused, and is sent again with its new input"
+        elif action["repeats"]:
             fate = "is MADE AGAIN"
         elif action["id"] in refused:
             fate = "was refused, so it has not happened"

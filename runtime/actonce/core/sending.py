@@ -39,6 +39,8 @@ class Progress:
     is_absent: bool = False
     refusal: object = None
     """With `is_absent`: learned after the handler was unloaded, and kept for its replay."""
+    has_lookup_failed: bool = False
+    """A lookup has failed, which the log has said. It says so only once for each effect."""
 
     def forget_findings(self) -> None:
         """Call this when another request may have been made."""

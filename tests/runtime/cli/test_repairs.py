@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from tests.agents import new_agent
 from tests.processes import WAIT_S
 
-from actonce import NonRetryable, Replica, TaskFailed
+from actonce import CallableSink, NonRetryable, Replica, SinkRefused, TaskFailed
 from actonce.cli import dead, show
 from actonce.cli.main import commands
 
@@ -96,3 +96,34 @@ async def test_a_name_answers_for_many_tasks(shop, caller):
             await task.retry(same="pay")
         await task.result(WAIT_S)
     assert sorted(shop.paid) == list(VENDORS)
+
+
+async def test_a_refused_post_is_corrected_as_the_error_says(tmp_path):
+    fields = ["wrong"]
+    shipped = []
+
+    def ship(body, key):
+        if body["field"] == "wrong":
+            raise SinkRefused("no such field", permanent=True)
+        shipped.append((key, body))
+
+    agent = new_agent("shop", sinks={"carrier": CallableSink(ship)})
+
+    @agent.task("order", retries=0)
+    async def order(ctx, _):
+        await ctx.post("carrier", {"field": fields[-1]})
+
+    async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
+        shop = SimpleNamespace(tasks=[await replica.submit("order", None, key=7)])
+        await errors_of(shop)
+        fields.append("right")
+        await shop.tasks[0].retry()
+        (error,) = await errors_of(shop)
+        assert "was refused with other input" in error
+        assert "if that is your correction, send it with `actonce dead retry --repeat`" in error.splitlines()[0]
+
+        words = ["dead", "retry", "order/7", "--repeat", "order/7/#1", "--yes", "--at", replica.address]
+        done = await asyncio.to_thread(CliRunner().invoke, commands, words)
+        assert "'order/7/#1' ('carrier') was refused, and is sent again with its new input" in done.stderr
+        await shop.tasks[0].result(WAIT_S)
+    assert shipped == [("order/7/#1+", {"field": "right"})]

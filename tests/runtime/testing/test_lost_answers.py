@@ -139,3 +139,20 @@ def test_an_answer_that_is_never_lost_fails_the_test():
 def test_only_an_action_can_lose_its_answer(action):
     with Harness(announcer()) as bot, pytest.raises(ConfigError):
         bot.lose_answer(action)
+
+
+def test_a_failing_lookup_is_logged_once(caplog):
+    lookups = []
+
+    def lookup(key):
+        lookups.append(key)
+        raise ValueError("an answer that says nothing")
+
+    agent = announcer(lookup=lookup)
+    with Harness(agent, sinks=agent.sinks) as bot:
+        bot.lose_answer("post room")
+        assert bot.submit("say", ["hello"], key=1).state == "running"
+    (line,) = (message for message in caplog.messages if "lookup failed" in message)
+    assert line.startswith("effect say/1/#1 stays in doubt")
+    assert "an answer that says nothing" in line
+    assert len(lookups) > 1

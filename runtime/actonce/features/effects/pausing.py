@@ -335,6 +335,9 @@ class PausingEffect(Post):
             return await self.find(doubt.body)
         except (SinkRefused, SinkUnknown) as error:
             self._failure = self._failure or f"its lookup failed: {storable(error.reason)}"
+            if not self._progress.has_lookup_failed:  # lookups are repeated for as long as the effect is in doubt
+                self._progress.has_lookup_failed = True
+                log.warning("effect %s stays in doubt, since its lookup failed: %s", self.key, storable(error.reason))
         await self._wait(0.0)
 
     async def _wait(
