@@ -108,7 +108,7 @@ def test_only_the_mail_needs_an_operator(run_agent, capsys):
     assert capsys.readouterr().out.count("mail to ada") == 1
 
 
-def test_a_declared_effect_is_sent_again_and_a_refusal_reaches_the_handler(run_agent):
+def test_a_declared_effect_needs_no_operator_and_a_refusal_reaches_the_handler(run_agent):
     example = load("guide/effects")
     bot = run_agent(example["agent"], strict=True)
     bot.crash(at="during effect charge")
@@ -119,10 +119,12 @@ def test_a_declared_effect_is_sent_again_and_a_refusal_reaches_the_handler(run_a
 
 # Tasks, children and retries
 
+CLIENT_BLOCKS = ["import Client", "def follow"]
+
 
 @pytest.mark.anyio
 async def test_the_client_prints_what_the_page_shows(capsys):
-    async with start(load("guide/tasks", without=["import Client"])["agent"]) as replica:
+    async with start(load("guide/tasks", without=CLIENT_BLOCKS)["agent"]) as replica:
         await asyncio.to_thread(load_source, re.sub(r"127\.0\.0\.1:\d+", replica.address, code("guide/tasks")[1]))
         assert capsys.readouterr().out == code("guide/tasks", "text")[0]
         listing, explanation = await enter_all(code("guide/tasks", "console")[0], replica)
@@ -130,8 +132,19 @@ async def test_the_client_prints_what_the_page_shows(capsys):
     assert "acme" in explanation
 
 
+@pytest.mark.anyio
+async def test_the_app_follows_a_task_until_it_ends(capsys):
+    follow = load_source(f"import asyncio\nfrom actonce import Client\n{code('guide/tasks')[2]}")["follow"]
+    async with start(load("guide/tasks", without=CLIENT_BLOCKS)["agent"]) as replica:
+        task = await replica.submit("report", ["owls"], delay="0.5s", attributes={"customer": "acme"})
+        await follow(replica, task.id)
+        (row,) = await replica.tasks(where={"customer": "acme"})
+    assert (row["task"], row["state"], row["attributes"]["stage"]) == (task.id, "done", "finished")
+    assert capsys.readouterr().out.startswith("{'customer': 'acme'")
+
+
 def test_the_hotel_is_cancelled(run_agent):
-    bot = run_agent(load("guide/tasks", without=["import Client"])["agent"], strict=True)
+    bot = run_agent(load("guide/tasks", without=CLIENT_BLOCKS)["agent"], strict=True)
     bot.submit("trip", "Bern")
     assert bot.posts("bookings") == [{"book": "hotel in Bern"}, {"cancel": "hotel in Bern"}]
 

@@ -22,7 +22,7 @@ FILES = {
 MAY_LACK_THE_GUARD = ("init", "examples")
 """Released programs start these on two replicas, of which one would be no majority."""
 CALL = re.compile(r"(\w+) = (actonce\.)?Agent\(((?:[^()]|\([^()]*\))*)\)")
-FRAMEWORK_IMPORT = re.compile(r"^from (?:agents|pydantic_ai) import .*\bAgent\b", re.MULTILINE)
+FRAMEWORK_IMPORT = re.compile(r"^ *from (?:agents|pydantic_ai) import .*\bAgent\b", re.MULTILINE)
 
 
 def agent_arguments(file):

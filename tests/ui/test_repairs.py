@@ -159,7 +159,7 @@ def test_one_answer_repairs_many_tasks(page, expect, replicas):
     dialog = page.get_by_role("dialog")
 
     button(page, "Retry matching…").click()
-    dialog.get_by_text("Answer for tasks that have stopped").click()
+    dialog.get_by_text("Answer for tasks that have failed with StepsChanged").click()
     dialog.get_by_label("These are unrelated").fill("pay")
     button(dialog, "Retry 2 tasks").click()
     expect(dialog.get_by_role("region", name="New")).to_contain_text("payment")
