@@ -32,6 +32,7 @@ PLAIN_AGENTS = (
     "tests/docs/",
     "tests/release/",
     "tests/runtime/model/test_agent.py",
+    "tests/runtime/server/test_start_warnings.py",
     "tests/runtime/server/test_typing.py",
     "tests/simulation/archive/archive_agent.py",
     "tests/simulation/guards/test_whole_agent.py",

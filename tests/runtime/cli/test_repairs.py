@@ -64,7 +64,7 @@ async def test_a_dry_run_lists_what_has_happened_and_changes_nothing(shop):
         "invoice/ann has made these side effects so far:",
         """  finished: effect 'pay' (invoice/ann/pay#0), with {"args": ["ann"], "kwargs": {}}""",
     ]
-    assert "may still stop" in listed.stderr
+    assert "may still fail" in listed.stderr
     [plan] = json.loads((await shop.actonce("dead retry invoice/ann --dry-run --json --unrelated pay")).stdout)
     assert (plan["state"], plan["stop"]) == ("unchanged", None)
     assert all("a bug" in error for error in await errors_of(shop))
