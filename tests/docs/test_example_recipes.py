@@ -25,10 +25,24 @@ def test_each_message_is_in_one_digest(run_agent):
     first = bot.submit("digest", "ann", run=False)
     bot.skip("30m")
     bot.submit("chat", {"user": "ann", "text": "late"}, run=False)
-    bot.skip("1h")
-    second = bot.submit("digest", "ann", run=False)
-    bot.skip("2h")
+    second = bot.submit("digest", "ann", run=False)  # while the first still holds "early"
+    bot.skip("3h")
     assert (first.result(), second.result()) == ("early", "late")
+
+
+def test_a_queue_beyond_the_limit_of_writes_shrinks(run_agent):
+    agent = recipe("queue_digest")
+
+    @agent.task("fill")
+    async def fill(ctx, count):
+        for _ in range(count):
+            ctx.memory.list("queue/ann").append("hello")
+
+    bot = run_agent(agent)
+    bot.submit("fill", 501)
+    bot.submit("fill", 500)
+    bot.submit("digest", "ann").result(within="2h")
+    assert len(bot.memory("queue/ann")) == 501
 
 
 def test_a_waiting_invoice_keeps_its_number(run_agent):

@@ -1,7 +1,6 @@
 """Runs the pages on sources, schedules, quotas, embedded replicas, worker processes and typed values."""
 
 import asyncio
-import functools
 import hashlib
 import hmac
 import json
@@ -322,20 +321,6 @@ def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(agent
             return await client.request(method, url)
 
     assert asyncio.run(request()).json() == "You said: hello"
-
-
-# Worker processes. `tests/runtime/server/test_exclusive.py` runs the script and the daemon.
-
-
-def test_a_cached_model_labels_a_word(run_agent):
-    agent = load("processes")["agent"]
-    load_model = functools.cache(lambda: {"heron", "owl"})
-
-    @agent.task("label", executor="process")
-    def label(ctx, word):
-        return "bird" if word in load_model() else "other"
-
-    assert run_agent(agent).submit("label", "owl").result() == "bird"
 
 
 # Typed values

@@ -67,8 +67,9 @@ async def balance(ctx: Context, account: str) -> int:
     return 40
 
 
-def test_an_unknown_account_fails(run_agent):
+def test_an_unknown_account_fails_without_a_retry(run_agent, caplog):
     assert run_agent(agent).submit("balance", "bob").state == "failed"
+    assert "failed for good, at attempt 1:" in caplog.text
 
 
 @agent.task("trip")

@@ -44,11 +44,12 @@ def test_a_user_is_remembered(run_agent):
 async def chat(ctx: Context, message: dict) -> list:
     history = ctx.memory.list(f"history/{message['user']}")
     history.append(message["text"])
-    history.trim(1000)  # keep the last 1,000 items
-    return history.last(20)
+    history.trim(20)
+    return history.last(10)
 
 
 def test_a_history_returns_its_last_items(run_agent):
     bot = run_agent(agent)
     answers = [bot.submit("chat", {"user": "ann", "text": number}).result() for number in range(21)]
-    assert answers[-1] == list(range(1, 21))
+    assert answers[-1] == list(range(11, 21))
+    assert bot.memory("history/ann") == list(range(1, 21))
