@@ -10,6 +10,7 @@ from tests.release.rig import Rig
 pytestmark = pytest.mark.slow
 
 PROGRAM = Path(__file__).with_name("program")
+OLD_REASON = "a rerun cannot repeat"  # as releases up to 0.8.0 word it
 PLAIN = (
     "Basket(rows=[{'n': 1}, {'n': 2}, {'n': 3}], notes={'a/b': {'new': 1}}, tags={2}, recent=deque([2], maxlen=1), "
     "total=3)"
@@ -65,7 +66,8 @@ def test_a_task_with_a_buffer_stops_if_release_7_runs_a_part_of_it(tmp_path, ord
     first, second = (old_release("0.7.0"), CURRENT) if order == "upgrade" else (CURRENT, old_release("0.7.0"))
     tasks = ["change/plain", "change/buffer"]
     plain, buffer = taken_over(tmp_path, tasks, first=first, second=second, is_mixed=order == "rollback")
-    assert (plain, "a replay cannot repeat" in buffer) == (PLAIN, True)
+    reason = "a replay cannot repeat" if order == "upgrade" else OLD_REASON
+    assert (plain, reason in buffer) == (PLAIN, True)
 
 
 @pytest.mark.soak
@@ -73,4 +75,4 @@ def test_the_old_release_restores_what_it_can_and_stops_for_the_rest(tmp_path):
     tasks = ["change/plain", "isolated/plain", "catch/1", "change/typed", "change/slots"]
     *done, typed, slots = taken_over(tmp_path, tasks, first=CURRENT, second=old_release("0.4.0"), is_mixed=True)
     assert done == [PLAIN, PLAIN, ERROR % "402, None"]
-    assert all("a replay cannot repeat" in one for one in (typed, slots))
+    assert all(OLD_REASON in one for one in (typed, slots))
