@@ -8,6 +8,7 @@
 - `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `plugins/planting.py`.
 - A `Harness` starts at a fixed time: see `plugins/harness_start.py`.
 - A simulation's clock waits for anyio's worker threads: see `plugins/worker_threads.py`.
+- No test is given the ports of the stored cells: see `plugins/fixed_ports.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -27,6 +28,7 @@ from tests.plugins import (
     app_digest,
     click_help,
     costs,
+    fixed_ports,
     forks,
     gate,
     harness_start,
@@ -56,6 +58,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(app_digest)
     pluginmanager.register(click_help)
     pluginmanager.register(costs)
+    pluginmanager.register(fixed_ports)
     pluginmanager.register(forks)
     pluginmanager.register(gate)
     pluginmanager.register(harness_start)

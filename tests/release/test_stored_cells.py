@@ -14,10 +14,11 @@ from contextlib import contextmanager
 
 import pytest
 from tests.nats_cluster import NatsCluster
+from tests.plugins.fixed_ports import CELL_PORTS_0_4, CELL_PORTS_0_5
 from tests.release.page import Page, renewed
 from tests.release.rig import RELEASE_0_4, RELEASE_0_5, Rig, is_free
 
-PORTS = {RELEASE_0_4: {"a": 26981, "b": 26982}, RELEASE_0_5: {"a": 26983, "b": 26984}}
+PORTS = {RELEASE_0_4: CELL_PORTS_0_4, RELEASE_0_5: CELL_PORTS_0_5}
 """The stored layouts have these addresses."""
 CELLS = {"a": "home", "b": "two"}
 PEOPLE = [*(f"early{number}" for number in range(8)), *(f"late{number}" for number in range(6))]
