@@ -75,6 +75,11 @@ RELEASES = {
         digest="ec74f058dd608f14e643daeabcb1ac00309e8f746067e45e65599e75f947839f",
         mesh_version=6,
     ),
+    "0.9.0": Release(
+        commit="8c2c453853eeb6aa6bef334b1f469a9e2629a319",
+        digest="c20e70945835392d8290ef2fb4c2403c09288f576fd5335e194a03b92d58fa1d",
+        mesh_version=7,
+    ),
 }
 LATEST = list(RELEASES)[-1]
 

@@ -19,7 +19,7 @@ from tests.release import surface
 from tests.release.program import ROOT
 from tests.release.rig import LARGE_VALUE, NAMES, RELEASE_FOLDERS, WAIT_S, Rig
 
-RELEASED = (*(f"format-{number}" for number in range(1, 7)), *(folder.name for folder in RELEASE_FOLDERS))
+RELEASED = (*(f"format-{number}" for number in range(1, 8)), *(folder.name for folder in RELEASE_FOLDERS))
 RECORDED = ("data.tar.gz", "expected.json", "export.actonce", "surface.json")
 OWN_FACTS = ("quota", "marks")
 """The facts that differ from replica to replica."""
