@@ -8,6 +8,8 @@ import os
 from dataclasses import dataclass
 from typing import Final
 
+from actonce_transports.backoff import exponential_s
+
 __all__ = [
     "ABOUT_BYTES_MAX",
     "ACCEPTED_MAX",
@@ -113,13 +115,9 @@ class Timings:
     """Between two checks whether a link is stalled, and between two connections that try to replace it."""
 
     def backoff_s(self, failures: int, jitter: float) -> float:
-        """Pause before the next attempt after `failures` in a row; `jitter` in [0, 1) spreads it over [half, whole).
-
-        The spread keeps replicas that lost one peer together from returning together (Floyd & Jacobson 1994).
-        """
+        """Pause before the next attempt after `failures` in a row; `jitter` in [0, 1) spreads it over [half, whole)."""
         assert failures >= 0
         assert 0 <= jitter < 1
         if failures == 0:
             return 0.0
-        whole_s = min(self.backoff_max_s, self.backoff_min_s * 2.0 ** min(failures - 1, 32))
-        return float(whole_s * (0.5 + 0.5 * jitter))
+        return exponential_s(self.backoff_min_s, self.backoff_max_s, failures - 1, jitter=jitter)

@@ -24,6 +24,7 @@ from actonce.core.breaker import Breaker
 from actonce.core.errors import NotAMember, NotSettled, ReplicaFailed
 from actonce.core.http_protocol import LAYOUT_HEADER, REPLICA_HEADER
 from actonce_transports.address import Address
+from actonce_transports.backoff import exponential_s
 
 PATIENCE_S = 2.0
 """For the first attempt of a call."""
@@ -164,7 +165,7 @@ class Router:
         elif not request.repeatable and len(self._replicas) > 1:
             await self.send(ALIVE)  # it can be sent only once, so not to a frozen replica
         call = self._begin(request, deadline=deadline, task_exists=task_exists)
-        pause_s = PAUSE_S
+        pauses = 0
         while True:
             with ExitStack() as held:
                 if not (request.long_poll and request.wait_s) and not request.is_forwarded:
@@ -175,11 +176,12 @@ class Router:
             if answer is not None:
                 return answer
             now = self.network.now()
-            wait_s = max(self._earliest(call, now) - now, pause_s * (1 + self.network.jitter()) / 2)
+            pause_s = exponential_s(PAUSE_S, PAUSE_S_MAX, pauses, jitter=self.network.jitter())
+            wait_s = max(self._earliest(call, now) - now, pause_s)
             if now + wait_s >= call.deadline or _is_hopeless(call):
                 raise self._gave_up(call)
             await self.network.sleep(wait_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            pauses += 1
 
     @contextmanager
     def long_poll(self) -> Iterator[bool]:

@@ -13,6 +13,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from actonce_transports.backoff import exponential_s
+
 FAILURES_MAX = 5
 """Consecutive failures that open the breaker."""
 BACKOFF_S = 1.0
@@ -62,8 +64,7 @@ class Breaker:
         self.failures = self.failures + 1
         self.why = why
         if self.probing or (self.failures >= FAILURES_MAX and now >= self.backoff_until):
-            backoff_s = min(self.backoff_s_max, BACKOFF_S * 2.0 ** min(self.rests, 30))
-            self.backoff_until = now + backoff_s
+            self.backoff_until = now + exponential_s(BACKOFF_S, self.backoff_s_max, self.rests)
             self.rests = self.rests + 1
         if self.rests:  # also what began before it opened, and failed only now, may ask for a longer one
             self.backoff_until = max(self.backoff_until, now + asked_s)

@@ -57,6 +57,7 @@ from actonce.tasks.slots import Pool, Slots
 from actonce.tasks.turns.queues import TurnQueues
 from actonce.tasks.verdicts import Verdicts
 from actonce_crdt import Done, TaskState, Try, pack_value
+from actonce_transports.backoff import exponential_s
 
 ERROR_CHARS_MAX = 2_000
 """How much of an error's text is remembered."""
@@ -593,7 +594,7 @@ class Executor:
 
     def _backoff_s(self, attempt: int) -> float:
         """Exponential, with full jitter. Steeper than for effects, since few attempts have to outlast an outage."""
-        cap = min(self._settings.retry_wait_max_s, self._settings.retry_wait_s * 4 ** min(attempt, 15))
+        cap = exponential_s(self._settings.retry_wait_s, self._settings.retry_wait_max_s, attempt, factor=4.0)
         return self._world.rng.uniform(0, cap)
 
     # The outcome

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from typing import Any, Generic, TypeVar, get_type_hints
 
 import anyio
@@ -18,10 +19,13 @@ from actonce.features.cells.contact import LACKS
 from actonce.features.cells.services import CellServices
 from actonce.model.run import Run
 from actonce.tasks.cancel_answers import EndingUnknown
+from actonce_transports.backoff import exponential_s
 
 log = logging.getLogger("actonce.cells")
 
 PAUSE_S = 0.05
+QUICK_PAUSES = 5
+SLOW_PAUSE_S = 1.0
 PAUSE_S_MAX = 15.0
 WARN_EVERY_S = 30.0
 TEMPORARY = (errors.NotSettled, errors.Overloaded, errors.ValueUnavailable, errors.ArchiveDamaged)
@@ -92,10 +96,10 @@ def check_caught_up(services: CellServices) -> None:
 
 def pauses() -> Iterator[float]:
     """Endless. They double up to a second, and then grow slowly, since thousands of callers may wait for a deploy."""
-    pause_s = PAUSE_S
-    while True:
-        yield pause_s
-        pause_s = min(2 * pause_s, max(1.0, 1.05 * pause_s), PAUSE_S_MAX)
+    for growths in range(QUICK_PAUSES):
+        yield exponential_s(PAUSE_S, SLOW_PAUSE_S, growths)
+    for growths in count():
+        yield exponential_s(SLOW_PAUSE_S, PAUSE_S_MAX, growths, factor=1.05)
 
 
 @asynccontextmanager
