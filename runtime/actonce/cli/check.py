@@ -1,4 +1,4 @@
-"""`actonce check`: what new code would make of the mesh's open tasks."""
+"""`actonce check`: what new code would make of the open tasks of a mesh, or of its backup."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ import signal
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stdout
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from types import FrameType
 
 import anyio
 import click
+from click.core import ParameterSource
 
 from actonce.cli.all_cells import layout_of
+from actonce.cli.check_backups import CoveredCells, import_backup
 from actonce.cli.check_cells import CellCheck
 from actonce.cli.client import Client
 from actonce.cli.durations import DurationRange
@@ -34,8 +37,9 @@ from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
-from actonce.server.dry_run import Checked, check_mesh
+from actonce.server.dry_run import Checked, check_imported, check_mesh
 from actonce.server.process_exit import end_within
+from actonce_crdt import OLDEST_VERSION
 
 TASKS_NAMED = 3
 """Of those with one finding."""
@@ -62,6 +66,15 @@ MEANINGS = {
 
 @click.command(epilog="Example: actonce check bot.py:agent --at 127.0.0.1:7421")
 @click.argument("target", metavar="MODULE:AGENT|FILE.py:AGENT", envvar="ACTONCE_AGENT")
+@click.option(
+    "--backup",
+    "backups",
+    multiple=True,
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Check this file in place of a running mesh. It comes from `actonce journal backup` or `export` of any "
+    "release. With cells, repeat the option for the backup of each cell.",
+)
 @click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Check only tasks of this kind. Repeatable.")
 @click.option(
     "--timeout",
@@ -85,6 +98,7 @@ MEANINGS = {
 @json_option
 def check(
     target: str,
+    backups: tuple[Path, ...],
     kinds: tuple[str, ...],
     limit_s: float,
     cells: int | None,
@@ -104,28 +118,30 @@ def check(
     DOES RUN, once for each task that has a history, and without quotas. A replay stops at the first operation without
     a record, so what comes after that is not checked.
 
-    The mesh's data is copied to a temporary folder, as by a follower. That needs the secret, not a token.
+    The mesh's data is copied to a temporary folder, as by a follower. That needs the secret, not a token. With
+    --backup, the file is imported there instead, which needs neither a secret nor a running replica.
     """
     if per_cell_limits and cells is None:
         raise click.UsageError("--per-cell-limits needs --cells")
+    if backups and click.get_current_context().get_parameter_source("at") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("--backup takes the place of --at: give only one of them")
     logging.getLogger("actonce").setLevel(logging.ERROR)  # what a replay has to say is in the findings
     with redirect_stdout(sys.stderr):
         agent = load_agent(target)
     for kind in kinds:
         if kind not in agent.tasks:
             raise click.UsageError(f"--kind {kind}: the agent has only {', '.join(sorted(agent.tasks)) or 'none'}")
-    client = Client(at, secret_file)
-    addresses = [_find_replica(agent, client)]
-    if client.spans_cells():
-        layout = layout_of(client)
-        clients = [Client(",".join(layout.cells[name].values()), secret_file) for name in sorted(set(layout.owners))]
-        addresses = [_find_replica(agent, one) for one in clients]
+    addresses = [] if backups else _find_replicas(agent, at, secret_file)
     as_cells = CellCheck(agent, cells, per_cell_limits) if cells else None
     if as_cells is not None:
         as_cells.run(addresses, at, secret_file)
+        if backups:
+            as_cells.unchecked.append("some uses are known only to the replica that ran them: also check with --at")
     output = sys.stdout
     gc.set_threshold(GC_THRESHOLD)
     missing_kinds: set[str] = set()
+    covered = CoveredCells(backups)
+    cleanup = ExitStack()
 
     def read_data(engine: Engine) -> None:
         if not kinds:
@@ -133,7 +149,11 @@ def check(
         if as_cells is not None:
             as_cells.read_data(engine)
 
-    async def run() -> int:
+    def read_backup(file: Path, engine: Engine) -> None:
+        covered.add(file, engine)
+        read_data(engine)
+
+    async def run(folders: list[Path]) -> int:
         status = 1
         try:
             checked: list[Checked] = []
@@ -147,6 +167,10 @@ def check(
                     kinds=kinds,
                     inspect=read_data,
                 )
+            for file, folder in zip(backups, folders, strict=True):
+                inspect = partial(read_backup, file)
+                checked += await check_imported(agent, folder=folder, limit_s=limit_s, kinds=kinds, inspect=inspect)
+            covered.warn_of_others()
             with redirect_stdout(output):
                 (_print_json if as_json else _print_text)(checked, missing_kinds, as_cells)
             status = int(not _is_ok(checked, missing_kinds, as_cells))
@@ -155,11 +179,26 @@ def check(
             status = INTERRUPTED
             raise
         finally:
+            cleanup.close()  # first, since the process may be forced to end
             end_within(THREADS_S, status)
 
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the copy is removed
-    with redirect_stdout(sys.stderr), _interrupting_blockers(limit_s):
-        raise click.exceptions.Exit(anyio.run(run))
+    with cleanup:
+        # This comes before the event loop starts, where Ctrl-C could not interrupt a long import.
+        folders = [import_backup(file, agent=agent.name, cleanup=cleanup) for file in backups]
+        with redirect_stdout(sys.stderr), _interrupting_blockers(limit_s):
+            raise click.exceptions.Exit(anyio.run(run, folders))
+
+
+def _find_replicas(agent: Agent, at: str, secret_file: Path | None) -> list[str]:
+    """The address of one replica of the mesh, or of one in each of its cells."""
+    client = Client(at, secret_file)
+    address = _find_replica(agent, client)
+    if not client.spans_cells():
+        return [address]
+    layout = layout_of(client)
+    clients = [Client(",".join(layout.cells[name].values()), secret_file) for name in sorted(set(layout.owners))]
+    return [_find_replica(agent, one) for one in clients]
 
 
 def _find_replica(agent: Agent, client: Client) -> str:
@@ -168,6 +207,12 @@ def _find_replica(agent: Agent, client: Client) -> str:
     status = answer.value
     if status["agent"] != agent.name:
         raise Failure(f"{answer.address} runs agent {status['agent']!r}, not {agent.name!r}")
+    if status.get("upgrade", {}).get("highest_version", 0) < OLDEST_VERSION:
+        raise Failure(
+            f"{answer.address} runs a release before 0.9.0, whose mesh this release cannot join. Check a backup:\n"
+            "  with the old release, on the replica's host: actonce journal backup FILE --data DIR\n"
+            "  with this release: actonce check MODULE:AGENT --backup FILE"
+        )
     if status["settled"] is None:
         raise Failure(f"{answer.address} is a follower, or has not caught up with its mesh: give a member with --at")
     return str(answer.address)
