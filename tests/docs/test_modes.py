@@ -12,12 +12,7 @@ FILES = {
     "init": TEMPLATES,
     "readme": [RUNTIME.parent / "README.md"],
     "examples": list(RUNTIME.glob("examples/**/*.py")),
-    "guides": [
-        page
-        for folder in ("guide", "howto", "operations")
-        for page in (DOCS / folder).glob("*.md")
-        if page.name != "upgrade.md"
-    ],
+    "guides": [page for folder in ("guide", "howto", "operations") for page in (DOCS / folder).glob("*.md")],
 }
 MAY_LACK_THE_GUARD = ("init", "examples")
 """Released programs start these on two replicas, of which one would be no majority."""
