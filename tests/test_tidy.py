@@ -97,6 +97,17 @@ FEATURE_ORDER = (
     "chats",
 )
 
+# features/legacy/ has no place of its own. Each of its modules stands where the feature stands that it serves.
+LEGACY_READERS = {
+    "records": "replay",
+    "children": "replay",
+    "posts": "replay",
+    "worker_names": "replay",
+    "change_rows": "changes",
+    "tool_context": "changes",
+    "replaced_turns": "chats",
+}
+
 # Distributions that are imported under another name.
 IMPORT_NAMES = {
     "python-dotenv": "dotenv",
@@ -266,8 +277,10 @@ def architecture_table(root: Path) -> Iterator[str]:
 
 
 def feature_of(module: str) -> str | None:
-    """`actonce.features.replay.memory.reads` -> `replay`."""
+    """`actonce.features.replay.memory.reads` -> `replay`. A reader of old records counts for the feature it serves."""
     parts = module.split(".")
+    if parts[1:3] == ["features", "legacy"]:
+        return LEGACY_READERS.get(parts[3], "legacy") if len(parts) > 3 else FEATURE_ORDER[0]
     return parts[2] if parts[1:2] == ["features"] and len(parts) > 2 else None
 
 
@@ -277,7 +290,8 @@ def feature_order(root: Path) -> Iterator[str]:
         if feature is None:
             continue
         if feature not in FEATURE_ORDER:
-            yield f"{module} is not in FEATURE_ORDER (tests/test_tidy.py): say where it stands"
+            order = "LEGACY_READERS" if feature == "legacy" else "FEATURE_ORDER"
+            yield f"{module} is not in {order} (tests/test_tidy.py): say where it stands"
             continue
         later = FEATURE_ORDER[FEATURE_ORDER.index(feature) + 1 :]
         for target, line in targets.items():
@@ -551,6 +565,15 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
         "actonce.features.replay.a:1: imports actonce.features.steps.b",
     ),
     (feature_order, {"runtime/actonce/features/novel/a.py": ""}, "is not in FEATURE_ORDER"),
+    (feature_order, {"runtime/actonce/features/legacy/novel.py": ""}, "is not in LEGACY_READERS"),
+    (
+        feature_order,
+        {
+            "runtime/actonce/features/legacy/records.py": "from ..steps import b",
+            "runtime/actonce/features/steps/b.py": "",
+        },
+        "actonce.features.legacy.records:1: imports actonce.features.steps.b",
+    ),
     (
         runtime_cycles,
         {

@@ -10,6 +10,9 @@ from actonce_crdt import Done
 HOOK = "failure:"
 """Begins the kind of a failure hook. The kind that it belongs to follows."""
 
+TURN_FAILURES = ("", "aside", "late")
+"""The values of `Done.how` with which a chat's turn is a dead letter."""
+
 Cause = Literal["error", "timeout", "crash", "cancelled", "interrupted"]
 
 
@@ -54,6 +57,11 @@ class Failure:
 def is_hook(kind: str) -> bool:
     """Whether a kind, or a task id, is that of a failure hook."""
     return kind.startswith(HOOK)
+
+
+def has_turn_failed(done: Done | None) -> bool:
+    """Whether a chat's turn with this outcome is a dead letter."""
+    return done is not None and not done.ok and done.how in TURN_FAILURES
 
 
 def is_success_or_merged(done: Done | None) -> bool:

@@ -34,7 +34,7 @@ def escape_markdown(text: str) -> str:
 
 
 class CommonMarkParser(MarkdownIt):
-    """What it does not accept stays text. Release 0.3.0 used it as it is, which `replay.py` relies on."""
+    """What it does not accept stays text. `features/legacy/posts.py` relies on these very rules."""
 
     def __init__(self) -> None:
         options = {"html": False, "maxNesting": LEVELS_MAX + 4, "inline_definitions": True}
@@ -68,7 +68,10 @@ class CommonMarkParser(MarkdownIt):
 
 
 class VerbatimParser(CommonMarkParser):
-    """Departs from CommonMark where that drops characters which a model meant as text. It is that of release 0.4.0."""
+    """Departs from CommonMark where that drops characters which a model meant as text.
+
+    `features/legacy/posts.py` relies on these very rules too, so a new one belongs in `Parser`.
+    """
 
     def __init__(self) -> None:
         super().__init__()

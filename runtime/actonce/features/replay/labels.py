@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import Counter
 
 from actonce.core.errors import KeyReused
-from actonce.features.replay import legacy
+from actonce.features.legacy.records import misfit
 from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence
 from actonce.features.replay.recorded import BEGINNING, WAITS
@@ -161,7 +161,7 @@ class Labels:
         """
         recorded = self._history.recorded
         outcome = recorded.outcomes.get(label)
-        why = "" if self._keeps_results else legacy.misfit(recorded, label, before, self._positional)
+        why = "" if self._keeps_results else misfit(recorded, label, before, self._positional)
         if why:
             epochs = (recorded.outcomes[unused].moment[0] for unused in self._positional)
             is_waived = all(epoch <= self._waived_epoch for epoch in epochs)

@@ -27,12 +27,13 @@ from actonce.core.values.typed import unpack_typed
 from actonce.engine.context import Context, SyncContext, set_current_context
 from actonce.engine.handler.context_calls import Calls
 from actonce.features.detector.attempt import handler_of, warn_once
+from actonce.features.legacy.worker_names import keep_recorded_names
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec
 from actonce.model.failures import is_hook
 from actonce.model.run import Run
 from actonce.server.process import messages, target
-from actonce.server.process.backend import WorkerBackend, keep_recorded_names
+from actonce.server.process.backend import WorkerBackend
 from actonce.server.process.errors import ErrorTable
 from actonce.server.process.link import Link
 from actonce.server.process.messages import HEADER, Begin, Ended
@@ -42,7 +43,7 @@ from actonce.server.tracing import continuing_trace
 def serve(channel: int) -> None:
     """Run the attempts that the replica sends over this socket. Never returns."""
     guard_loggers()
-    keep_recorded_names()
+    keep_recorded_names(Context.__module__)
     faulthandler.enable()  # a segmentation fault prints where it happened
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):

@@ -1,6 +1,6 @@
-"""The record of a tool's changes to the `context=` object as releases 0.2.0 and 0.3.0 have it.
+"""Reads a tool's changes to the `context=` object of the OpenAI Agents SDK, as releases 0.2.0 and 0.3.0 wrote them.
 
-It is read for their tasks. `Context.run_state` replaces it.
+Later releases record that with `Context.run_state`. While one of those two was in the mesh, they wrote both.
 """
 
 from __future__ import annotations
@@ -8,15 +8,13 @@ from __future__ import annotations
 import inspect
 import json
 import sys
+from collections.abc import Callable
 from dataclasses import fields, is_dataclass
 from functools import lru_cache, partial
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
-from pydantic import BaseModel
-
-from actonce import Context, SyncContext
-from actonce.integrations.openai_agents.values import load_typed
+from actonce.core.values.annotations import is_pydantic_model
 
 if sys.version_info >= (3, 14):
     import annotationlib
@@ -25,31 +23,29 @@ if sys.version_info >= (3, 14):
 else:
     _written_annotations = inspect.get_annotations
 
-
-NO_CHANGES: dict[str, Any] = {"clock": 0, "fields": {}}
+LoadTyped = Callable[[str, Any], Any]
+"""Makes a value from its JSON and its annotation. The adapter passes it in, since it needs pydantic."""
 
 
 class ContextChanges:
     """Orders the changes of one run. Parallel tools may be replayed in another order than they finished in."""
 
-    def __init__(self) -> None:
-        self._clock = 0
+    def __init__(self, load_typed: LoadTyped) -> None:
+        self._load_typed = load_typed
         self._written: dict[tuple[int, str], int] = {}
 
-    def apply(self, record: dict[str, Any], target: Any, *, is_restored: bool) -> None:
-        """Make the recorded changes, unless they or later ones have been made."""
-        clock = record["clock"]
-        self._clock = max(self._clock, clock)
-        for name, value in record["fields"].items():
+    def apply(self, record: dict[str, Any], target: Any) -> None:
+        """Make the changes in the record of a tool call, unless they or later ones have been made."""
+        clock = record["context"]["clock"]
+        is_restored = "has_state" in record  # by `Context.run_state`
+        for name, value in record["context"]["fields"].items():
             if self._written.get((id(target), name), 0) < clock:
                 self._written[id(target), name] = clock
                 if not is_restored:
-                    _write(target, name, value)
+                    _write(target, name, value, self._load_typed)
 
 
 def _values(target: Any) -> dict[Any, Any]:
-    if isinstance(target, Context | SyncContext):  # the handler's own, which the runtime restores
-        return {}
     if isinstance(target, dict):
         return dict(target)
     if is_dataclass(target):
@@ -58,7 +54,7 @@ def _values(target: Any) -> dict[Any, Any]:
 
 
 def _annotations(target: Any) -> dict[str, Any]:
-    if isinstance(target, BaseModel):
+    if is_pydantic_model(type(target)):
         return {name: one.annotation for name, one in type(target).model_fields.items()}
     owner: type = type(target)
     return _class_annotations(owner)
@@ -79,7 +75,7 @@ def _class_annotations(owner: type) -> dict[str, Any]:
     return found
 
 
-def _write(target: Any, name: str, dumped: list[str] | None) -> None:
+def _write(target: Any, name: str, dumped: list[str] | None, load_typed: LoadTyped) -> None:
     items = target if isinstance(target, dict) else getattr(target, "__dict__", {})
     if dumped is None:
         items.pop(name, None)

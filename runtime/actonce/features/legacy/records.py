@@ -8,7 +8,8 @@ A task may have begun under such a release, and be replayed under this one. Thos
 - Before that, a post has only its *intent*, the entry that is written before it is sent.
 
 This module turns the notes and intents into records without a version, which are called *legacy*. Plain steps get no
-record: `misfit` checks them by their fingerprints. `history.py` takes the records, and `labels.py` calls `misfit`.
+record: `misfit` checks them by their fingerprints. In `features/replay/`, `history.py` takes the records, and
+`labels.py` calls `misfit`.
 
 A *note* is a `Step` entry that holds no result, and its *subject* is the id of the operation that it is about. A
 *label* is the id of a step, such as `fetch#2`. A *branch* is an asyncio task of the handler.
