@@ -22,6 +22,7 @@ __all__ = [
     "NatsUrl",
     "is_nats_url",
     "merge_nats_urls",
+    "parse_after_scheme",
     "parse_nats_url",
     "split_addresses",
 ]
@@ -61,29 +62,45 @@ def parse_nats_url(text: str, *, default_name: str = "") -> NatsUrl:
     scheme, mark, rest = text.strip().partition("://")
     if not mark or scheme.lower() not in SCHEMES:
         raise AddressInvalid(f"this is not the URL of a NATS broker: {EXAMPLE}")
-    credentials, _, place = rest.rpartition("@")
+    try:
+        url = parse_after_scheme(rest, default_port=DEFAULT_PORT, default_name=default_name, variables="ACTONCE_NATS")
+    except AddressInvalid as error:
+        raise AddressInvalid(f"in the NATS URL, {error}: {EXAMPLE}") from None
+    return replace(url, tls=SCHEMES[scheme.lower()])
+
+
+def parse_after_scheme(text: str, *, default_port: int, default_name: str, variables: str) -> NatsUrl:
+    """Read `user:password@host,host/name`. The runtime's URLs of lock services have this form too.
+
+    Args:
+        variables: the prefix of the environment variables that hold the credentials which the text lacks.
+
+    Raises:
+        AddressInvalid: with a clause that repeats nothing which could be a credential.
+    """
+    credentials, _, place = text.rpartition("@")
     hosts, _, name = place.partition("/")
     name = name.strip("/") or default_name
     if not NAME.fullmatch(name):
-        raise AddressInvalid(f"the NATS URL must end in a name of 1 to 64 of A-Z, a-z, 0-9, '_', '-': {EXAMPLE}")
+        raise AddressInvalid("the last part must be a name of 1 to 64 of A-Z, a-z, 0-9, '_', '-'")
     user, _, password = credentials.partition(":")
-    file = os.environ.get("ACTONCE_NATS_CREDS", "").strip()
+    file = os.environ.get(f"{variables}_CREDS", "").strip()
+    numbered_hosts = enumerate(hosts.split(","), 1)
     return NatsUrl(
-        hosts=tuple(_parse_host(host.strip(), number) for number, host in enumerate(hosts.split(","), 1)),
+        hosts=tuple(_parse_host(host.strip(), number, default_port) for number, host in numbered_hosts),
         name=name,
-        tls=SCHEMES[scheme.lower()],
-        user=unquote(user) or os.environ.get("ACTONCE_NATS_USER", "").strip(),
-        password=unquote(password) or os.environ.get("ACTONCE_NATS_PASSWORD", ""),
+        user=unquote(user) or os.environ.get(f"{variables}_USER", "").strip(),
+        password=unquote(password) or os.environ.get(f"{variables}_PASSWORD", ""),
         credentials_file="" if credentials else file and os.path.abspath(os.path.expanduser(file)),
     )
 
 
-def _parse_host(text: str, number: int) -> Address:
+def _parse_host(text: str, number: int, default_port: int) -> Address:
     has_port = ":" in text.rpartition("]")[2]
     try:
-        return parse_address(text if has_port else f"{text}:{DEFAULT_PORT}")
+        return parse_address(text if has_port else f"{text}:{default_port}")
     except AddressInvalid:
-        raise AddressInvalid(f"host {number} of the NATS URL is not HOST or HOST:PORT: {EXAMPLE}") from None
+        raise AddressInvalid(f"host {number} is not HOST or HOST:PORT") from None
 
 
 def merge_nats_urls(urls: Sequence[NatsUrl]) -> NatsUrl:

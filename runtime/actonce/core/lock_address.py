@@ -7,17 +7,15 @@ ACTONCE_LOCK_PASSWORD. For NATS, a user without a password is a token, and ACTON
 
 from __future__ import annotations
 
-import os
-import re
 from dataclasses import dataclass, field
-from urllib.parse import unquote
 
 from actonce.core.errors import ConfigError
+from actonce_transports import AddressInvalid
+from actonce_transports.nats_address import DEFAULT_PORT, NatsUrl, parse_after_scheme
 
-PORTS = {"nats": 4222, "etcd": 2379}
+PORTS = {"nats": DEFAULT_PORT, "etcd": 2379}
 DEFAULT_FOLDER = "actonce"
-_FOLDER = re.compile(r"[A-Za-z0-9_-]{1,64}")
-_HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(?::(\d{1,5}))?")
+EXAMPLE = "write nats://HOST:4222/BUCKET or etcd://HOST:2379/PREFIX"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,29 +48,24 @@ def parse_lock_url(url: str) -> LockAddress:
     kind, plus, tls = scheme.partition("+")
     shown = f"{scheme}://{rest.rpartition('@')[2]}" if mark else url.rpartition("@")[2]
     if not mark or kind not in PORTS or (plus and tls != "tls"):
-        raise ConfigError(
-            f"{shown!r} is not the URL of a lock service: write nats://HOST:4222/BUCKET or etcd://HOST:2379/PREFIX"
+        raise ConfigError(f"{shown!r} is not the URL of a lock service: {EXAMPLE}")
+    try:
+        parts = parse_after_scheme(
+            rest, default_port=PORTS[kind], default_name=DEFAULT_FOLDER, variables="ACTONCE_LOCK"
         )
-    credentials, _, place = rest.rpartition("@")
-    hosts, _, folder = place.partition("/")
-    folder = folder.strip("/") or DEFAULT_FOLDER
-    if not _FOLDER.fullmatch(folder):
-        raise ConfigError(f"{shown!r}: {folder!r} cannot name a bucket: use 1 to 64 of A-Z, a-z, 0-9, '_', '-'")
-    user, _, password = credentials.partition(":")
-    file = os.environ.get("ACTONCE_LOCK_CREDS", "").strip()
+    except AddressInvalid as error:
+        raise ConfigError(f"{shown!r} is not the URL of a lock service, since {error}: {EXAMPLE}") from None
+    return make_lock_address(kind, parts, tls=bool(plus))
+
+
+def make_lock_address(scheme: str, parts: NatsUrl, *, tls: bool) -> LockAddress:
+    """The address with the hosts, the name and the credentials of `parts`."""
     return LockAddress(
-        kind,
-        bool(plus),
-        tuple(_host(host, PORTS[kind], shown) for host in hosts.split(",")),
-        folder,
-        unquote(user) or os.environ.get("ACTONCE_LOCK_USER", "").strip(),
-        unquote(password) or os.environ.get("ACTONCE_LOCK_PASSWORD", ""),
-        credentials_file="" if credentials else file and os.path.abspath(os.path.expanduser(file)),
+        scheme=scheme,
+        tls=tls,
+        hosts=tuple(map(str, parts.hosts)),
+        folder=parts.name,
+        user=parts.user,
+        password=parts.password,
+        credentials_file=parts.credentials_file,
     )
-
-
-def _host(text: str, port: int, shown: str) -> str:
-    match = _HOST.fullmatch(text)
-    if match is None or not 0 < int(match[2] or port) < 65_536:
-        raise ConfigError(f"{shown!r}: {text!r} is not HOST or HOST:PORT")
-    return f"{match[1]}:{match[2] or port}"

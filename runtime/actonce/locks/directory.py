@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from actonce.core.auth.tls_options import checked_tls
 from actonce.core.errors import ConfigError
-from actonce.core.lock_address import LockAddress
+from actonce.core.lock_address import make_lock_address
 from actonce.core.lock_service import LockService
 from actonce_transports import Tls, TransportError
 from actonce_transports.nats_address import parse_nats_url
@@ -27,13 +27,5 @@ def open_directory(url: str, *, tls: Tls | None = None) -> LockService:
         from actonce.locks.nats import NatsLocks
     except ModuleNotFoundError as error:
         raise ConfigError(f"cells need the package {error.name!r}: run `actonce install nats`") from None
-    address = LockAddress(
-        scheme="nats",
-        tls=parsed.tls or tls is not None,
-        hosts=tuple(map(str, parsed.hosts)),
-        folder=parsed.name,
-        user=parsed.user,
-        password=parsed.password,
-        credentials_file=parsed.credentials_file,
-    )
+    address = make_lock_address("nats", parsed, tls=parsed.tls or tls is not None)
     return NatsLocks(address, tls=tls, permanent=True)

@@ -35,7 +35,15 @@ def test_defaults_and_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     ["redis://h", "nats:h", "nats+ssl://h", "nats://h:0", "nats://h:99999", "nats://", "nats://h/a.b", "nats://a b"],
 )
 def test_not_a_url(url: str) -> None:
-    with pytest.raises(ConfigError, match=r"is not the URL|is not HOST|cannot name a bucket"):
+    with pytest.raises(ConfigError, match="is not the URL of a lock service"):
+        parse_lock_url(url)
+
+
+@pytest.mark.parametrize(
+    ("url", "cause"), [("etcd://a,b:0", "host 2 is not HOST or HOST:PORT"), ("nats://a/b.c", "must be a name of")]
+)
+def test_the_wrong_part_is_named(url: str, cause: str) -> None:
+    with pytest.raises(ConfigError, match=cause):
         parse_lock_url(url)
 
 
