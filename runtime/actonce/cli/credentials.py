@@ -12,7 +12,7 @@ from click.core import ParameterSource
 from actonce.core.auth.secret_checks import exposed_file_warning
 from actonce.core.auth.tokens import checked_token
 from actonce.core.errors import ConfigError
-from actonce.core.text_files import NotText, decode_file
+from actonce.core.text_files import NotText, decode, strip_padding
 from actonce_transports.files import read_file
 
 TOKEN_VARIABLE = "ACTONCE_TOKEN"
@@ -50,7 +50,7 @@ def given_token() -> str | None:
         text = os.environ.get(TOKEN_VARIABLE, "").strip()
         return checked_token(text, what=TOKEN_VARIABLE) if text else None
     try:
-        text = decode_file(read_file(file))
+        text = strip_padding(decode(read_file(file)))
     except OSError as error:
         raise ConfigError(f"the token file {file} cannot be read: {error.strerror}") from None
     except NotText as error:

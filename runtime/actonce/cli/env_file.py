@@ -15,7 +15,7 @@ from dotenv.parser import Binding, parse_stream
 
 from actonce.cli.environment import EnvironmentCommand, tidy_environment
 from actonce.core.errors import ActonceError, ConfigError
-from actonce.core.text_files import NotText, decode_file, detect_encoding, strip_padding
+from actonce.core.text_files import NotText, decode, strip_padding
 from actonce_transports.files import read_file
 
 HELP = (
@@ -60,8 +60,6 @@ def read_env_file(file: Path, environment: Mapping[str, str]) -> dict[str, str]:
             continue
         if binding.value is None or not NAME.fullmatch(name):
             raise ConfigError(f"{place}: write NAME=VALUE, and close every quote")
-        if re.search("[\0\ud800-\udfff]", binding.value):
-            raise ConfigError(f"{place}: the value has a character that no variable can hold")
         if name not in environment:
             value = os.fsdecode(binding.value.encode())  # as a shell would pass it, in any locale
             known = {**variables, **environment}
@@ -71,14 +69,11 @@ def read_env_file(file: Path, environment: Mapping[str, str]) -> dict[str, str]:
 
 def _read_text(file: Path) -> str:
     try:
-        data = read_file(file)
-        text = decode_file(data)
+        return decode(read_file(file))
     except OSError as error:
         raise ConfigError(f"the env file {file} cannot be read: {error.strerror}") from None
     except NotText as error:
         raise ConfigError(f"the env file {file} {error}") from None
-    skipped = data.decode(detect_encoding(data), "replace").partition(text[:1] or "\n")[0]
-    return "\n" * skipped.count("\n") + text  # blank lines at the start count for line numbers
 
 
 def _keep_path(line: re.Match[str]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 import math
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from actonce.cli.tls_options import client_tls_options
 from actonce.core.auth.secret_list import is_secret_list, parse_secrets
 from actonce.core.errors import ConfigError
 from actonce.core.naming import trim_secret
-from actonce.core.text_files import find_padding
+from actonce.core.text_files import strip_padding, without_wide_bytes
 from actonce_transports.files import read_file
 
 DEFAULT_AT = "127.0.0.1:7420"
@@ -97,13 +98,25 @@ def read_secret(file: Path | None) -> bytes | None:
         raise ConfigError(f"the secret file {file} is empty: put 32 random bytes there, as hex")
     if is_secret_list(secret):
         parse_secrets(secret, what=f"the secret file {file}")
-    elif (padding := find_padding(secret)) is not None:  # not removed: meshes and tokens rely on these very bytes
+    elif (padding := _find_padding(secret)) is not None:  # not removed: meshes and tokens rely on these very bytes
         click.echo(
             f"actonce: warning: the secret file {file} {padding}; that is part of the secret, so only an exact copy "
             "of the file matches it",
             err=True,
         )
     return secret
+
+
+def _find_padding(secret: bytes) -> str | None:
+    """Name what an editor has added to a line of ASCII. None if it added nothing, or `secret` is not such a line."""
+    line = strip_padding(without_wide_bytes(secret).decode(errors="replace"))
+    if not (line.isascii() and line.isprintable()):
+        return None
+    if b"\0" in secret:
+        return "has zero bytes, as UTF-16 does"
+    if secret.startswith(codecs.BOM_UTF8):
+        return "begins with a byte order mark"
+    return "has blanks around its text" if line.encode() != secret else None
 
 
 def parse_json(text: str, name: str) -> object:

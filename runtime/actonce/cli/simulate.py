@@ -18,7 +18,7 @@ from actonce.cli.durations import DurationRange
 from actonce.cli.stopping import INTERRUPTED
 from actonce.core.errors import ConfigError
 from actonce.core.naming import parse_duration_s
-from actonce.core.text_files import NotText, decode_file
+from actonce.core.text_files import NotText, decode, strip_padding
 from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.doubts import RESULT_BYTES_MAX
 from actonce.lab.sim.batch import REFUSED, Order, Summary, run_batch
@@ -259,7 +259,7 @@ def parse_signal(text: str) -> tuple[str, Any]:
 
 def _read_plan(path: Path) -> str:
     try:
-        return decode_file(read_file(path))
+        return strip_padding(decode(read_file(path)))
     except (OSError, NotText) as error:
         why = error.strerror if isinstance(error, OSError) else f"it {error}"
         raise ConfigError(f"--plan {path}: neither a plan ([...], in JSON) nor a file with one: {why}") from None

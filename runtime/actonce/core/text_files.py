@@ -1,55 +1,43 @@
-"""Reads text as editors and shells save it: UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and with any
-line ends.
+"""Reads text as editors and shells save it: UTF-8, with or without a byte order mark, and with any line ends.
 
-Legacy encodings such as Windows-1252 cannot be told apart, so they are refused rather than guessed.
+Text in any other encoding is refused, and never guessed.
 """
 
 from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Iterator
-from functools import cache
+from collections.abc import Iterator
+from typing import BinaryIO
 
 from actonce_transports.files import check_size
 
-ENCODINGS = ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be", "utf-8")
-"""The mark of UTF-32 begins with that of UTF-16, so it comes first."""
-SNIFF_BYTES = 4
-"""How many leading bytes `detect_encoding` looks at."""
-READ_BYTES = 1 << 16
-
-_MARK = "\ufeff"
-_PADDING = f" \t\r\n\f\v\0\x1a\xa0\u200b\u3000{_MARK}"
+_LINE_END = re.compile(rb"\n|\r\r\n|\r\n|\r")
+"""A CRLF that was converted twice is one line end. The keys of tasks depend on that, so `splitlines` will not do."""
+_PADDING = " \t\r\n\f\v\0\x1a\xa0\u200b\u3000\ufeff"
 """Blanks, the NULs of a file that was truncated under its writer, the end mark of DOS, and marks in joined files."""
 
 
 class NotText(ValueError):
-    """Bytes are not valid in their encoding. The message continues a sentence about the file or line."""
+    """Bytes are not UTF-8 text. The message continues a sentence about the file or line."""
+
+    def __init__(self, data: bytes, offset: int) -> None:
+        super().__init__(f"is not UTF-8 text (byte 0x{data[offset]:02x} at offset {offset}): save it as UTF-8")
 
 
-def detect_encoding(head: bytes, default: str = "utf-8") -> str:
-    """The encoding of a file that begins with `head`. Without a mark, zero bytes around ASCII show a wide encoding."""
-    for encoding in ENCODINGS:
-        if head.startswith(_MARK.encode(encoding)):
-            return encoding
-    for encoding in ENCODINGS[:-1] if len(head) >= SNIFF_BYTES else ():
-        if all("\t" <= char <= "~" for char in head[:SNIFF_BYTES].decode(encoding, "replace")):
-            return encoding
-    return default
-
-
-def decode(data: bytes, encoding: str) -> str:
-    """Decode a file or a line, without the marks and blanks around it.
+def decode(data: bytes) -> str:
+    """Decode a file or a line.
 
     Raises:
-        NotText: it is not in this encoding.
+        NotText: it is not UTF-8 text.
     """
     try:
-        return data.decode(encoding, "surrogatepass" if encoding in ENCODINGS else "strict").strip(_PADDING)
+        text = data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        found = f"byte 0x{data[error.start]:02x} at offset {error.start}"
-        raise NotText(f"is not {encoding.upper()} text ({found}): save it as UTF-8") from None
+        raise NotText(error.object, error.start) from None
+    if "\0" in text:  # UTF-16 without a mark passes for UTF-8
+        raise NotText(data, data.index(b"\0"))
+    return text
 
 
 def strip_padding(text: str) -> str:
@@ -57,73 +45,30 @@ def strip_padding(text: str) -> str:
     return text.strip(_PADDING)
 
 
-def decode_file(data: bytes, default: str = "utf-8") -> str:
-    """Like `decode`, for a whole file."""
-    return decode(data, detect_encoding(data, default))
+def without_wide_bytes(data: bytes) -> bytes:
+    """Drop the bytes that UTF-16 and UTF-32 add to ASCII. This serves to word an error, and never to read a value."""
+    return data.translate(None, b"\0\xfe\xff")
 
 
-def split_lines(data: bytes, encoding: str) -> tuple[list[bytes], bytes]:
-    """The whole lines of `data`, each with its LF, CRLF or CR, and the rest. `data` must begin at a character."""
-    width = len("\n".encode(encoding))
+def split_lines(data: bytes) -> tuple[list[bytes], bytes]:
+    """The whole lines of `data`, each with its LF, CRLF or CR, and the rest."""
     lines = []
     start = 0
-    for end in _line_end(encoding).finditer(data):
-        if end.start() % width == 0:  # else these bytes are parts of two other characters
-            lines.append(data[start : end.end()])
-            start = end.end()
+    for end in _LINE_END.finditer(data):
+        lines.append(data[start : end.end()])
+        start = end.end()
     return lines, data[start:]
 
 
-@cache
-def _line_end(encoding: str) -> re.Pattern[bytes]:
-    return re.compile(b"|".join(re.escape(end.encode(encoding)) for end in ("\n", "\r\r\n", "\r\n", "\r")))
-
-
-def read_lines(
-    read: Callable[[int], bytes], default: str = "utf-8", line_bytes_max: int = sys.maxsize
-) -> Iterator[tuple[bytes, str]]:
-    """Yield each line of a stream, with its encoding, as soon as it has arrived. The last line needs no line end.
+def read_lines(stream: BinaryIO, bytes_max: int = sys.maxsize - 1) -> Iterator[bytes]:
+    """Yield the lines of a stream whenever a line feed has arrived. The last line needs no line end.
 
     Raises:
-        OSError: the stream cannot be read, or a line has not ended after `line_bytes_max`.
+        OSError: the stream cannot be read, or has no line feed within `bytes_max`.
     """
-    data = b""
-    while len(data) < SNIFF_BYTES and not data.endswith(b"\n") and (more := read(READ_BYTES)):
-        data += more
-    encoding = detect_encoding(data, default)
-    carriage_return = "\r".encode(encoding)
-    line_feed = "\n".encode(encoding)
-    previous = b""
-    begun = bytearray()
-    while True:
-        lines, rest = split_lines(data, encoding)
-        for ending in lines:
-            begun += ending
-            if begun == line_feed and previous.endswith(carriage_return):
-                continue  # one CRLF that came in two reads: it counts as a blank at the start of the next line
-            previous = bytes(begun)
-            begun.clear()
-            yield previous, encoding
-        aligned = len(rest) - len(rest) % len(line_feed)
-        begun += rest[:aligned]
-        check_size(len(begun), line_bytes_max)
-        more = read(READ_BYTES)
-        data = rest[aligned:] + more
-        if not more:
-            break
-    if begun or data:
-        yield bytes(begun) + data, encoding
-
-
-def find_padding(data: bytes) -> str | None:
-    """Name what an editor has added to a line of ASCII. None if it added nothing, or `data` is not such a line."""
-    encoding = detect_encoding(data)
-    text = data.decode(encoding, "replace")
-    content = text.strip(_PADDING + "\ufffd" * (encoding != "utf-8"))  # trimming may have cut the last character
-    if not (content.isascii() and content.isprintable()):
-        return None
-    if encoding != "utf-8":
-        return f"is saved as {encoding[:6].upper()}"
-    if text.startswith(_MARK):
-        return "begins with a byte order mark"
-    return "has blanks around its text" if content != text else None
+    while data := stream.readline(bytes_max + 1):
+        check_size(len(data), bytes_max)
+        lines, rest = split_lines(data)
+        yield from lines
+        if rest:
+            yield rest

@@ -32,14 +32,22 @@ def file(tmp_path, monkeypatch):
         yield tmp_path / ".env"
 
 
-@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-8", "\r")])
 def test_it_is_read_as_any_editor_saves_it(file, encoding, newline):
     file.write_text(SAMPLE, encoding=encoding, newline=newline)
     expected = {"KEY": "sk-1", "PEM": "één\ntwo", "URL": "h/sk-1/80", "PASSWORD": "a${b}c", "EMPTY": ""}
     assert read_env_file(file, {"HOST": "h"}) == expected
 
 
-@pytest.mark.parametrize("line", ["hunter2", 'A="hunter2', "A: hunter2", "A=${hunter2}", "A=hunter2\0x", "hunter2/+=="])
+@pytest.mark.parametrize("data", [b"A=hunter2\0x", *map("A=hunter2é".encode, ("utf-16", "utf-16-le", "cp1252"))])
+def test_another_encoding_is_named_but_not_shown(file, data):
+    file.write_bytes(data)
+    with pytest.raises(ConfigError, match=r"\.env is not UTF-8 text \(byte .*\): save it as UTF-8$") as raised:
+        read_env_file(file.relative_to(file.parent), {})
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("line", ["hunter2", 'A="hunter2', "A: hunter2", "A=${hunter2}", "hunter2/+=="])
 def test_a_malformed_line_is_named_but_not_shown(file, line):
     file.write_text(f"\nGOOD=1\n\n{line}\n")
     with pytest.raises(ConfigError, match=r"\.env, line 4: ") as raised:

@@ -147,10 +147,17 @@ def test_an_endless_line_of_a_backup_is_refused(byte, lines, backup, tmp_path, m
         ExportReader(tmp_path, io.BufferedReader(Endless(byte, start))).finish()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_backup_is_imported_from_stdin(backup, encoding):
     result = CliRunner().invoke(commands, [*IMPORT, "-"], input=backup.decode().encode(encoding))
     assert result.exit_code == 0, result.output
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_a_backup_in_utf_16_is_named(backup, encoding):
+    result = CliRunner().invoke(commands, [*IMPORT, "-"], input=backup.decode().encode(encoding))
+    assert result.exit_code == 1
+    assert result.stderr.endswith(" is not UTF-8 text: save it as UTF-8\n")
 
 
 @pytest.mark.slow

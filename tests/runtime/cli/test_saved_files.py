@@ -12,22 +12,26 @@ from actonce.cli.failure import Failure
 from actonce.cli.options import read_secret
 from actonce.cli.simulate import _read_plan
 from actonce.cli.stdin import read_stdin, stdin_lines
-from actonce.core.text_files import decode, read_lines
+from actonce.core.errors import PollInvalid
 from actonce.lab.demo import messages
 from actonce.model.loading import load_agent
 
-# U+0A0A and U+0100 hold the bytes of a line feed in UTF-16, and U+2028 ends a line only for Python.
-VALUES = [{"id": "1", "text": "Zoë \u0100\u0a0a\u0100 \u2028"}, {"id": "2", "text": "\U0001f986"}]
+# U+0085 and U+2028 end a line only for Python.
+VALUES = [{"id": "1", "text": "Zoë \x85 \u2028"}, {"id": "2", "text": "\U0001f986"}]
 LINES = "".join(json.dumps(value, ensure_ascii=False) + "\n" for value in VALUES)
 SAVED = {
     "clean": lambda text: text.encode(),
-    **{name: lambda text, name=name: text.encode(name) for name in ("utf-8-sig", "utf-16", "utf-32", "utf-16-be")},
-    "powershell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "byte order mark": lambda text: text.encode("utf-8-sig"),
+    "notepad": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
     "crlf": lambda text: text.replace("\n", "\r\n").encode(),
     "cr": lambda text: text.replace("\n", "\r").encode(),
     "blanks": lambda text: text.replace("\n", " \t\xa0\n\n").encode(),
     "no final newline": lambda text: text.rstrip("\n").encode(),
     "joined": lambda text: text.replace("\n", "\n\ufeff").encode("utf-8-sig"),
+}
+WIDE = {
+    **{name: lambda text, name=name: text.encode(name) for name in ("utf-16", "utf-16-le", "utf-16-be", "utf-32")},
+    "powershell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
 }
 LEGACY = '{"id": "0", "text": "Zoë"}\n'.encode("cp1252")
 
@@ -64,27 +68,53 @@ def test_every_reader(way, tmp_path, monkeypatch, caplog):
     assert not caplog.records
 
 
-@pytest.mark.parametrize("way", SAVED)
-def test_a_stream_that_arrives_byte_by_byte(way):
-    data = SAVED[way](LINES)
-    stream = io.BytesIO(data)
-    lines = list(read_lines(lambda size: stream.read(1)))
-    assert b"".join(line for line, _ in lines) == data
-    assert [json.loads(text) for line, encoding in lines if (text := decode(line, encoding))] == VALUES
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r", "\r\r\n"])
+def test_a_line_has_one_number_whatever_ends_it(end, monkeypatch):
+    """`actonce submit` makes keys of these numbers."""
+    give_stdin(monkeypatch, f"one{end}two".encode())
+    assert list(stdin_lines()) == ["one", "two"]
+
+
+def readers(path):
+    """All that refuse a file as a whole."""
+    return (
+        read_stdin,
+        lambda: next(stdin_lines()),
+        lambda: _read_plan(path),
+        lambda: read_position(path),
+        lambda: messages.load(path, pytest.fail),
+    )
+
+
+@pytest.mark.parametrize("way", WIDE)
+def test_utf_16_is_named(way, tmp_path, monkeypatch):
+    path = tmp_path / "file"
+    path.write_bytes(WIDE[way](LINES))
+    for read in readers(path):
+        give_stdin(monkeypatch, path.read_bytes())
+        with pytest.raises((Failure, ConfigError), match=r"is not UTF-8 text \(byte .*\): save it as UTF-8$"):
+            read()
+    with pytest.raises(PollInvalid, match=r"file is not UTF-8 text: save it as UTF-8$"):
+        follow(path)
+
+
+def test_utf_16_that_is_valid_utf_8_is_named(monkeypatch):
+    give_stdin(monkeypatch, "yes\n".encode("utf-16-le"))
+    with pytest.raises(Failure, match=r"line 1: it is not UTF-8 text \(byte 0x00 at offset 1\): save it as UTF-8$"):
+        next(stdin_lines())
 
 
 def test_a_legacy_encoding_is_named(tmp_path, monkeypatch, caplog):
     cause = "is not UTF-8 text (byte 0xeb at offset 23): save it as UTF-8"
     path = tmp_path / "file"
     path.write_bytes(LEGACY + LINES.encode())
-    complaints = []
-    assert follow(path) == [message.payload for message in messages.load(path, complaints.append)] == VALUES
-    for read in (read_stdin, lambda: list(stdin_lines()), lambda: _read_plan(path)):
+    assert follow(path) == VALUES
+    assert cause in caplog.text
+    for read in readers(path):
         give_stdin(monkeypatch, LEGACY)
         with pytest.raises((Failure, ConfigError)) as refused:
             read()
-        complaints.append(str(refused.value))
-    assert [cause in complaint for complaint in (caplog.text, *complaints)] == [True] * 5
+        assert cause in str(refused.value)
 
 
 def test_an_agent_in_utf_16_is_named(tmp_path, monkeypatch):
@@ -101,8 +131,8 @@ def test_an_agent_in_utf_16_is_named(tmp_path, monkeypatch):
         (b"two words\n", ""),
         (b"\xff\xfe\x93\x07\xa1\xd4 ", ""),
         (b"\xef\xbb\xbf0123abcd\n", "begins with a byte order mark"),
-        ("0123abcd\r\n".encode("utf-16"), "is saved as UTF-16"),
-        ("0123abcd\r\n".encode("utf-16-be"), "is saved as UTF-16"),
+        ("0123abcd\r\n".encode("utf-16"), "has zero bytes, as UTF-16 does"),
+        ("0123abcd\r\n".encode("utf-16-be"), "has zero bytes, as UTF-16 does"),
         (b"0123abcd \n", "has blanks around its text"),
     ],
 )

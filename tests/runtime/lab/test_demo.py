@@ -54,7 +54,7 @@ def test_a_broken_line_is_named_and_skipped(tmp_path: Path) -> None:
         json.dumps({"id": "9", "text": "x" * 200_000}),
         '{"id": "ten", "text": "\\u00fcber"}',
     ]
-    file.write_bytes("\n".join(lines).encode() + b'\n\xff{"id": "11"}\n')
+    file.write_bytes("\n".join(lines).encode() + b'\n{"id": "11"}\n')
     complaints: list[str] = []
     messages = load(file, complaints.append)
     assert [message.id for message in messages] == ["1", "ten"]

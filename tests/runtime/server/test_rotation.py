@@ -162,7 +162,15 @@ async def test_a_pipe_is_not_read_again(tmp_path, caplog):
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_list_is_read_as_any_editor_saves_it(encoding, line_end):
     content = f"# actonce secrets{line_end}old{line_end}new{line_end}".encode(encoding)
     assert parse_secrets(content) == parse_secrets(content.rstrip(b"\r\n")) == (b"old", b"new")
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_a_list_in_utf_16_is_not_taken_for_one_secret(encoding, line_end):
+    content = f"# actonce secrets{line_end}old{line_end}new{line_end}".encode(encoding)
+    with pytest.raises(ConfigError, match=r"^the secret is a list, but is not UTF-8 text: save it as UTF-8$"):
+        parse_secrets(content)

@@ -107,7 +107,6 @@ RESAVED = {
     "crlf twice": lambda text: text.replace("\n", "\r\r\n").encode(),
     "cr": lambda text: text.replace("\n", "\r").encode(),
     "byte order mark": lambda text: text.encode("utf-8-sig"),
-    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
     "blank lines": lambda text: f"\n{text}\n \n".encode(),
     "trailing blanks": lambda text: text.replace("\n", " \n").encode(),
     "no last line end": lambda text: text.rstrip().encode(),

@@ -28,7 +28,7 @@ from actonce.core.errors import ConfigError
 from actonce.core.files import anchored, sync_file
 from actonce.core.naming import as_seconds
 from actonce.core.settings import KEY_BYTES_MAX
-from actonce.core.text_files import NotText, decode_file
+from actonce.core.text_files import NotText, decode, strip_padding
 from actonce_crdt import Json
 from actonce_transports.files import read_file
 
@@ -382,7 +382,7 @@ def read_position(file: Path) -> str | None:
         ConfigError: there is something else in the file.
     """
     try:
-        position = decode_file(read_file(file))
+        position = strip_padding(decode(read_file(file)))
     except FileNotFoundError:
         return None
     except (OSError, NotText) as error:

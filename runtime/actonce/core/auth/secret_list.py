@@ -1,6 +1,6 @@
 """The content of a secret file: one secret, or a list of them while the secret is rotated.
 
-A file without the header is one secret, line breaks and all, as it is for release 0.1.0.
+A file without the header is one secret, line breaks and all. It is never decoded, so it may hold any bytes.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import codecs
 
 from actonce.core.errors import ConfigError
 from actonce.core.naming import trim_secret
-from actonce.core.text_files import detect_encoding
+from actonce.core.text_files import without_wide_bytes
 from actonce_transports.limits import SECRETS_MAX
 
 HEADER = b"# actonce secrets"
@@ -18,8 +18,8 @@ HEX = b"hex:"
 
 
 def is_secret_list(content: bytes) -> bool:
-    """Whether it starts with the header."""
-    return [line.lower() for line in _lines(content)[:1]] == [HEADER]
+    """Whether it starts with the header. That includes a list in UTF-16, which must not pass for one long secret."""
+    return _has_header(without_wide_bytes(content))
 
 
 def parse_secrets(content: bytes, *, what: str = "the secret") -> tuple[bytes, ...]:
@@ -32,6 +32,8 @@ def parse_secrets(content: bytes, *, what: str = "the secret") -> tuple[bytes, .
         if not trim_secret(content):
             raise ConfigError(f"{what} is empty")
         return (trim_secret(content),)
+    if not _has_header(content):
+        raise ConfigError(f"{what} is a list, but is not UTF-8 text: save it as UTF-8")
     lines = enumerate(_lines(content)[1:], start=2)
     found = [_read_line(line, f"{what}, line {number}") for number, line in lines if line and line[:1] != b"#"]
     secrets = tuple(dict.fromkeys(found))
@@ -40,11 +42,11 @@ def parse_secrets(content: bytes, *, what: str = "the secret") -> tuple[bytes, .
     return secrets
 
 
+def _has_header(content: bytes) -> bool:
+    return [line.lower() for line in _lines(content)[:1]] == [HEADER]
+
+
 def _lines(content: bytes) -> list[bytes]:
-    """Stripped, and in UTF-8 whatever an editor saved them as."""
-    encoding = detect_encoding(content)
-    if encoding != "utf-8":
-        content = content.decode(encoding, "ignore").encode()  # trimming may have cut the last line break in two
     return [line.strip() for line in content.removeprefix(codecs.BOM_UTF8).splitlines()]
 
 

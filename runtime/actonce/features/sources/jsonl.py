@@ -12,7 +12,8 @@ offset. If they no longer match, one of these has happened, and they are tried i
 
 All replicas must see the same file; if only some do, use `placement` to choose which of them poll.
 
-A line that is not JSON, is too large or lacks its id goes to the dead letters.
+A line that is not JSON, is too large or lacks its id goes to the dead letters. A file in UTF-16 stops the source with
+its cursor unchanged, since all its lines would go there.
 
 Lost with a logged warning: lines not read before their file was deleted or compressed, and edits above the point where
 reading continues. Lost silently: lines appended to a rotated file after its successor was read.
@@ -20,6 +21,7 @@ reading continues. Lost silently: lines appended to a rotated file after its suc
 
 from __future__ import annotations
 
+import codecs
 import json
 import logging
 import os
@@ -36,7 +38,7 @@ from typing import Any, BinaryIO
 from actonce.core.errors import PollInvalid
 from actonce.core.files import anchored
 from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
-from actonce.core.text_files import SNIFF_BYTES, NotText, decode, detect_encoding, split_lines
+from actonce.core.text_files import NotText, decode, split_lines, strip_padding
 from actonce.core.values.refused_payloads import ITEM_BYTES_MAX
 from actonce.features.sources.jsonl_edits import extend_recent, find_landmark
 from actonce.features.sources.listeners import RetentionWindow, SourceContext, add_dead_letter, retention_window
@@ -83,7 +85,6 @@ class _Lines:
     """The result of one read."""
 
     lines: list[bytes]
-    encoding: str
     end: int
     more: bool
     head: bytes
@@ -142,13 +143,15 @@ def read_on(
 
     Raises:
         OSError: it cannot be read; a file that is not there yet has no lines.
-        PollInvalid: it is shorter than what was read of it, or it mixes encodings.
+        PollInvalid: it is shorter than what was read of it, or is in UTF-16 or UTF-32.
     """
     with ExitStack() as opened:  # a name may come to mean another file at any moment, an open file does not
         files, start = _find(path, cursor, opened, has_ids=id_field is not None, window=window)
         while files:
             file = files.pop()
             read = _read_lines(file, start.offset, is_closed=any(map(_size, files)))
+            if file.name == str(path) or start.offset < _size(file):  # a rotated file matters only until it is read
+                _refuse_wide_text(file)  # not before the read: the file may have been empty then
             if read.end > start.offset or start.change is _Change.RELOCATED:
                 if start.change is not None:  # not said before: an emptied file may stay empty all night
                     log.warning("%s %s", path, start.change.value)
@@ -156,7 +159,7 @@ def read_on(
                     "offset": read.end,
                     "head": _digest(read.head),
                     "tail": _digest(read.tail),
-                    "recent": extend_recent(start.recent, read.lines, read.encoding),
+                    "recent": extend_recent(start.recent, read.lines),
                     "since": start.since_s,
                 }
                 items = _items(path, id_field, start.offset, read, bytes_max, refuse)
@@ -170,7 +173,7 @@ def _find(
 ) -> tuple[list[BinaryIO], _Start]:
     """Locate the cursor: the files from the newest back to the one containing it, and the place in that one.
 
-    A cursor of release 0.1.0 has only "offset" and "head".
+    A stored cursor may have only "offset" and "head".
 
     Raises:
         PollInvalid: a file was read up to the cursor but is shorter on this host.
@@ -262,13 +265,19 @@ def _digest(data: bytes) -> str:
     return blake2b(data, digest_size=12).hexdigest()
 
 
+def _refuse_wide_text(file: BinaryIO) -> None:
+    """Raise `PollInvalid` if the file begins with the mark of UTF-16, or with zero bytes between its characters."""
+    first = _head(file, HEAD_BYTES).lstrip(b"\0")[:4]  # a file that was truncated under its writer begins with zeros
+    if first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in first:
+        raise PollInvalid(f"{file.name} is not UTF-8 text: save it as UTF-8")
+
+
 def _read_lines(file: BinaryIO, offset: int, *, is_closed: bool) -> _Lines:
     """The whole lines from `offset`. A line that has no end yet is waited for, and one that is too long is left out.
 
     Args:
         is_closed: the writer has gone on to a newer file, so the last line will not grow.
     """
-    encoding = detect_encoding(_head(file, SNIFF_BYTES))
     head = _head(file, offset)
     tail = _tail(file, offset)
     file.seek(offset)
@@ -276,7 +285,7 @@ def _read_lines(file: BinaryIO, offset: int, *, is_closed: bool) -> _Lines:
     begun_bytes = 0
     while True:
         chunk = file.read(CHUNK_BYTES)
-        lines, rest = split_lines(chunk, encoding)
+        lines, rest = split_lines(chunk)
         is_cut = len(chunk) == CHUNK_BYTES
         if lines or not is_cut:
             break
@@ -285,16 +294,13 @@ def _read_lines(file: BinaryIO, offset: int, *, is_closed: bool) -> _Lines:
             begun += chunk
     if not lines and begun_bytes <= LINE_BYTES_MAX:
         last = bytes(begun) + rest
-        if last and (is_closed or _is_whole(last, encoding)):
+        if last and (is_closed or _is_whole(last)):
             lines = [rest]
             rest = b""
-        elif encoding != "utf-8" and last.rstrip(b"\r\n").endswith(b"}") and last.endswith(b"\n"):
-            raise PollInvalid(f"{file.name} is {encoding.upper()}, and goes on in another encoding: save it as UTF-8")
     if lines and begun_bytes + len(lines[0]) > LINE_BYTES_MAX:
         end = offset + begun_bytes + len(lines[0])
         return _Lines(
             lines=[],
-            encoding=encoding,
             end=end,
             more=True,
             head=_head(file, end),
@@ -306,7 +312,6 @@ def _read_lines(file: BinaryIO, offset: int, *, is_closed: bool) -> _Lines:
     data = b"".join(lines[:LINES_MAX])
     return _Lines(
         lines=lines[:LINES_MAX],
-        encoding=encoding,
         end=offset + len(data),
         more=len(lines) > LINES_MAX or is_cut or bool(rest),
         head=(head + data[:HEAD_BYTES])[:HEAD_BYTES],
@@ -314,12 +319,15 @@ def _read_lines(file: BinaryIO, offset: int, *, is_closed: bool) -> _Lines:
     )
 
 
-def _is_whole(line: bytes, encoding: str) -> bool:
+def _text(line: bytes) -> str:
+    """Raises `NotText`. Zeros around a line are no sign of another encoding: a truncation or a crash leaves them."""
+    return strip_padding(decode(line.strip(b"\0\r\n")))
+
+
+def _is_whole(line: bytes) -> bool:
     """Whether a line without a line end is complete JSON. A bare number may yet get more digits."""
-    if len(line) % len("\n".encode(encoding)):
-        return False
     try:
-        text = decode(line, encoding)
+        text = _text(line)
         if not text.endswith(("}", "]", '"', "true", "false", "null")):
             return False
         json.loads(text)
@@ -332,21 +340,19 @@ def _items(
     path: Path, id_field: str | None, offset: int, read: _Lines, bytes_max: int, refuse: Callable[..., None]
 ) -> list[Item]:
     def leave_out(offset: int, line: bytes, why: str) -> None:
-        text = line[:ITEM_BYTES_MAX].decode(read.encoding, "backslashreplace").strip()
+        text = line[:ITEM_BYTES_MAX].decode(errors="backslashreplace").strip()
         reason = f"{path}: the line at byte {offset} {why}, and is left out"
         refuse(key=_position_key(offset, line), item=text, reason=reason)
 
     if read.too_long:
         leave_out(offset, read.too_long, f"has more than {LINE_BYTES_MAX} bytes")
-    line_feed = "\n".encode(read.encoding)
-    carriage_return = "\r".encode(read.encoding)
-    usual_end = carriage_return + line_feed if carriage_return + line_feed in read.head else line_feed
+    usual_end = b"\r\n" if b"\r\n" in read.head else b"\n"
     items = []
     for line in read.lines:
         # A key must not depend on whether the line end had been written yet.
-        ended = line if line.endswith(line_feed) else line.removesuffix(carriage_return) + usual_end
+        ended = line if line.endswith(b"\n") else line.removesuffix(b"\r") + usual_end
         try:
-            if (item := _item(id_field, offset, ended, read.encoding, bytes_max)) is not None:
+            if (item := _item(id_field, offset, ended, bytes_max)) is not None:
                 items.append(item)
         except _BadLine as why:
             leave_out(offset, ended, str(why))
@@ -354,9 +360,9 @@ def _items(
     return items
 
 
-def _item(id_field: str | None, offset: int, line: bytes, encoding: str, bytes_max: int) -> Item | None:
+def _item(id_field: str | None, offset: int, line: bytes, bytes_max: int) -> Item | None:
     try:
-        text = decode(line, encoding)
+        text = _text(line)
         if not text:
             return None
         payload: Json = json.loads(text)
@@ -365,7 +371,7 @@ def _item(id_field: str | None, offset: int, line: bytes, encoding: str, bytes_m
     except NotText as error:
         why = str(error)
     except (ValueError, RecursionError) as error:
-        why = "has zero bytes, as UTF-16 in a UTF-8 file does" if "\0" in text else f"is no JSON ({error})"
+        why = f"is no JSON ({error})"
     except ValueInvalid as error:
         why = f"cannot be stored ({error})"
     else:
@@ -388,5 +394,5 @@ def _key(payload: Json, id_field: str | None, offset: int, line: bytes) -> str |
         return None
     key = str(value)
     data = key.encode(errors="surrogatepass")
-    # Not `key_text`: an id must keep the key that release 0.1.0 gave it.
+    # Not `key_text`: stored tasks have these keys, and an id with another key would run again.
     return key if key.isprintable() and len(data) <= KEY_BYTES_MAX else blake2b(data, digest_size=24).hexdigest()

@@ -1,7 +1,8 @@
 """Finds the last line that was read in a followed file that has been edited since.
 
 An edit moves the lines behind it, so the cursor's offset no longer holds. The cursor therefore keeps digests of the
-last few lines. They ignore encoding, line ends and outer blanks, which an editor may change on saving.
+last few lines. They are of the text without a byte order mark, line ends and outer blanks, which an editor may change
+on saving. So a cursor that was stored for a file in UTF-16 finds its place once that file is saved as UTF-8.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from hashlib import blake2b
 from itertools import islice
 from typing import BinaryIO, NamedTuple
 
-from actonce.core.text_files import NotText, decode, read_lines
+from actonce.core.text_files import read_lines, strip_padding
 
 RECENT_LINES = 8
 SHARED_LINES_MIN = 3
@@ -31,9 +32,9 @@ class Landmark(NamedTuple):
     """Whether the lines before it show by themselves that this is the same file."""
 
 
-def extend_recent(recent: Sequence[str], lines: Sequence[bytes], encoding: str) -> list[str]:
+def extend_recent(recent: Sequence[str], lines: Sequence[bytes]) -> list[str]:
     """The digests of the most recent lines, after `lines` were read too."""
-    newest_first = filter(None, (_digest(line, encoding) for line in reversed(lines)))
+    newest_first = filter(None, map(_digest, reversed(lines)))
     return [*recent, *reversed(list(islice(newest_first, RECENT_LINES)))][-RECENT_LINES:]
 
 
@@ -44,9 +45,9 @@ def find_landmark(file: BinaryIO, recent: Sequence[str], old_offset: int) -> Lan
     best: tuple[tuple[int, int, int], Landmark] | None = None
     offset = 0
     file.seek(0)
-    for line, encoding in read_lines(file.read) if recent else ():
+    for line in read_lines(file) if recent else ():
         offset += len(line)
-        digest = _digest(line, encoding)
+        digest = _digest(line)
         if digest is None:
             continue
         window.append(digest)
@@ -73,10 +74,7 @@ def _is_convincing(window: Iterable[str], recent: Sequence[str]) -> bool:
     return all(known) or (sum(known) >= SHARED_LINES_MIN and 2 * sum(known) > len(recent))
 
 
-def _digest(line: bytes, encoding: str) -> str | None:
+def _digest(line: bytes) -> str | None:
     """None for a blank line."""
-    try:
-        content = decode(line, encoding).encode("utf-8", "surrogatepass")
-    except NotText:
-        content = line.strip()
+    content = strip_padding(line.decode(errors="surrogateescape")).encode(errors="surrogateescape")
     return blake2b(content, digest_size=6).hexdigest() if content else None

@@ -12,7 +12,7 @@ from typing import Any
 
 from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
 from actonce.core.settings import INLINE_BYTES_LIMIT, INPUT_BYTES_MAX
-from actonce.core.text_files import NotText, decode, read_lines
+from actonce.core.text_files import NotText, decode, strip_padding
 from actonce.core.values.payloads import pack_payload
 from actonce.tasks.intake.inbox import task_id
 from actonce_transports.files import read_file
@@ -51,17 +51,19 @@ def load(path: Path, complain: Callable[[str], None]) -> list[Message]:
     A line that is not one is named in a sentence to `complain`, and skipped.
 
     Raises:
-        ConfigError: the file cannot be read, or holds no message.
+        ConfigError: the file cannot be read, is not UTF-8 text, or holds no message.
     """
     try:
-        lines = read_lines(io.BytesIO(read_file(path, INPUT_BYTES_MAX)).read)
+        lines = io.StringIO(decode(read_file(path, INPUT_BYTES_MAX)), newline=None)
     except OSError as error:
         raise ConfigError(f"the messages in {path} cannot be read: {error.strerror}") from None
+    except NotText as error:
+        raise ConfigError(f"{path} {error}") from None
     found: dict[str, Message] = {}
     skipped = 0
-    for number, (line, encoding) in enumerate(lines, 1):
+    for number, line in enumerate(lines, 1):
         try:
-            message = _message(line, encoding)
+            message = _message(strip_padding(line))
             if message is None:
                 continue
             if message.id in found:
@@ -78,15 +80,12 @@ def load(path: Path, complain: Callable[[str], None]) -> list[Message]:
     return list(found.values())
 
 
-def _message(line: bytes, encoding: str) -> Message | None:
+def _message(line: str) -> Message | None:
     """None for a blank line."""
+    if not line:
+        return None
     try:
-        text = decode(line, encoding)
-        if not text:
-            return None
-        value = json.loads(text)
-    except NotText as error:
-        raise ConfigError(f"it {error}") from None
+        value = json.loads(line)
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"not JSON: {error}") from None
     if not isinstance(value, dict) or not isinstance(value.get("id"), str) or not isinstance(value.get("text"), str):

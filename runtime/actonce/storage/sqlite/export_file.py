@@ -7,11 +7,11 @@
     "blob " and base64                          a blob that the document or a row refers to
     {"updates": ..., "texts": ..., "archived": ..., "blobs": ..., "blobs_lost": ..., "digest": ..., "sum": ...}
 
-"sum" is the BLAKE2b-128 of all lines before, as hex. Format 1, which release 0.1.0 reads, has neither rows nor blobs
-nor their counts, and its first line holds the digest.
+"sum" is the BLAKE2b-128 of all lines before, as hex. Format 1 has neither rows nor blobs nor their counts, and its
+first line holds the digest.
 
 The reader takes the file as editors, git and shells pass it on: with other line ends, blank lines, blanks around a
-line, a byte order mark, or in UTF-16. The sum is of the lines as they were written.
+line, or a byte order mark. The sum is of the lines as they were written.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 from actonce.core.errors import ConfigError, ExportRefused
-from actonce.core.text_files import SNIFF_BYTES, detect_encoding, strip_padding
+from actonce.core.text_files import strip_padding, without_wide_bytes
 from actonce.storage.archive_head import FINGERPRINT_MODULUS, ArchiveHead
 from actonce.storage.archive_rows import row_checksum
 from actonce.storage.recovery import make_document, make_texts
@@ -160,7 +160,7 @@ class ExportReader:
 
     def __init__(self, file: Path, source: io.BufferedReader) -> None:
         self._file = file
-        self._source = self._as_text(source)
+        self._source = io.TextIOWrapper(source, "utf-8-sig", errors="replace")
         self._totals = _Totals()
         self._line = b""
         self._advance(HEADER_BYTES_MAX)
@@ -227,6 +227,8 @@ class ExportReader:
             header = json.loads(self._line)
             version = header.pop(MAGIC)
         except (ValueError, KeyError, AttributeError, TypeError):
+            if b"\0" in self._line and MAGIC.encode() in without_wide_bytes(self._line):
+                raise ExportRefused(f"{self._file} is not UTF-8 text: save it as UTF-8") from None
             raise ExportRefused(f"{self._file} was not made by `actonce journal export` or `backup`") from None
         if version not in (FORMAT, ARCHIVE_FORMAT):
             raise ExportRefused(
@@ -256,14 +258,4 @@ class ExportReader:
                     )
                 self._line = strip_padding(line).encode()
         except OSError as error:
-            raise self._unreadable(error) from None
-
-    def _as_text(self, source: io.BufferedReader) -> io.TextIOWrapper:
-        try:
-            encoding = detect_encoding(source.peek(SNIFF_BYTES))
-        except OSError as error:
-            raise self._unreadable(error) from None
-        return io.TextIOWrapper(source, encoding, errors="replace")
-
-    def _unreadable(self, error: OSError) -> ConfigError:
-        return ConfigError(f"{self._file} cannot be read: {error.strerror}")
+            raise ConfigError(f"{self._file} cannot be read: {error.strerror}") from None

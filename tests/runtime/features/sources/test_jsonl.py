@@ -105,13 +105,13 @@ def test_a_file_that_is_rotated_while_it_is_read(tmp_path: Path, monkeypatch: py
     reader, split = Reader(path), jsonl.split_lines
     write(path, *range(LINES_MAX + 2))
 
-    def rotate(chunk: bytes, encoding: str) -> tuple[list[bytes], bytes]:
+    def rotate(chunk: bytes) -> tuple[list[bytes], bytes]:
         if not old.exists():
             old.write_bytes(path.read_bytes())
             if not copied:
                 path.unlink()
             path.write_text('"new"\n')
-        return split(chunk, encoding)
+        return split(chunk)
 
     monkeypatch.setattr(jsonl, "split_lines", rotate)
     assert reader.read() == [*range(LINES_MAX + 2), "new"]

@@ -1,5 +1,6 @@
 """A followed file that people edit, and its last line."""
 
+import codecs
 import json
 
 import pytest
@@ -11,6 +12,14 @@ from actonce.features.sources import jsonl
 from actonce.features.sources.listeners import RetentionWindow
 
 WEEK_S = 7 * 86_400
+CURSOR_IN_UTF_16 = {
+    "offset": 894,
+    "head": "7b215684dd5dc65aa342c9b7",
+    "tail": "7b215684dd5dc65aa342c9b7",
+    "recent": ["49cfbcc2bcc1", "d65a3bba16d6"],
+    "since": 1000000000.0,
+}
+"""As 0.9.0 stored it for the file of `read_as_utf_16`."""
 
 
 def lines(*numbers):
@@ -54,7 +63,7 @@ EDITS = {
     "last line deleted": lambda old: lines(*old[:-1], 100, 101).encode(),
     "all but the last two deleted": lambda old: lines(*old[-2:], 100, 101).encode(),
     "typo fixed": lambda old: lines(*old, 100, 101).replace("xx", "y", 1).encode(),
-    "saved on Windows": lambda old: lines(*old, 100, 101).replace("\n", "\r\n").encode("utf-16"),
+    "saved on Windows": lambda old: lines(*old, 100, 101).replace("\n", "\r\n").encode("utf-8-sig"),
 }
 
 
@@ -145,10 +154,54 @@ def test_an_id_with_half_an_emoji_does_not_stop_the_source(path):
 def test_mixed_encodings_are_named(path, caplog):
     path.write_bytes(lines(1).encode() + lines(2).encode("utf-16-le"))
     assert Source(path, "id").run() == [1]
-    assert "UTF-16 in a UTF-8 file" in caplog.text
-    path.write_bytes(lines(1).encode("utf-16") + lines(2).encode())
-    with pytest.raises(PollInvalid, match="goes on in another encoding"):
-        Source(path, "id").run()
+    assert "is not UTF-8 text (byte 0x00 at offset 1): save it as UTF-8" in caplog.text
+
+
+def test_zeros_that_a_truncation_has_left_are_no_other_encoding(path):
+    path.write_bytes(bytes(100) + lines(1, 2).encode())
+    assert Source(path, "id").run() == [1, 2]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("id_field", ["id", None])
+def test_a_file_in_utf_16_loses_no_line_until_it_is_saved_as_utf_8(id_field, encoding, path):
+    path.write_text(lines(1, 2))
+    source = Source(path, id_field)
+    assert source.run() == [1, 2]
+    path.write_text(lines(1, 2, 3), encoding=encoding)
+    with pytest.raises(PollInvalid, match=r"orders\.jsonl is not UTF-8 text: save it as UTF-8$"):
+        source.run()
+    path.write_text(lines(1, 2, 3))
+    assert source.run() == [3]
+
+
+def read_as_utf_16(path, id_field):
+    """A source whose stored cursor is at the end of a file in UTF-16, and whose tasks are forgotten."""
+    path.write_bytes(codecs.BOM_UTF16_LE + lines(1, 2).replace("\n", "\r\n").encode("utf-16-le"))
+    source = Source(path, id_field)
+    source.cursor = CURSOR_IN_UTF_16
+    source.forget()
+    return source
+
+
+@pytest.mark.parametrize("id_field", ["id", None])
+def test_a_stored_cursor_in_utf_16_finds_its_place_in_utf_8(id_field, path):
+    source = read_as_utf_16(path, id_field)
+    with pytest.raises(PollInvalid, match="save it as UTF-8"):
+        source.run()
+    path.write_text(lines(1, 2, 3))
+    assert source.run() == [3]
+
+
+def test_a_rotated_file_in_utf_16_stops_the_source_only_if_it_has_unread_lines(path):
+    source = read_as_utf_16(path, None)
+    rotated = path.rename(f"{path}.1")
+    path.write_text(lines(4))
+    assert source.run() == [4]
+    source.cursor = CURSOR_IN_UTF_16
+    rotated.write_bytes(rotated.read_bytes() + lines(3).encode("utf-16-le"))
+    with pytest.raises(PollInvalid, match=r"orders\.jsonl\.1 is not UTF-8 text"):
+        source.run()
 
 
 @pytest.mark.anyio

@@ -48,7 +48,7 @@ async def create(*options):
 async def test_the_life_of_a_token_on_the_command_line(mesh, tmp_path):
     token = await create("--scope", "read", "--name", "prometheus", "--expires", "30d")
     file = tmp_path / "token"
-    file.write_text(f"{token}\r\n", encoding="utf-16")
+    file.write_text(f"{token}\r\n", encoding="utf-8-sig")
     assert (await actonce("status", "--token-file", file, ACTONCE_SECRET_FILE="missing")).exit_code == 0
     refused = await actonce("pause", ACTONCE_TOKEN=token)
     assert (refused.exit_code, refused.stderr) == (
