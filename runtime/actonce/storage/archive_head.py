@@ -50,9 +50,7 @@ class ArchiveHead(Struct):
     disputed: int = 0
     """The number of rows with `RowFlag.DISPUTED`."""
     linked: bool = False
-    """Whether every row is in the index of links. Release 0.2.0 drops this field when it writes."""
-    linked_to: int = 0
-    """Until then, the change number up to which they are."""
+    """Whether every row is in the index of links. A migration makes it so, before the archive is used."""
     has_erasures: bool = False
     """Whether there ever was a row with an erasure or a stub."""
     erased: dict[str, int] = field(default_factory=dict)
@@ -60,13 +58,13 @@ class ArchiveHead(Struct):
     purged: bool = False
     """Whether nothing that the erasures cover is left on this disk."""
     open_indexed: bool = False
-    """Whether the index of open rows is complete. Release 0.2.0 drops this field too."""
+    """Whether the index of open rows is complete. A migration makes it so too."""
     awaiting: dict[tuple[str, str], int] = field(default_factory=dict)
     """The number of its entries by kind and `OpenTask.awaits`."""
     damaged_open: dict[str, OpenTask] = field(default_factory=dict)
     """By key, the last entries of the open rows that were found damaged here and wait for a repair."""
     open_size: int = 0
-    """Bytes of the open rows' data. It is too low while there are rows that release 0.3.0 or an earlier one stored."""
+    """Bytes of the open rows' data. It is too low while there are rows that were stored before it was counted."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""

@@ -268,7 +268,7 @@ def conversation_link(conversation: str) -> str:
 
 
 def parent_of(task: TaskState) -> str:
-    """The task that this one was made from, or "". A resend of release 0.2.0 names that only as its dependency."""
+    """The task that this one was made from, or "". A resend may name that only as its dependency."""
     submission = task.task
     if submission is None:
         return ""

@@ -244,7 +244,6 @@ class Eraser:
 
     def _sweep_dirty(self) -> Iterator[None]:
         due = {scope: number for scope, number in self.dirty.items() if self._swept.get(scope) != number}
-        finds_all = self._archive.is_linked
         resident = yield from resident_links(self._state)
         for scope, number in due.items():
             if scope == FOREIGN:
@@ -255,8 +254,7 @@ class Eraser:
                         self.mark_dirty(scope)
                     yield
                 yield from self._sweep_memory(scope, erasure.conversation)
-            if finds_all:
-                self._swept[scope] = number
+            self._swept[scope] = number
 
     def _sweep_foreign(self) -> Iterator[None]:
         for task in self._state.known_tasks():

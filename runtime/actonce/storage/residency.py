@@ -157,12 +157,9 @@ class Residency:
         kinds = [kind for kind, label in self._archive.head.rows if label == OPEN]
         for task in () if self._archive.is_empty else self._state.known_tasks():
             self._load(task)
-        if self._archive.head.open_indexed:
-            self.has_dormant = bool(kinds)
-            for kind in kinds:
-                self._load_awake(kind)
-        else:
-            self._index_open_rows(kinds)
+        self.has_dormant = bool(kinds)
+        for kind in kinds:
+            self._load_awake(kind)
         self.drop_superseded()
 
     def _load_awake(self, kind: str) -> None:
@@ -170,15 +167,6 @@ class Residency:
             if entry.kind != kind or entry.due_ms:
                 return
             self.load_listed(entry.task)
-
-    def _index_open_rows(self, kinds: list[str]) -> None:
-        """An earlier release has written the archive. It held all open rows in RAM, so they fit once more."""
-        for kind in kinds:
-            for row in self._archive.by_state(kind, OPEN):
-                if subject(row.key) not in self.rows:
-                    self._add_archived(row, read_contents(row.data))
-        entries = (row.open_task for row in self.rows.values())
-        self._archive.index_open_rows([entry for entry in entries if entry is not None])
 
     def load(self, task: str) -> bool:
         """Make a task resident if it is dormant. Returns whether it was."""

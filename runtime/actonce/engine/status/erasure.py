@@ -16,7 +16,6 @@ from actonce.core.http_protocol import join_pages
 from actonce.core.times import moment
 from actonce.engine.engine import Engine
 from actonce.engine.status import memory as memory_report
-from actonce.engine.status.paging import check_linked
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.timeline import Timeline, timeline
 from actonce.features.cells.copies import may_have_copies
@@ -88,10 +87,9 @@ def export(engine: Engine, conversation: str) -> Steps[ConversationExport | None
     """Return all that is stored of the conversation here, or None if there is nothing. Large values are placeholders.
 
     Raises:
-        NotSettled, ArchiveDamaged: a part might be missing.
+        ArchiveDamaged: a part might be missing.
     """
     ledger = engine.ledger
-    check_linked(ledger.archive)
     if ledger.archive.incomplete or not ledger.archive.head.complete:
         raise ArchiveDamaged("this replica's archive is being repaired, so an export might lack a part: ask another")
     resident = yield from resident_links(ledger.state)

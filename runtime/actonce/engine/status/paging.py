@@ -21,7 +21,6 @@ from itertools import chain
 from typing import Generic, NamedTuple, TypeVar
 
 from actonce.core.archive import ArchiveRow, Position, RowFlag
-from actonce.core.errors import NotSettled
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps, slices
 from actonce.storage.archive import Archive
@@ -187,20 +186,9 @@ def _newest_first(run: list[Position], since: int, below: Position) -> Iterator[
         yield _Candidate(stamp, task, None)
 
 
-def check_linked(archive: Archive) -> None:
-    """Check that the archive can find all tasks of a conversation.
-
-    Raises:
-        NotSettled: the index by conversation is incomplete.
-    """
-    if not archive.is_linked:
-        raise NotSettled("this replica is still indexing the tasks of an earlier release by conversation: try again")
-
-
 def _scans(archive: Archive, selection: Selection, source: Source, after: Position) -> list[Iterator[ArchiveRow]]:
     """Choose the archive's index for this source, and return its scans, each newest first from `after` on."""
     if source.link:
-        check_linked(archive)
         return [archive.linked(source.link, after, reverse=True)]
     if source.search_terms:
         return [archive.with_terms(source.search_terms, after)]

@@ -53,7 +53,7 @@ def user_chats(engine: Engine, owner: str, *, limit: int, cursor: Cursor | None)
         yield
     archive = engine.ledger.archive
     # While archive rows may be missing, a chat may only seem empty, so all chats are listed.
-    may_lack_rows = bool(archive.incomplete) or not archive.head.complete or not archive.is_linked
+    may_lack_rows = bool(archive.incomplete) or not archive.head.complete
     chats: list[UserChat] = []
     last = None
     for active_ms, chat, conversation in sorted(found, reverse=True):

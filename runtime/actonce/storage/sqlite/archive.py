@@ -2,8 +2,8 @@
 
     archive(number, key, ..., data)     one row per task or memory key; `number` is its place in the change feed
     archive_blobs(digest, key)          the blobs that each row refers to
-    archive_links(task, link, since)    the conversation or parent of each task that has one; 0.2.0 ignores it
-    archive_open(asked, task, ...)      an `OpenTask` for each open row; 0.2.0 ignores it
+    archive_links(task, link, since)    the conversation or parent of each task that has one
+    archive_open(asked, task, ...)      an `OpenTask` for each open row
     archive_terms(term, since, task)    one search term for each attribute of a task: see `attribute_index.py`
     archive_head(one, data, sum)        totals and cursors, replaced by every batch
 
@@ -38,18 +38,16 @@ from actonce.storage.sqlite.open_reads import OpenReads
 from actonce.storage.sqlite.statements import insert_rows
 
 SCHEMA = (
-    """CREATE TABLE archive (
+    """CREATE TABLE IF NOT EXISTS archive (
         number INTEGER PRIMARY KEY, key BLOB NOT NULL UNIQUE, kind TEXT NOT NULL, state TEXT NOT NULL,
         stamp INTEGER NOT NULL, flags INTEGER NOT NULL, effects TEXT NOT NULL, sum BLOB NOT NULL, data BLOB NOT NULL
     )""",
-    "CREATE INDEX archive_by_state ON archive (kind, state, stamp)",
-    "CREATE INDEX archive_flagged ON archive (stamp, flags) WHERE flags != 0",
-    f"CREATE INDEX archive_live ON archive (key) WHERE state = '{LIVE}'",
-    "CREATE TABLE archive_blobs (digest BLOB, key BLOB, PRIMARY KEY (digest, key)) WITHOUT ROWID",
-    "CREATE INDEX archive_blobs_by_key ON archive_blobs (key)",
-    "CREATE TABLE archive_head (one INTEGER PRIMARY KEY, data BLOB NOT NULL, sum BLOB NOT NULL)",
-)
-LATER_SCHEMA = (
+    "CREATE INDEX IF NOT EXISTS archive_by_state ON archive (kind, state, stamp)",
+    "CREATE INDEX IF NOT EXISTS archive_flagged ON archive (stamp, flags) WHERE flags != 0",
+    f"CREATE INDEX IF NOT EXISTS archive_live ON archive (key) WHERE state = '{LIVE}'",
+    "CREATE TABLE IF NOT EXISTS archive_blobs (digest BLOB, key BLOB, PRIMARY KEY (digest, key)) WITHOUT ROWID",
+    "CREATE INDEX IF NOT EXISTS archive_blobs_by_key ON archive_blobs (key)",
+    "CREATE TABLE IF NOT EXISTS archive_head (one INTEGER PRIMARY KEY, data BLOB NOT NULL, sum BLOB NOT NULL)",
     "CREATE TABLE IF NOT EXISTS archive_links (task BLOB PRIMARY KEY, link BLOB, since INTEGER) WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS archive_by_link ON archive_links (link, since)",
     """CREATE TABLE IF NOT EXISTS archive_open (
@@ -71,15 +69,8 @@ KEYS_PER_QUERY = 500
 
 
 def create_tables(db: sqlite3.Connection) -> None:
-    """Add the archive tables, inside the caller's transaction."""
+    """Add those of the archive's tables that are missing, inside the caller's transaction."""
     for statement in SCHEMA:
-        db.execute(statement)
-    create_later_tables(db)
-
-
-def create_later_tables(db: sqlite3.Connection) -> None:
-    """Add the indexes of links, open rows and attributes, which the archive of an earlier release may lack."""
-    for statement in LATER_SCHEMA:
         db.execute(statement)
 
 
@@ -88,10 +79,8 @@ def write_batch(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
     deleted = [(key.encode(),) for key in batch.deletes]
     db.executemany("DELETE FROM archive WHERE key = ?", deleted)
     db.executemany("DELETE FROM archive_links WHERE task = ?", deleted)
-    rows = [*batch.links, *(write.row for write in batch.writes)]
-    links = [(row.key.encode(), row.link.encode(), row.stamp) for row in rows if row.link]
-    insert_rows(db, "INSERT OR REPLACE INTO archive_links", links)
-    _index_open_rows(db, batch)
+    _remove_closed_rows(db, batch)
+    add_to_indexes(db, [write.row for write in batch.writes])
     attribute_index.write(db, batch)
     if db.execute("SELECT 1 FROM archive_blobs LIMIT 1").fetchone():
         replaced = [(write.row.key.encode(),) for write in batch.writes]
@@ -109,21 +98,30 @@ def write_batch(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
         "INSERT OR IGNORE INTO archive_blobs",
         [(digest, write.row.key.encode()) for write in batch.writes for digest in write.blobs],
     )
-    db.execute("INSERT OR REPLACE INTO archive_head VALUES (1, ?, ?)", (batch.head, _head_checksum(batch.head)))
+    write_head(db, batch.head)
 
 
-def _index_open_rows(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
-    if batch.open_tasks is not None:
-        db.execute("DELETE FROM archive_open")
-        insert_rows(db, "INSERT INTO archive_open", batch.open_tasks)
+def write_head(db: sqlite3.Connection, head: bytes) -> None:
+    """Replace the archive's head, inside the caller's transaction."""
+    db.execute("INSERT OR REPLACE INTO archive_head VALUES (1, ?, ?)", (head, _head_checksum(head)))
+
+
+def add_to_indexes(db: sqlite3.Connection, rows: Sequence[ArchiveRow]) -> None:
+    """Enter these rows in the indexes of links and of open rows, inside the caller's transaction."""
+    links = [(row.key.encode(), row.link.encode(), row.stamp) for row in rows if row.link]
+    insert_rows(db, "INSERT OR REPLACE INTO archive_links", links)
+    entries = [row.open_task for row in rows if row.open_task is not None]
+    insert_rows(db, "INSERT OR REPLACE INTO archive_open", entries)
+
+
+def _remove_closed_rows(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
+    """Take the rows that a batch deletes or closes out of the index of open rows."""
     if db.execute("SELECT 1 FROM archive_open LIMIT 1").fetchone():
         closed = [*batch.deletes, *(write.row.key for write in batch.writes if write.row.open_task is None)]
         digests = [task_digest(subject(key)) for key in closed if is_task_key(key)]
         for start in range(0, len(digests), KEYS_PER_QUERY):
             chunk = digests[start : start + KEYS_PER_QUERY]
             db.execute(f"DELETE FROM archive_open WHERE digest IN ({','.join('?' * len(chunk))})", chunk)
-    entries = [write.row.open_task for write in batch.writes if write.row.open_task is not None]
-    insert_rows(db, "INSERT OR REPLACE INTO archive_open", entries)
 
 
 def open_tasks_query(order: OpenOrder, fields: int) -> str:

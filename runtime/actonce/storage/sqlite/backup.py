@@ -30,7 +30,7 @@ from actonce.storage.sqlite import archive_check, quarantine
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.archive_builder import NewArchive, history_marker
 from actonce.storage.sqlite.disk_set import DiskSet
-from actonce.storage.sqlite.export_file import ARCHIVE_FORMAT, FORMAT, Export, ExportedRow, ExportReader, ExportWriter
+from actonce.storage.sqlite.export_file import ARCHIVE_FORMAT, Export, ExportedRow, ExportReader, ExportWriter
 from actonce.storage.sqlite.high_water_mark import read_mark, sync_folder
 from actonce.storage.sqlite.renewal import renewed, renewed_rows, renewed_texts
 from actonce.storage.sqlite.store import ARCHIVE_HEAD, FILE_NAME
@@ -66,11 +66,8 @@ def export_journal(path: Path, file: Path, *, live: bool, skip_lost_blobs: bool 
             updates = [row.data for row in rows if row.kind == UPDATE]
             texts = [row.data for row in rows if row.kind == TEXT]
             document = _valid_document(updates, texts)
-            has_archive = rows[-1].kind == ARCHIVE_HEAD
-            writer = stack.enter_context(
-                _writing(file, identity, document, updates, texts, ARCHIVE_FORMAT if has_archive else FORMAT)
-            )
-            if not has_archive:
+            writer = stack.enter_context(_writing(file, identity, document, updates, texts))
+            if rows[-1].kind != ARCHIVE_HEAD:  # the journal has not been migrated, and has neither archive nor blobs
                 return writer.finish()
             for record in readable_records(document):
                 for digest in blob_refs(record):
@@ -131,7 +128,7 @@ def _copy_blobs(blobs: BlobFiles, digests: Iterable[bytes], writer: ExportWriter
 
 def write_export(file: Path, identity: dict[str, Any], updates: Sequence[bytes], texts: Sequence[bytes]) -> Export:
     """Export a document that has no archive. Raises as `export_journal` does."""
-    with _writing(file, identity, _valid_document(updates, texts), updates, texts, FORMAT) as writer:
+    with _writing(file, identity, _valid_document(updates, texts), updates, texts) as writer:
         return writer.finish()
 
 
@@ -142,7 +139,6 @@ def _writing(
     document: Document,
     updates: Sequence[bytes],
     texts: Sequence[bytes],
-    version: int,
 ) -> Iterator[ExportWriter]:
     """Write under another name, which becomes `file` if the block ends without an error."""
     draft = file.with_name(file.name + ".new")
@@ -159,7 +155,7 @@ def _writing(
                 updates=updates,
                 texts=texts,
                 made_at=time.time(),
-                version=version,
+                version=ARCHIVE_FORMAT,
             )
             out.flush()
             sync_file(out.fileno())
@@ -243,15 +239,12 @@ def _is_committed(folder: Path) -> bool:
 
 def _write_draft(folder: Path, reader: ExportReader, *, agent: str, replica: str, renew: bool) -> dict[str, Any]:
     """Returns the fields of `Export` that describe the new journal."""
-    has_archive = reader.version >= ARCHIVE_FORMAT
     updates: Sequence[bytes] = reader.updates
     texts: Sequence[bytes] = reader.texts
     document = reader.document
     archived = _parsed_rows(reader)
     if renew:
-        updates = renewed(updates, has_archive=has_archive)
-        if has_archive:
-            updates = [*updates, history_marker(replica)]
+        updates = [*renewed(updates), history_marker(replica)]
         texts = renewed_texts(texts)
         document = make_document(updates)
         archived = renewed_rows(archived, document)
@@ -264,7 +257,7 @@ def _write_draft(folder: Path, reader: ExportReader, *, agent: str, replica: str
         journal=secrets.token_hex(16),
         rows=rows,
         after={"imported": reader.header.get("journal"), "made_at": reader.header.get("made_at"), "new": True},
-        archive=NewArchive(rows=archived, complete=True) if has_archive else None,
+        archive=NewArchive(rows=archived, complete=True),
         journal_format=quarantine.format_for(document),
     )
     digest = head.digest_with(document.digest).hex()

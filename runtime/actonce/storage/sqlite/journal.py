@@ -282,6 +282,8 @@ def open_journal(
     replaced by a new one with another id and the readable rows; `Recovered.damage` reports this. Otherwise a damaged
     journal is refused.
 
+    A journal of an earlier release is migrated first: see `storage/migrations`.
+
     The new incarnation number is on disk, in the main file, before this returns. One process at a time can hold a
     journal (`flock` on `<path>/lock`, let go by the kernel when the process ends, however it ends).
 
@@ -338,6 +340,7 @@ def open_store(folder: Path, agent: str, replica: str, rejoin: bool) -> tuple[St
         recovered = replace(recovered, incarnation=max(recovered.incarnation + 1, now_ms))
         store = Store(path, seq, recovered.journal_id)
         try:
+            recovered = replace(recovered, archive_head=store.migrate(recovered.archive_head))
             store.append([Row("opened", str(recovered.incarnation).encode())])
             store.vacuum_if_cheap()
             store.checkpoint()

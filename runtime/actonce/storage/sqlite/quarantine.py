@@ -27,25 +27,15 @@ from actonce.core.errors import JournalForeign, JournalUnreadable
 from actonce.core.files import sync_file
 from actonce.core.journal import UPDATE, Row, checksum
 from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.migrations.formats import FIRST_FORMAT, has_archive
 from actonce.storage.recovery import SNAPSHOT, make_document, readable_records, salvaged
 from actonce.storage.sqlite import damage_marker, high_water_mark
 from actonce.storage.sqlite.archive_builder import NewArchive, build, history_marker
 from actonce.storage.sqlite.archive_salvage import ArchiveSalvage
 from actonce.storage.sqlite.high_water_mark import make_mark, sync_folder
 from actonce.storage.sqlite.salvage import Salvage, copy_readable, salvage
-from actonce.storage.sqlite.store import (
-    ARCHIVE_FORMAT,
-    CLOSED,
-    FILE_NAME,
-    FORMAT,
-    SCHEMA,
-    ZEROED,
-    connect,
-    log_of,
-    migrate,
-    write_head,
-)
-from actonce_crdt import Document, MeshVersion
+from actonce.storage.sqlite.store import CLOSED, FILE_NAME, connect, create_tables, log_of, write_head
+from actonce_crdt import OLDEST_VERSION, Document, MeshVersion
 
 DRAFT = FILE_NAME + ".new"
 REPLACING = "replacing"
@@ -123,9 +113,9 @@ def _draft_from(
     )
     document = make_document([row.data for row in rows if row.kind == UPDATE])
     remains = ArchiveSalvage(left.copy)
-    archive = None
-    journal_format = max(left.identity.get("format", FORMAT), format_for(document))
-    if journal_format >= ARCHIVE_FORMAT or remains.exists:
+    archive = NewArchive(rows=(), complete=True)
+    journal_format = max(left.identity.get("format", FIRST_FORMAT), format_for(document))
+    if has_archive(journal_format) or remains.exists:
         archive = NewArchive(rows=remains.rows(accept_loss=alone), complete=alone)
         if alone and not document.would_skip({}):
             rows.append(Row(UPDATE, history_marker(replica)))
@@ -155,7 +145,7 @@ def _draft_from(
 def format_for(document: Document) -> int:
     """The format that keeps out the releases below the document's mesh version."""
     versions = (record.version for record in readable_records(document) if isinstance(record, MeshVersion))
-    return max(versions, default=FORMAT)
+    return max(versions, default=FIRST_FORMAT)
 
 
 def _opened(left: Salvage) -> Row:
@@ -191,30 +181,29 @@ def write_draft(
     journal: str,
     rows: Sequence[Row],
     after: dict[str, Any],
-    archive: NewArchive | None = None,
-    journal_format: int = ARCHIVE_FORMAT,
+    archive: NewArchive,
+    journal_format: int,
 ) -> ArchiveHead:
     """A whole journal beside the present one, on disk. It counts once `install` was called.
 
-    Returns the head of its archive. Without `archive`, the journal has format 1.
+    It has at least `journal_format`, and never one that would need a migration. Returns the head of its archive.
     """
     draft = folder / DRAFT
     remove_draft(folder)
-    identity = {"format": FORMAT, "id": journal, "agent": agent, "replica": replica, "after": after}
+    journal_format = max(journal_format, OLDEST_VERSION)
+    identity = {"format": journal_format, "id": journal, "agent": agent, "replica": replica, "after": after}
     rows = [Row("journal", json.dumps(identity, sort_keys=True).encode()), *rows]
     draft.touch(0o600)  # as in `journal_store.create`
     with closing(connect(draft)) as db:
-        db.executescript(f"BEGIN; {SCHEMA} PRAGMA user_version={ZEROED}; COMMIT;")
         db.execute("BEGIN")
+        create_tables(db)
         db.executemany(
             "INSERT INTO rows VALUES (?, ?, ?, ?)",
             [(seq, row.kind, row.data, checksum(seq, row.kind, row.data)) for seq, row in enumerate(rows, 1)],
         )
         write_head(db, len(rows), CLOSED)
-        if archive is not None:
-            migrate(db, max(journal_format, ARCHIVE_FORMAT), is_new=True)
         db.execute("COMMIT")
-        head = build(db, archive) if archive is not None else ArchiveHead()
+        head = build(db, archive)
         db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
     with draft.open("rb") as file:
         sync_file(file.fileno())

@@ -6,33 +6,21 @@ import hashlib
 import json
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 
 from actonce.core.archive import LIVE
 from actonce.storage.archive_rows import Contents, is_task_key, make_row, subject
 from actonce.storage.recovery import make_document, make_texts, readable_records
-from actonce_crdt import Cell, Document, EntryInvalid, State, TextDocument, decode
+from actonce_crdt import Cell, Document, TextDocument
 
 
-def renewed(updates: Sequence[bytes], *, has_archive: bool) -> tuple[bytes, ...]:
+def renewed(updates: Sequence[bytes]) -> tuple[bytes, ...]:
     """The same entries in the same logs, as if one process had written each log, so that no old client id is kept.
 
-    Memory tombstones are dropped too: they are needed only for replicas that return with an old copy. With an archive
-    they stay, since they may hide archived values.
+    The tombstones of memory among them stay, since they may hide archived values.
     """
-    entries = list(make_document(updates).entries())
-    state = State()
-    for entry in entries:
-        with suppress(EntryInvalid):  # one that nobody can read is kept
-            state.add(entry.id, decode(entry.data))
-    empty = {key for key, cells in state.cells.items() if not any(cell.value for cell in cells.live)}
-    if has_archive:
-        empty.clear()
     logs: dict[str, list[bytes]] = {}
-    for entry in entries:
-        record = state.get(entry.id)
-        if not isinstance(record, Cell) or record.key not in empty:
-            logs.setdefault(entry.log, []).append(entry.data)
+    for entry in make_document(updates).entries():
+        logs.setdefault(entry.log, []).append(entry.data)
     ids = {log: secrets.randbits(53) or 1 for log in logs}
     return tuple(Document(log, ids[log]).append(entries).update for log, entries in logs.items())
 

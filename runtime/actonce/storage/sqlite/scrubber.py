@@ -85,10 +85,9 @@ class Scrubber:
         """
         try:
             with closing(open_read_only(self._path)) as db:
-                if archive_check.has_archive(db):
-                    self._verify_rows(db)
-                    self._verify_totals_in_time(db)
-                    self._verify_structure(db)
+                self._verify_rows(db)
+                self._verify_totals_in_time(db)
+                self._verify_structure(db)
         except (sqlite3.Error, MemoryError) as error:
             failure = damage_marker.read_failure(self._path, error)
             if isinstance(failure, JournalDamaged):  # else a lock or a file limit: the next pass tries again
