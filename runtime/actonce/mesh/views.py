@@ -15,6 +15,8 @@ from actonce.mesh.gossip import Gossip
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import LATER, PeerMetadata
 from actonce.mesh.versions import TOO_OLD
+from actonce_crdt import name_is_valid
+from actonce_transports.handshake import OUTDATED
 from actonce.mesh.wire.messages import pack_view
 from actonce.model.run import Gate
 
@@ -108,6 +110,9 @@ class Views:
         """The replica at this address refused us."""
         if TOO_OLD in reason and repr(self._membership.me.name) not in reason:
             return  # we refused it: `Versions` reports that
+        if reason.endswith(OUTDATED) and name_is_valid(name := reason.removesuffix(OUTDATED)):
+            self._gossip.versions.met_outdated(name)  # the transport refused it, before `Versions` could
+            return
         self.denied_at[address] = self._world.now()
         if not reason.startswith(ELSEWHERE):
             self._membership.denied_at = self._world.now()
