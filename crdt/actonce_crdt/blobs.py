@@ -4,7 +4,7 @@ A reference stands in the bytes field that would hold the packed value, so entri
 0xC1, the 32 bytes of the digest and the size in 4 bytes. Msgpack never uses 0xC1, so no packed value is a reference.
 If the value differs from its `sorted_form`, the digest of that follows, so that values compare without the disk.
 
-From mesh version 5 on, values can share blobs. The reference to such a value always has both digests, and neither names
+Values can share blobs. The reference to such a value always has both digests, and neither names
 a blob. Msgpack of its *pieces* follows, each a slice of a blob as `[digest, start, end]`.
 """
 

@@ -38,7 +38,6 @@ MARK_BYTES: Final = 16
 HOWS: Final = frozenset(
     {"", "aside", "cancelled", "dropped", "erased", "interrupted", "late", "merged", "moved", "skipped"}
 )
-"""Writing "erased", "interrupted" or "merged" needs mesh version 3, and "moved" version 4."""
 SETTLED: Final = frozenset({"sending", "open", "resend", "refused", "skipped", "posted", "resent", "found"})
 """States of an in-doubt effect: about to be resent; unknown; an operator requested a resend; certainly not performed;
 given up; confirmed by an operator; performed by a resend; found at the sink.

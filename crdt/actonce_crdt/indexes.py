@@ -150,21 +150,18 @@ class PartIndex(Index[S]):
 class PlaceIndex(Index[S]):
     """An index that also maps each memory name to its keys."""
 
-    __slots__ = ("bytes", "of_name")
+    __slots__ = ("of_name",)
 
     def __init__(self, *lattice: Any) -> None:
         super().__init__(*lattice)
         self.of_name: dict[tuple[str, str], set[str]] = {}
         """(shape, name) -> keys of its places."""
-        self.bytes = 0
-        """Of all values, concurrent ones included."""
 
     def put(self, key: str, after: S | None) -> None:
         before = self._states.get(key)
         super().put(key, after)
         parsed = memory.parse_place(key)
         name = parsed[:2] if parsed else ("", key)
-        self.bytes += _bytes(after) - _bytes(before)
         _move(self.of_name, key, name if before is not None else None, name if after is not None else None)
 
 
@@ -201,7 +198,3 @@ def _move(groups: dict[N, set[str]], key: str, old: N | None, new: N | None) -> 
             del groups[old]
     if new is not None:
         groups.setdefault(new, set()).add(key)
-
-
-def _bytes(state: object) -> int:
-    return sum(len(cell.value) for cell in state.live) if isinstance(state, CellState) else 0

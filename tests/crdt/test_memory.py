@@ -129,21 +129,21 @@ def test_a_counter_adds_up_what_each_journal_says_last() -> None:
     assert counted(*words).value == counted(*reversed(words)).value == 7 - 1 + 1 - 4
 
 
-def test_the_state_knows_its_names_and_their_bytes() -> None:
+def test_the_state_knows_its_names() -> None:
     state = State()
     one = Cell(place("m", "users", "ada"), 1, "a", b"123", (), 0, "t")
     two = Cell(place("m", "users", "ada"), 2, "b", b"12345", (("a", 1),), 0, "t")
     state.add((1, 0), one)
-    assert (state.remembered, state.cell_bytes) == (["users"], 3)
+    assert state.remembered == ["users"]
     state.add((2, 0), two)
     state.add((2, 1), Tally(place("c", "posts"), 3, "b", "j", 1, 1, 0, ""))
-    assert (state.remembered, state.cell_bytes) == (["posts", "users"], 5)
+    assert state.remembered == ["posts", "users"]
     assert state.writes("users") == [one, two]
     state.remove((2, 0))
     assert state.cells[one.key].live == (one,)
     state.remove((1, 0))
     state.remove((2, 1))
-    assert (state.remembered, state.cell_bytes) == ([], 0)
+    assert state.remembered == []
 
 
 def test_taking_away_what_was_replaced_does_not_join_all_that_is_there(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""The entries of erasure. Both need mesh version 3."""
+"""The entries of erasure."""
 
 from actonce_crdt.facts import Extension, Key, Seen, Stamp
 

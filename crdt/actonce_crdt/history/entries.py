@@ -1,4 +1,4 @@
-"""The entries by which the runs of a guarded task agree on one history. Both need mesh version 6."""
+"""The entries by which the runs of a guarded task agree on one history."""
 
 from actonce_crdt.facts import Blob, Count, Fact, Key, Stamp
 

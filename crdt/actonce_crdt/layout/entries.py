@@ -1,4 +1,4 @@
-"""The entry by which a mesh knows its share of an agent's work. Writing it needs mesh version 4."""
+"""The entry by which a mesh knows its share of an agent's work."""
 
 from typing import Final
 

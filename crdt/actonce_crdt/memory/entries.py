@@ -30,11 +30,11 @@ class Tally(Fact, frozen=True, tag="tally"):
 
 
 class Lost(Fact, frozen=True, tag="lost"):
-    """The `Cell` with this key, stamp and author belongs to an outcome that lost. Needs mesh version 2."""
+    """The `Cell` with this key, stamp and author belongs to an outcome that lost."""
 
 
 class Void(Fact, frozen=True, tag="void"):
-    """Parts of the running totals of `author` and `journal` that do not count. Needs mesh version 2.
+    """Parts of the running totals of `author` and `journal` that do not count.
 
     An increment that took `Tally.plus` from 7 to 9 is the range (7, 9) in `plus`. Deleting a counter voids everything
     from 0. Ranges are joined by union, so no increment is subtracted twice.
@@ -46,7 +46,7 @@ class Void(Fact, frozen=True, tag="void"):
 
 
 class Clear(Fact, frozen=True, tag="clear"):
-    """Deletes what its writer had read under a name (see `clears`). Needs mesh version 2.
+    """Deletes what its writer had read under a name (see `clears`).
 
     It covers each author's writes up to its stamp in `seen`, and anyone's up to `others`. With `upto` it covers only
     the list items up to and including that member.
@@ -59,7 +59,7 @@ class Clear(Fact, frozen=True, tag="clear"):
 
 
 class Written(Fact, frozen=True, tag="written"):
-    """The memory writes of the next outcome that `author` records for the task `key`. Needs mesh version 2.
+    """The memory writes of the next outcome that `author` records for the task `key`.
 
     `counts` holds (counter, journal, plus before, plus after, minus before, minus after). The other fields hold (key,
     stamp): `items` of appended list items, `cells` of writes to registers, sets and maps, and `final` of writes that

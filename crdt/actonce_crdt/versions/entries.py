@@ -1,4 +1,4 @@
-"""Entries about the mesh version. Version 1, the format of release 0.1.0, keeps them as `Unknown` entries."""
+"""Entries about the mesh version."""
 
 from typing import Final
 

@@ -53,7 +53,7 @@ def show(kind: str, key: str, at: str, secret_file: Path | None, as_json: bool) 
         return
     for field in ("conversation", "open_turns", "current_turn", "last_turn", "last_active"):
         click.echo(f"{field.replace('_', ' ')}: {cell(found[field])}")
-    for failure in found.get("failures", ()):  # release 0.2.0 has none
+    for failure in found["failures"]:
         click.echo(f"\n{cell(failure['task'])} ({failure['cause']}): {_printable_json(failure['error'])}")
         for message in failure["messages"]:
             click.echo(f"  {_printable_json(message)}")

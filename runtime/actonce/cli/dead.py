@@ -156,7 +156,6 @@ def retry(
     """
     if void_answers and step is None:
         raise click.UsageError("--void-answers needs --from")
-    # Options that are not set are left out, since a replica of an earlier release refuses those that it does not know.
     answers = {"accept_differences": accept_differences, "same": list(same), "unrelated": list(unrelated)}
     body: dict[str, Any] = {name: answer for name, answer in answers.items() if answer}
     is_rewind = step is not None or bool(repeat)

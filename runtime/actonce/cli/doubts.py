@@ -20,7 +20,6 @@ ANSWERED = {
     "resend": "is sent again, once: now, or with the retry if it was still in doubt when its task failed",
 }
 DETAILS = ("user", "error", "short_key")
-"""Release 0.6.0 reports none of these fields."""
 
 
 @click.group(epilog="Example: actonce doubts list")

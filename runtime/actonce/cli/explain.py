@@ -42,7 +42,7 @@ def explain(task: str, internals: bool, at: str, secret_file: Path | None, as_js
         facts = client.explain(task)
     if as_json:
         print_json(facts)
-    elif "plain_story" in facts:  # a replica of release 0.8.0 or earlier tells none
+    elif "plain_story" in facts:
         print_lines(_story_page(facts))
     else:
         print_lines(_internals_page(facts))
@@ -100,17 +100,17 @@ def _wait_reasons(facts: dict[str, Any]) -> Iterator[str]:
         yield f"held     it {facts['held']}"
     if facts["waits"]:
         yield f"waits    {facts['waits']}"
-    for effect in facts.get("takes_result", ()):  # release 0.7.0 reports none
+    for effect in facts["takes_result"]:
         command = f"actonce doubts resolve {shlex.quote(effect)} --posted --result JSON"
         yield f"advice   if it has failed for lack of the right result, run `{command}`, and retry it"
 
 
 def _attributes(facts: dict[str, Any]) -> Iterator[str]:
-    for text in attribute_texts(facts.get("attributes", {})):  # release 0.8.0 reports none
+    for text in attribute_texts(facts["attributes"]):
         yield f"has      {text}"
 
 
 def _traceback(facts: dict[str, Any]) -> Iterator[str]:
-    if facts.get("traceback"):  # release 0.2.0 reports none
+    if facts["traceback"]:
         yield ""
         yield from facts["traceback"].splitlines()

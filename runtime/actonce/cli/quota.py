@@ -60,7 +60,7 @@ def _holders(limit: dict[str, Any]) -> str:
 
 def _remarks(facts: dict[str, Any]) -> Iterator[str]:
     for limit in facts["limits"]:
-        if limit["units"] != limit.get("declared", limit["units"]):  # release 0.4.0 does not state it
+        if limit["units"] != limit["declared"]:
             yield f"{limit['limit']}: this cell's share is {limit['units']} of {limit['declared']}"
         if limit["spent"] is not None:
             yield f"{limit['limit']}: {limit['spent']} of {limit['units']} spent this {limit['per']}, by all replicas"

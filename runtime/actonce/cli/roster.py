@@ -70,7 +70,7 @@ def recover(yes: bool, at: str, secret_file: Path | None, as_json: bool) -> None
     client = Client(one_address(at, "roster recover"), secret_file)
     facts = client.get("/roster")
     if "lost" not in facts:
-        raise RosterRefused("this replica only follows, or runs an older release: ask an upgraded member")
+        raise RosterRefused("this replica only follows: ask a member")
     if facts["can_decide"]:
         raise RosterRefused("a majority of the voters is in reach, so there is nothing to recover")
     if not yes:

@@ -50,8 +50,8 @@ def signal(task: str, name: str, value: str, key: str | None, at: str, secret_fi
 def awaited_names(client: Client, task: str, wait_type: str) -> list[str]:
     """The names of the signals or calls that the task waits for now, if we can learn them."""
     try:
-        facts = client.explain(task) or {}
+        facts = client.explain(task)
     except ActonceError:  # a token may be allowed to send signals but not to read, and other errors recur in the send
         return []
-    waits = facts.get("waiting_for", ())  # release 0.1.0 reports none
+    waits = facts["waiting_for"] if facts else ()
     return list(dict.fromkeys(wait["name"] for wait in waits if wait["type"] == wait_type))

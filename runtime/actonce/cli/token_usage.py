@@ -10,6 +10,6 @@ from actonce.cli.lines import cell
 
 def usage_lines(facts: dict[str, Any]) -> Iterator[str]:
     """Yield a line for each model."""
-    for row in facts.get("usage", ()):  # release 0.8.0 reports none
+    for row in facts["usage"]:
         counts = f"{row['input_tokens']:,} input ({row['cached_tokens']:,} cached), {row['output_tokens']:,} output"
         yield f"tokens   {cell(row['model'] or '(unnamed)')}: {counts}"

@@ -13,7 +13,7 @@ from __future__ import annotations
 import copy
 import math
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 
@@ -110,6 +110,7 @@ class Router:
         timeout_s: float,
         persistent: bool = True,
         on_failover: Callable[[Problem, Address], None] | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> None:
         """
         Args:
@@ -117,11 +118,12 @@ class Router:
             persistent: False for a person at a terminal, who wants to hear of an outage at once. Each replica is then
                 asked once, and again only if it may have needed more time, up to `timeout_s`.
             on_failover: called when a replica answers in place of another, with the problem of that one.
+            headers: sent with every request.
         """
         self.addresses = addresses
         self.network = network
         self.timeout_s = timeout_s
-        self._exchange = Exchange(network, secret, token)
+        self._exchange = Exchange(network, secret, token, headers)
         self._replicas = [_Replica(address) for address in addresses]
         self._persistent = persistent
         self._on_failover = on_failover

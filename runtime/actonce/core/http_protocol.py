@@ -8,7 +8,7 @@ from typing import Any
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"
-"""Carries bytes unchanged. Release 0.1.0 refuses such a body with 415, and answers in JSON whatever is accepted."""
+"""Carries bytes unchanged."""
 
 ERROR_HEADER = "actonce-error"
 """The name of the error's class, where a refusal has one."""
@@ -22,12 +22,11 @@ SLOT_HEADER = "actonce-slot"
 """In a cell: the hash slot of the request's task or conversation."""
 LAYOUT_HEADER = "actonce-layout"
 """In a cell: the version of its layout, as EPOCH.REVISION."""
+VERSION_HEADER = "actonce-version"
+"""In a call from one cell to another: the highest mesh version that the caller speaks. Release 0.9.0 sends none."""
 
 WHERE_HEADER = "actonce-where"
-"""In a cell: the replica knows the filter `where`. One of release 0.8.0 would ignore it in a listing."""
-
-SUBMIT_WITH_ATTRIBUTES = "/submit-with-attributes"
-"""A replica of release 0.8.0 refuses this path. At `/submit`, it would take the task and drop its attributes."""
+"""In a cell's answer to a listing with the filter `where`. A cell of release 0.9.0 refuses an answer without it."""
 
 HEALTH_PATHS = ("/healthz", "/readyz")
 """They need neither a token nor TLS."""

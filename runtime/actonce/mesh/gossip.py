@@ -461,7 +461,7 @@ class Gossip:
                 if update == EMPTY_UPDATE:
                     self.text_sync.answered(session)
             else:
-                self._ledger.integrate(update, may_skip=archive_read or not self.archive_sync.has_archive(session))
+                self._ledger.integrate(update, may_skip=archive_read)
         except UpdateSkips:
             if not text:  # else it is a push that overtook others, and anti-entropy brings it again
                 self.archive_sync.hold(session, lambda: self._release(session, update))

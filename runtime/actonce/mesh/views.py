@@ -15,10 +15,10 @@ from actonce.mesh.gossip import Gossip
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import LATER, PeerMetadata
 from actonce.mesh.versions import TOO_OLD
-from actonce_crdt import name_is_valid
-from actonce_transports.handshake import OUTDATED
 from actonce.mesh.wire.messages import pack_view
 from actonce.model.run import Gate
+from actonce_crdt import name_is_valid
+from actonce_transports.handshake import OUTDATED
 
 ELSEWHERE = ("this is agent ", "a follower: ")
 """Prefixes of denials from replicas that do not act for our agent."""

@@ -149,7 +149,7 @@ class LargeValues:
     async def fill_in(self, report: _Result, *, whole: bool = False) -> _Result:
         """Replace placeholders in a report by their values, in place.
 
-        Without `whole`, only those that are here and small enough that release 0.1.0 showed them too.
+        Without `whole`, only those that are here and within `INLINE_BYTES_LIMIT`, which keeps listings small.
 
         Raises:
             ValueUnavailable: with `whole`, no reachable replica has one of the blobs.

@@ -37,7 +37,7 @@ def journal_left_open(patch):
 
 
 def format_ignores_the_raise(patch):
-    patch.setattr(Ledger, "_raise_format", lambda self: self.archives and self.archive.create())
+    patch.setattr(Ledger, "_raise_format", lambda self: None)
 
 
 def stance_never_voided(patch):

@@ -12,7 +12,9 @@ from actonce.client.network import Network
 from actonce.client.router import Router
 from actonce.core.cells import slot_of
 from actonce.core.errors import Unreachable
+from actonce.core.http_protocol import VERSION_HEADER
 from actonce.storage.slots import HeldSlots
+from actonce_crdt import VERSION
 
 UNREACHABLE_S = 60.0
 """How long a failed call counts if no other follows."""
@@ -46,7 +48,14 @@ class CellCalls:
         if known is None or known[0] != made_from:
             first = slot_of(self._replica) % len(members)  # so that not all replicas prefer one member
             addresses = parse_addresses(members[first:] + members[:first])
-            router = Router(addresses, network=network, secret=self.secrets, timeout_s=TIMEOUT_S, persistent=False)
+            router = Router(
+                addresses,
+                network=network,
+                secret=self.secrets,
+                timeout_s=TIMEOUT_S,
+                persistent=False,
+                headers={VERSION_HEADER: str(VERSION)},
+            )
             known = self._backends[network, cell] = (made_from, HttpBackend(router))
         return known[1]
 

@@ -27,7 +27,7 @@ PROBE_S = 0.5
 PATIENT_CALLS_MAX = 32
 """To one cell at a time. After an outage, thousands would otherwise queue before the call of a source."""
 LACKS = "or its code lacks"
-"""In the refusal of a function that a cell does not have. Release 0.4.0 has the same words."""
+"""In the refusal of a function that a cell does not have. Cells of other releases look for these words."""
 
 
 @dataclass(slots=True)

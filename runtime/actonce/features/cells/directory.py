@@ -1,6 +1,7 @@
 """The directory: one register with the layout of an agent's cells. Compare-and-set puts its changes in one order.
 
-The value is the layout's JSON with one more field, `signatures`. Release 0.4.0 ignores that, and drops it as it writes.
+The value is the layout's JSON with one more field, `signatures`. A layout that was stored before cells signed theirs
+lacks it, and counts until every cell is listed in `Layout.signing`.
 """
 
 from __future__ import annotations

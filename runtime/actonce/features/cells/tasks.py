@@ -90,8 +90,7 @@ def _submission(services: CellServices, kind: str, key: str, payload: bytes, ter
 async def deliver(services: CellServices, new: _Submission) -> Submitted:
     slot = slot_of_submission(task_id(new.kind, new.key), new.terms.conversation)
     must_fit = slot not in services.ledger.slots.owned and _fits(services, new)
-    relayed = submit_task_with_attributes if new.terms.attributes else submit_task
-    return await relayed.at(services, slot, structs.replace(new, must_fit=must_fit))
+    return await submit_task.at(services, slot, structs.replace(new, must_fit=must_fit))
 
 
 hand_over = Errand(deliver)
@@ -111,7 +110,7 @@ async def submit_task(services: CellServices, new: _Submission) -> Submitted:
 
 @Relayed
 async def submit_task_with_attributes(services: CellServices, new: _Submission) -> Submitted:
-    """A cell of release 0.8.0 refuses this name. Under the other, it would take the task and drop its attributes."""
+    """A cell of release 0.9.0 calls `submit_task` by this name if the task has attributes."""
     return await submit_task.function(services, new)
 
 

@@ -232,7 +232,7 @@ class Dissemination:
             if text:
                 self.text_sync.texts.integrate(update, text)
             else:
-                self._ledger.integrate(update, may_skip=archive_read or not self._archive_sync.has_archive(session))
+                self._ledger.integrate(update, may_skip=archive_read)
         except UpdateSkips:
             if not text:
                 self._archive_sync.hold(session, lambda: self._integrate(name, session, update, archive_read=True))

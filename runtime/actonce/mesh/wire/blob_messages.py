@@ -1,4 +1,4 @@
-"""The messages that move blobs between replicas: see `mesh/blobs`. Tags 90 to 99, from mesh version 2 on."""
+"""The messages that move blobs between replicas: see `mesh/blobs`. Tags 90 to 99."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class BlobRequest(MessageBase, frozen=True, tag=92):
 
 
 class BlobPart(MessageBase, frozen=True, tag=93):
-    """Unverified bytes of a blob that has `size` bytes in all. A whole blob may come unasked, which 0.7.0 ignores."""
+    """Unverified bytes of a blob that has `size` bytes in all. A whole blob may come unasked."""
 
     digest: BlobDigest
     size: BlobSize

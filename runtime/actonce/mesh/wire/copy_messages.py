@@ -1,4 +1,4 @@
-"""The messages about who holds all stored data: see `mesh/copies.py`. Tags 120 to 124, from release 0.3.0 on."""
+"""The messages about who holds all stored data: see `mesh/copies.py`. Tags 120 to 124."""
 
 from __future__ import annotations
 

@@ -15,12 +15,13 @@ from actonce.client.failures import public_error
 from actonce.client.network import NoAnswer, Response
 from actonce.client.router import GaveUp
 from actonce.core.errors import ActonceError, NeedsUpgrade, NotSettled
-from actonce.core.http_protocol import ERROR_HEADER, LAYOUT_HEADER, SLOT_HEADER, SUBMIT_WITH_ATTRIBUTES, WHERE_HEADER
+from actonce.core.http_protocol import LAYOUT_HEADER, SLOT_HEADER, VERSION_HEADER, WHERE_HEADER
 from actonce.core.world import nothing
 from actonce.server.http.budget import Reservation
 from actonce.server.http.responses import response_to
 from actonce.server.http.route import ErrorShape
 from actonce.server.http.visit import Elsewhere, Hop, Visit
+from actonce_crdt import OLDEST_VERSION
 from actonce_transports import HttpRequest, HttpResponse
 
 HOP_HEADER = "actonce-hop"
@@ -32,8 +33,7 @@ _OF_BROWSER = {"origin", "sec-fetch-site"}
 _PASS_LEAVING_ON = ("/v1/chat/completions",)
 """There the other cell must know if a client leaves before the answer, to recognize its retry."""
 _LISTINGS_OF_TASKS = ("/tasks", "/dead")
-"""There, a cell of release 0.8.0 ignores the filter `where`."""
-_PATHS_AFTER_0_8 = (SUBMIT_WITH_ATTRIBUTES, "/call", "/attributes/")
+_VERSION_DIGITS_MAX = 9
 _BROKEN_OFF = "the conversation has moved or its replica has failed, and the turn goes on: read its answer again"
 
 
@@ -51,6 +51,7 @@ async def answer_in_cell(
         with suppress(msgspec.DecodeError):
             visit.hop = msgspec.json.decode(request.headers[HOP_HEADER], type=Hop)
     try:
+        _check_version(request)
         try:
             response = await visit.run(here)
         except Elsewhere as elsewhere:
@@ -82,7 +83,7 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
     headers = {name: value for name, value in request.headers.items() if name not in _OF_CONNECTION | _OF_BROWSER}
     forwarded = Request(
         method=request.method,
-        path="/".join(map(part, (visit.forwarded_path or request.path).split("/"))),
+        path="/".join(map(part, request.path.split("/"))),
         query=query,
         headers={**headers, HOP_HEADER: msgspec.json.encode(hop).decode("latin-1")},
         body=request.body,
@@ -99,12 +100,6 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
             raise NotSettled("the client has closed its connection")
     except GaveUp as gave_up:
         raise NotSettled(f"cell {to.cell}: {public_error(gave_up, advice='see whether it was')}") from None
-    has_ignored_filter = _is_search(request) and answer.status == 200 and WHERE_HEADER not in answer.headers
-    lacks_path = answer.status == 404 and ERROR_HEADER not in answer.headers  # an unknown task would name NoSuchTask
-    if has_ignored_filter or (lacks_path and forwarded.path.startswith(_PATHS_AFTER_0_8)):
-        if answer.stream is not None:
-            await answer.stream.close()
-        raise NeedsUpgrade(f"cell {to.cell} runs an earlier release, which has no attributes or calls: upgrade it")
     headers = {name: value for name, value in answer.headers.items() if name not in _OF_CONNECTION}
     if answer.stream is None:
         return HttpResponse(answer.status, answer.value, headers)
@@ -113,6 +108,13 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
         return HttpResponse(answer.status, headers=headers, stream=await _begun(_relayed(answer.stream)))
     parts = await _begun(_whole_events(answer.stream, errors))
     return HttpResponse(answer.status, headers=headers, stream=parts, on_leave=nothing)  # watches the socket
+
+
+def _check_version(request: HttpRequest) -> None:
+    """Refuse the call of a cell that is too old. Cells have no handshake in which to find that out."""
+    stated = request.headers.get(VERSION_HEADER, "")
+    if stated.isdecimal() and len(stated) <= _VERSION_DIGITS_MAX and int(stated) < OLDEST_VERSION:
+        raise NeedsUpgrade(f"the calling cell is below mesh version {OLDEST_VERSION}: stop all cells, and upgrade them")
 
 
 def _is_search(request: HttpRequest) -> bool:

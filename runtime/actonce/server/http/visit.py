@@ -52,8 +52,6 @@ class Visit:
         """When a long poll ends, however often it is routed."""
         self.outcome_wait_s: float | None = None
         """How long a submission waits for its outcome, once this or another cell has accepted it."""
-        self.forwarded_path = ""
-        """The path for another cell, if an earlier release there would misread the request under its own."""
 
     @property
     def has_moved(self) -> bool:

@@ -314,7 +314,7 @@ class Poison:
     def _convicts(self, state: TaskState, claim: Claim) -> bool:
         """Whether the death of this claim's process convicts the task.
 
-        The count is checked here too, since a replica of 0.4.0 begins a trial after one death.
+        The count is checked here too, since old records can show a trial that began after a single death.
         """
         return state.deaths + 1 >= DEATHS_MAX and self._was_on_trial(claim)
 

@@ -173,7 +173,7 @@ def as_typed(text: str) -> str:
 
 
 def fingerprint_of(scope: object, messages: Sequence[Said]) -> str:
-    """Equal for equal messages. For texts, replicas of release 0.3.0 compute the same."""
+    """Equal for equal messages. Stored turns hold it, so it must not change."""
     typed = [[as_typed(text), *files] if files else as_typed(text) for _, text, files in messages]
     return digest(scope, typed, size=8)
 

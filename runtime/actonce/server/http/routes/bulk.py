@@ -1,8 +1,7 @@
 """Routes that select tasks by filters in all cells, and retry, drop or cancel the selected ones.
 
 A caller first reads the whole selection, and then posts its refs in batches. So a replica keeps no state for it, a task
-that arrives or fails later is never included, and any batch can be repeated at any replica. These routes are apart from
-the listings because a replica of release 0.5.0 would ignore a filter there, while it refuses an unknown path.
+that arrives or fails later is never included, and any batch can be repeated at any replica.
 """
 
 from collections.abc import Sequence

@@ -8,8 +8,7 @@ import { card } from "./widgets.js";
 
 const TAGS_MAX = 3;
 
-/** A cell of release 0.8.0 reports no attributes. */
-function sortedPairs(attributes = {}) {
+function sortedPairs(attributes) {
   return Object.entries(attributes).sort(([name], [other]) => (name < other ? -1 : 1));
 }
 

@@ -85,7 +85,6 @@ function repairFields() {
   );
 }
 
-/** Options that are not set are left out, since a cell of an earlier release refuses those that it does not know. */
 function readRepair(fields) {
   const repair = fields.accept_differences ? { accept_differences: true } : {};
   for (const option of ["same", "unrelated"]) {

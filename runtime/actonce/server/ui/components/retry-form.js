@@ -52,7 +52,6 @@ function choiceTitle(request, stop) {
 }
 
 function pastView({ actions, stop }) {
-  if (!actions) return callout("warn", "The task's replica is of an earlier release, and cannot list its side effects.");
   if (actions.length === 0) return h("p", null, "It has made no post, effect or child so far.");
   const summary = h("summary", null, `It has made ${count(actions.length, "side effect")} so far`);
   return h("details", { open: !stop }, summary, actionList(actions));

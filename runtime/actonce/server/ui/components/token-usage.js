@@ -12,8 +12,7 @@ const COLUMNS = [
 ];
 const LOWER_BOUND = "Requests that failed or broke off are not counted, so the bill may be higher.";
 
-/** A replica of release 0.8.0 reports no usage. */
-export function usageCard(usage = []) {
+export function usageCard(usage) {
   if (usage.length === 0) return null;
   return card(
     "Tokens by model",

@@ -76,12 +76,12 @@ export function stepTitle(label) {
   return label.replace(/^.+__model\.request(_stream)?:/, "model:").replace(/^.+__.+\.call_tool:([^:]+):.*/, "tool $1");
 }
 
-/** What an event of the type "wait" waits for. A cell of release 0.8.0 gives only the event's name. */
+/** What an event of the type "wait" waits for. */
 export function awaitedText(event) {
   function text({ type, name }) {
     if (type === "call" || type === "task") return `${type} ${name}`;
     if (type === "sleep" && event.waiting_for.length > 1) return "a timer";
     return name ?? type;
   }
-  return event.waiting_for?.map(text).join(", ") ?? event.name;
+  return event.waiting_for.map(text).join(", ");
 }

@@ -5,7 +5,7 @@ import { filterLink, searchBox } from "../components/filters.js";
 import { taskFilters } from "../components/task-filters.js";
 import { taskTable } from "../components/task-table.js";
 import { card, empty, heading, pager } from "../components/widgets.js";
-import { ApiError, cell, get, getPage } from "../lib/api.js";
+import { cell, get, getPage } from "../lib/api.js";
 import { app } from "../lib/app.js";
 import { h } from "../lib/dom.js";
 import { number, sum } from "../lib/format.js";
@@ -20,10 +20,6 @@ export async function load({ params }) {
   const query = { ...queryOf(filter), cursor: params.cursor, limit: PAGE_ROWS };
   if (!filter.search) return { filter, ...(await get("select/tasks", query)) };
   const { rows, next } = await getPage("tasks", query);
-  // Behind a proxy, a replica of release 0.8.0 may answer. It refuses the filter on the other route, but not here.
-  if (filter.where && rows.some((row) => !row.attributes)) {
-    throw new ApiError(409, "the replica runs an older release that cannot search by attributes");
-  }
   return { filter, next, rows: rows.map((row) => ({ ...row, cell: filter.cell })) };
 }
 

@@ -10,7 +10,7 @@ from .handshake import parse_hello
 from .limits import HANDSHAKE_BYTES_MAX
 from .websocket_messages import client_protocol
 
-__all__ = ["Finding", "ReleaseCheck"]
+__all__ = ["Finding", "PortCheck"]
 
 
 class Finding(enum.Enum):
@@ -21,7 +21,7 @@ class Finding(enum.Enum):
     FOREIGN = "no replica"
 
 
-class ReleaseCheck:
+class PortCheck:
     """One connection. Send `bytes_to_send` and feed `receive` until it returns a finding, then close."""
 
     def __init__(self, address: Address) -> None:
