@@ -233,7 +233,7 @@ def test_an_unsupported_way_raises(way, message):
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("way", [events_v1, log])
-def test_a_log_stream_works_until_it_would_be_continued(way, caplog):
+def test_a_log_stream_is_refused_in_the_first_run(way):
     builder = StateGraph(MessagesState).add_node("model", lambda _: {"messages": [("ai", "hello")]})
     graph = durable(builder.add_edge(START, "model").compile())
     agent = new_agent("logs", **OLDER_MODES)
@@ -242,9 +242,5 @@ def test_a_log_stream_works_until_it_would_be_continued(way, caplog):
     async def turn(ctx, _):
         return str(await way(graph))
 
-    with Harness(agent) as bot:
-        assert "hello" in bot.submit("turn", conversation="ada").result()
-        assert "cannot continue" in caplog.text
-        bot.crash(at="before return")
-        with pytest.raises(TaskFailed, match="cannot continue"):
-            bot.submit("turn", conversation="bo").result()
+    with Harness(agent) as bot, pytest.raises(TaskFailed, match="cannot continue"):
+        bot.submit("turn", conversation="ada").result()

@@ -344,25 +344,30 @@ def test_local_classes_are_found():
     assert found == Outer([Inner(date(2026, 1, 2))])
 
 
-def test_handlers_that_worked_with_plain_data_still_get_it(caplog):
-    def parsed(cls):
+def test_a_decorated_handler_gets_its_model_even_if_the_decorator_holds_the_class():
+    def checked(cls):
         def decorate(function):
             @functools.wraps(function)
             def wrapper(ctx, payload):
-                return function(ctx, cls(**payload))
+                assert isinstance(payload, cls)
+                return function(ctx, payload)
 
             return wrapper
 
         return decorate
 
-    @parsed(Line)
-    def parses(ctx, line: Line): ...
+    @checked(Line)
+    def handler(ctx, line: Line): ...
 
+    assert payload_type(handler) is Line
+
+
+def test_handlers_without_a_model_get_plain_data(caplog):
     def any_json(ctx, payload: actonce.Json) -> actonce.Json: ...
 
     def unresolved(ctx, payload: OnlyForCheckers) -> OnlyForCheckers: ...
 
-    assert [payload_type(one) for one in (parses, any_json, lambda *args: None)] == [None] * 3
+    assert [payload_type(one) for one in (any_json, lambda *args: None)] == [None] * 2
     assert not caplog.records
     assert (payload_type(unresolved), return_type(unresolved), return_type(any_json)) == (None, None, None)
     assert "name 'OnlyForCheckers' is not defined" in caplog.text

@@ -1,7 +1,7 @@
 """Typed values: which type a function asks for, and a stored value as that type.
 
-Release 0.1.0 ignored annotations, so programs exist whose annotations are wrong. Only an annotation with a model in it
-(a dataclass, a pydantic model or a msgspec struct) is therefore enforced. See `Treatment`.
+Python ignores annotations, so many a working program has wrong ones. Only an annotation with a model in it (a
+dataclass, a pydantic model or a msgspec struct) is therefore enforced. See `Treatment`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from actonce.core.values.annotations import (
     Scope,
     Unresolved,
     bare,
-    closure,
     is_model,
     is_union,
     local_scope,
@@ -194,9 +193,6 @@ class FunctionTypes:
         except (Unresolved, NameError, AttributeError) as error:
             name = getattr(self._layers[-1], "__qualname__", self._function)
             log.warning("%s gets its payload as plain data, since its annotation cannot be resolved: %s", name, error)
-            return None
-        # A decorator that holds the class builds it from plain data, as was necessary with release 0.1.0.
-        if any(held is annotation for layer in self._layers[:-1] for held in closure(layer).values()):
             return None
         return annotation if treatment(annotation) else None
 

@@ -33,8 +33,6 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True):
     """What the user is to read. None stands for the other task's result."""
     actions: list[str] | None = None
     """The posts and children with which the other task may have told the user itself. None stands for all."""
-    effect: str = ""
-    """Release 0.7.0 takes the task for the resend of this effect, and fails it without calling a handler."""
 
 
 class Messenger:

@@ -71,8 +71,8 @@ def durable(
     sub-agent too. If an operator retries a turn after its chat has continued, the graph starts anew, and the turn
     fails if it had made a side effect.
 
-    Each input of a `batch` needs its own `thread_id`. `durability` is always "sync". `TranscriptChannel` is not
-    supported, and a replay cannot continue `astream_log` or events of version 1.
+    Each input of a `batch` needs its own `thread_id`. `durability` is always "sync". `TranscriptChannel`,
+    `astream_log` and `astream_events(version="v1")` are not supported.
 
     Args:
         graph: from `StateGraph.compile`, `@entrypoint` or a prebuilt agent. Its checkpointer is replaced, but for its

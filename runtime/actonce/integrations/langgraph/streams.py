@@ -8,7 +8,6 @@ reader is, and go into the journal together with its result.
 from __future__ import annotations
 
 import functools
-import logging
 from collections.abc import Callable
 from typing import Any
 from uuid import uuid4
@@ -111,20 +110,17 @@ def event_handler(config: RunnableConfig) -> Any:
     return next((one for one in handlers if type(one).__name__ == "_AstreamEventsCallbackHandler"), None)
 
 
-def check_log_stream(config: RunnableConfig, *, is_resumed: bool) -> None:
-    """Log streams are not recorded. A first run is complete all the same, and programs for release 0.2.0 rely on it.
+def check_log_stream(config: RunnableConfig) -> None:
+    """Log streams are not recorded, so after a failover one would lack what an earlier attempt has done.
 
     Raises:
-        ConfigError: the call serves one, which would lack what an earlier attempt has done.
+        ConfigError: the call serves one.
     """
     if any(isinstance(handler, LogStreamCallbackHandler) for handler in _handlers(config)):
-        problem = (
+        raise ConfigError(
             'a durable graph cannot continue astream_log or astream_events(version="v1") after a failover or a retry: '
             'use astream, or astream_events(version="v2")'
         )
-        if is_resumed:
-            raise ConfigError(problem)
-        logging.getLogger("actonce.langgraph").warning(problem)
 
 
 def _handlers(config: RunnableConfig) -> Any:
