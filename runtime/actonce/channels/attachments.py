@@ -28,7 +28,7 @@ TELEGRAM_MEDIA = {
 }
 """Each field, with the name and media type of a file that states none."""
 FORWARDED_FILES = "forwarded_files"
-"""Set by Slack's source. A message that release 0.3.0 stored lacks it, so its open turn finds no new files."""
+"""Set by Slack's source. A stored message may lack it, and then its open turn finds no new files."""
 TELEGRAM_CONTAINERS = ("rich_message", "blocks", "items", "paid_media")
 
 

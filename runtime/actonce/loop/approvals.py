@@ -16,7 +16,7 @@ EXPIRED = "Nobody approved this call in time."
 STAFF_ASKED = "I have asked our staff to approve this."
 """All that the chat's user reads. The question is written for staff, and may hold what the user must not see."""
 BUTTONS = "actonce buttons"
-"""The patch under which a channel asks. A turn that has waited under release 0.7.0 takes only signals."""
+"""The patch under which a channel asks. A turn that has begun to wait without it takes only signals."""
 ASKS_MAX = 3
 """How often an operator is asked if the question keeps changing."""
 

@@ -21,7 +21,7 @@ Exchange = list[Message]
 PHOTO_CHARS = 4_000  # a photo takes about as many tokens as this much text
 HIDDEN_FILE = {"type": "text", "text": "(a file that you cannot see)"}
 TURNS = "turns"
-"""The map of a chat whose page sends the history. Projects of 0.6.0 have filled it too."""
+"""The map of a chat whose page sends the history. An app's own code may have filled it too."""
 EXCHANGES = "exchanges"
 """The list of any other conversation."""
 EXCHANGES_MAX = 200
@@ -295,7 +295,7 @@ def with_text(message: Message, text: str) -> Message:
 
 
 def without_native(message: Message) -> Message:
-    """Return the message in the format that all releases read."""
+    """Return the message in the format that every model takes."""
     return {name: value for name, value in message.items() if name != NATIVE}
 
 

@@ -1,6 +1,6 @@
 """Keeps apart the calls of `run_turn` in one task, so that none takes the records of another in a replay.
 
-The first call that is no aside has the records of earlier releases, which allowed only one call. Any other begins with
+The first call that is no aside has records without a name, as if it were the only call. Any other begins with
 a step that draws a name for its records. A replay finds that step as it finds any other: by its input and its place.
 
 The first call takes its records whatever its prompt is, so that it survives a deploy. It may thus take those of another
@@ -132,7 +132,7 @@ class Series:
 
     def _check_later(self, ctx: Context, digest: bytes, tools: list[str]) -> None:
         """Stop if a call without a record is the one whose records the first call has taken."""
-        # This sign also holds after a new prompt, and for the records of earlier releases, which have no mark.
+        # This sign also holds after a new prompt, and for records that have no mark.
         foreign_tools = self.tools_used_by_first.difference(self._tools_of_first)
         has_foreign_tool = not foreign_tools.isdisjoint(tools) and not adapter_api.numbering(ctx).past.is_cleared
         was_first = digest == self._replaced or has_foreign_tool

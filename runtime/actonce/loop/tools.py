@@ -82,7 +82,7 @@ class Result(NamedTuple):
 
     text: str
     failed: bool | None = False
-    """None if the tool has returned after a denied approval. Earlier releases could not read a further field."""
+    """None if the tool has returned after a denied approval."""
     is_last: bool = False
     """The model must answer next. Another try could order twice, or would ask a user who has left."""
 

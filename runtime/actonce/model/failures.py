@@ -51,7 +51,7 @@ class Failure:
     """The latest 100 posts and effects of all its attempts, oldest first, without refused ones and those of its
     children. A replay of the hook or handler gets the same list."""
     has_all_effects: bool = True
-    """False if `effects` was cut short, or is empty because the mesh was below version 4."""
+    """False if `effects` was cut short, or is empty because no list was stored with the failure."""
 
 
 def is_hook(kind: str) -> bool:

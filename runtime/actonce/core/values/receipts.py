@@ -16,7 +16,7 @@ from actonce.core.values.typed import Packed, unpack_typed
 from actonce_crdt import add_notes, notes_of
 
 FIELDS_NOTE = pack_notes(Notes([], Named("Fields")))
-"""Marks a stored value whose dicts are read as `Fields`. Earlier releases ignore it."""
+"""Marks a stored value whose dicts are read as `Fields`."""
 
 
 class Fields(dict[Any, Any]):

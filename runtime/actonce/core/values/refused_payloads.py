@@ -1,7 +1,7 @@
 """The payload that stands in for an item which a source found and which cannot be stored.
 
 Its task is written as failed, and fails again if it is retried. It begins with a field of bytes, which no JSON from
-outside can imitate, and release 0.1.0 can show it.
+outside can imitate.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 They are calls such as `ctx.sleep("1h")`, which nobody has awaited. `ctx.first` must make one wait of them, because
 waits that race as asyncio tasks could each consume a signal, and would keep the handler loaded. So it never runs these
 coroutines: it reads their arguments, and closes them. The methods themselves must stay plain coroutine functions, since
-the digests of earlier releases hold their names.
+legacy digests hold their names.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Lets a plain `…Client` log in again, if its restored login would make a lenient task fail for good.
 
 A token and the id of a basket look alike, so a replay restores both, and a task that succeeds with them is unchanged.
-If its last attempt is refused as unauthorized, it runs once more without the value, as it did in release 0.5.0. That
-needs a call whose arguments hold only one restored first value, since any other would be lost too.
+If its last attempt is refused as unauthorized, it runs once more without the value. That needs a call whose
+arguments hold only one restored first value, since any other would be lost too.
 """
 
 from __future__ import annotations

@@ -144,7 +144,7 @@ class Snapshot:
         return any(self._shared.is_registered(node.value) for node in self.layers.node(change.target).way())
 
     def is_optional(self, change: Change) -> bool:
-        """Whether release 0.5.0 lost it without a stop, so that programs may not need it."""
+        """Whether a program may well do without it: it concerns a client, a mail or a registered object."""
         classes = [type(node.value) for node in self.layers.node(change.target).way()]
         is_in_client = not self._is_state and any(map(is_client_by_name, (*classes, type(change.value))))
         return change.action != "buffer" and (is_in_client or any(map(is_mail, classes)) or self.is_registered(change))
@@ -217,8 +217,7 @@ class Snapshot:
 
         Args:
             mark: gives the JSON data that is stored in place of `Change.old`.
-            is_needed: whether a rerun would stop without a change. Only such a change stores new buffers, since
-                release 0.7.0 cannot read a text that holds one.
+            is_needed: whether a rerun would stop without a change. Only such a change stores new buffers.
         """
         encoder = Encoder(self._refer, trusts_names=self._is_state)
         encoded = []

@@ -60,7 +60,7 @@ def model_of(call: Ended) -> str:
 
 
 def pack_usage(call: Ended, model: str) -> bytes:
-    """Encode a `Note.CALL_ENDED`. Release 0.8.0 skips further fields, but would fail on further keys in the usage."""
+    """Encode a `Note.CALL_ENDED`. The model and the cached tokens come last, since a stored note may lack them."""
     return pack_value([_UNLISTED, 0.0, call.usage, "", "", False, model, call.cached_tokens])
 
 
@@ -72,7 +72,7 @@ def noted_usage(steps: Iterable[Step]) -> Iterator[tuple[str, TokenCounts]]:
         with suppress(ValueInvalid, ValueError, TypeError, AttributeError):  # a faulty entry must not cost the others
             number, _duration, usage, _error, _traceback, _is_interrupted, *newer = unpack_value(step.result)
             if number == _UNLISTED:
-                model, cached, *_ = newer or ("", 0)  # release 0.8.0 notes neither
+                model, cached, *_ = newer or ("", 0)  # a shorter note has neither
                 sent, received = as_count(usage.get("input_tokens")), as_count(usage.get("output_tokens"))
                 yield str(model), TokenCounts(sent, as_count(cached), received)
 

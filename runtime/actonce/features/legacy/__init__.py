@@ -29,6 +29,10 @@ Paths are below `features/`, or else below `actonce/`.
 | A digest of the call behind a fingerprint | `replay/recorded.py` | 0.3.0 |
 | A breakpoint that was left to the handler | `integrations/langgraph/approving.py` | 0.3.0 |
 | A Slack message without the mark of its files | `channels/attachments.py` | 0.3.0 |
+| A typed value that marks no field as mistyped | `core/values/exact/reading.py` | 0.3.0 |
+| A failure without its list of effects | `model/failures.py` | Up to 0.3.0 |
+| A turn that was unloaded without a note of what it used | `conversations/passing.py` | Up to 0.3.0 |
+| A schedule of whole days without its zone | `schedules/service.py` | 0.3.0 |
 | A zone such as EST that stands for an offset | `schedules/definitions.py` | 0.3.0 |
 | Only verbatim digests of source, unpacked digests, and no version of the app | `replay/` | 0.4.0 |
 | The items of a list in place of its length | `memory/transaction.py` | Up to 0.4.0 |
@@ -41,5 +45,8 @@ Paths are below `features/`, or else below `actonce/`.
 | A `Packing` that is a boolean | `replay/records.py` | Up to 0.8.0 |
 | The usage of a call without its model and cached tokens | `chats/usage.py` | Up to 0.8.0 |
 | A cancellation without a note | `steps/api.py` | Up to 0.8.0 |
-| The digest of an MCP call that holds only the tool's name | `loop/mcp.py` | 0.8.0 |
+| The digest of an MCP call that holds only the tool's name | `loop/mcp.py` | From 0.8.0 on |
+| The attributes of an error in two forms | `steps/errors.py` | 0.5.0 to 0.9.0 |
+
+A later release has also written some of these, while a replica of the one named held its mesh back.
 """

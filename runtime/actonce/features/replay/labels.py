@@ -5,8 +5,8 @@ or a child gets the next number within its *scope*, which is the step around it,
 found its record keeps the recorded id instead, since services remember the keys that are made from it. The callers are
 `features/steps/api.py`, `features/effects/functions.py` and `engine/handler/actions.py`.
 
-The last part of this module serves tasks that began under a release before 0.4.0. Those stored a plain step's outcome
-without a record. A first run numbers as they did, so its label also leads a step to such an outcome. The words for it:
+The last part of this module serves *legacy* runs, which stored a plain step's outcome without a record. A first run
+numbers as they did, so its label also leads a step to such an outcome. The words for it:
 
 - A *fingerprint* is a digest of the names of the steps before a step. The variables that hold one are named `before`.
 - A *positional* outcome has no record, so only its label and its fingerprint say which call it belongs to.
@@ -126,7 +126,7 @@ class Labels:
         self._names[label] = name
         return label
 
-    # Outcomes and intents that earlier releases have stored without a record
+    # Outcomes and intents that legacy runs have stored without a record
 
     def is_next_entry(self, label: str, before: str, operation: Record) -> bool:
         """Whether an outcome or an intent is stored under this label, and belongs to this call.
@@ -149,7 +149,7 @@ class Labels:
     def check_position(self, label: str, before: str) -> None:
         """Check that a step comes where it was stored, note that the run has come to it, and drop a stale outcome.
 
-        Suppose that an earlier release ran "fetch", which raised, then "fallback" and "save", and that the attempt
+        Suppose that a legacy run ran "fetch", which raised, then "fallback" and "save", and that the attempt
         failed. Now "fetch" succeeds, so "save" has another fingerprint. Its outcome is provisional, so that is no
         divergence. But it was made from the fallback's data, so it is dropped, and "save" runs again.
 
@@ -157,7 +157,7 @@ class Labels:
             before: the step's fingerprint in this run.
 
         Raises:
-            Divergence: an earlier release has recorded other steps up to here.
+            Divergence: a legacy run has recorded other steps up to here.
         """
         recorded = self._history.recorded
         outcome = recorded.outcomes.get(label)
@@ -184,7 +184,7 @@ class Labels:
             self._unseen.pop(intent.key, None)
 
     def has_entries_ahead(self) -> bool:
-        """Whether an earlier release has got further than this run, as an outcome or intent without a record shows.
+        """Whether a legacy run has got further than this run, as an outcome or intent without a record shows.
 
         `ctx.patched` then chooses the old code. Any thread may call this.
         """

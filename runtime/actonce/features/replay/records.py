@@ -44,7 +44,7 @@ STATEMENT_INDENTATION = slice(-1, None)
 
 
 class Packing(IntEnum):
-    """The ways to make the digest of a long input, from the oldest. Releases up to 0.8.0 stored 0 and 1 as booleans."""
+    """The ways to make the digest of a long input, from the oldest. A record may hold 0 and 1 as booleans."""
 
     NONE = 0
     """Each of its values is visited."""
@@ -143,17 +143,17 @@ class Record:
     words: bytes = b""
     """Short hashes of the first words in its input, which show what item it is about: see `contents.word_digests`."""
     version: bytes = b""
-    """The digest of the handler's file, without comments and blank lines. It is empty before release 0.4.0."""
+    """The digest of the handler's file, without comments and blank lines. It is empty in a legacy record."""
     statement: bytes = b""
-    """The digest of the call's source text, and then one byte for its indentation. It is empty before release 0.4.0."""
+    """The digest of the call's source text, and then one byte for its indentation. It is empty in a legacy record."""
     verbatim_version: bytes = b""
-    """The digest of the handler's file with its comments, which release 0.4.0 has in place of `version`."""
+    """The digest of the handler's file with its comments. Only a stored form that ends before `version` needs it."""
     app: bytes = b""
-    """The version of the whole app; empty in a record of an earlier release."""
+    """The version of the whole app; empty if the stored form ends before it."""
     event: bytes = b""
     """For a wait: the digest of its approval event."""
     shown: str = ""
-    """For a wait: the text of its approval event, of which a long one ends in a digest. Release 0.5.0 has none."""
+    """For a wait: the text of its approval event, of which a long one ends in a digest. A record may lack it."""
     attempt: int = 0
     """The number of the attempt that has made it, or 0 if that is not known."""
     delay_ms: int = 0
@@ -206,7 +206,7 @@ class Record:
 
     @property
     def is_legacy(self) -> bool:
-        """Whether a release before 0.4.0 has made it. Those recorded no statement and no position."""
+        """Whether `features/legacy/` has made it from older entries, which have no statement and no position."""
         return not self.version
 
     @property
@@ -241,7 +241,7 @@ class Record:
         if "debt" in fields:
             run, starter, within, slots, *_ = fields["debt"]
             fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))
-        fields.setdefault("version", fields.get("verbatim_version", b""))  # release 0.4.0 stored only the latter
+        fields.setdefault("version", fields.get("verbatim_version", b""))  # a short record has only the latter
         return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
 
 

@@ -82,7 +82,7 @@ class Definition(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Its occurrences, if it was created at this time."""
         if self.every_s and not self.zone:
             return Every(self.every_s, created)
-        zone = find_zone(self.zone) or read_zone(self.zone)  # an EST that release 0.3.0 has stored stays an offset
+        zone = find_zone(self.zone) or read_zone(self.zone)  # an EST that is already stored stays an offset
         if self.every_s:
             return EveryDays(self.every_s // DAY_S, created, zone)
         return Cron(self.cron, zone) if self.cron else Once(self.at, zone)

@@ -30,7 +30,7 @@ from actonce.tasks.deadline import AttemptDeadline
 from actonce_crdt import Note, pack_value
 
 CAUGHT = "ctx.caught_cancellation "
-"""Precedes the step's label in the subject of a `Note.ENDED`. Release 0.8.0 ignores such a subject."""
+"""Precedes the step's label in the subject of a `Note.ENDED`."""
 
 _Result = TypeVar("_Result")
 

@@ -103,7 +103,7 @@ class Pacing:
 
     def _is_expected(self, record: Record, ticket: Ticket) -> bool:
         """Whether the record's operation can be expected to begin while the outcome waits."""
-        if record.is_legacy:  # releases before 0.4.0 recorded no timing
+        if record.is_legacy:  # it holds no timing
             return False
         if record.is_provisional:  # it followed an error that this run may not get
             return False

@@ -48,7 +48,7 @@ class Questions:
         state = self._state = graph._plain.get_state(self._config, subgraphs=True)
         self._interrupts = [(one, self._requests_for(one.id, one, self._asked_by(one))) for one in state.interrupts]
         stops = list(breakpoints_in(graph, state))
-        if stops and not run.context.patched("langgraph-breakpoints"):  # release 0.3.0 has left them to the handler
+        if stops and not run.context.patched("langgraph-breakpoints"):  # an earlier run has left them to the handler
             stops = []
         for stop in stops:
             stop.check_visible(run.thread.checkpoints)

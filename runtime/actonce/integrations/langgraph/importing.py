@@ -69,7 +69,7 @@ class Import:
             self._apply(packed)
 
     def _mark_earlier_thread(self) -> None:
-        """Release 0.2.0 has begun this thread anew. Its old one must not come back either."""
+        """A checkpoint that names no graph has begun this thread anew. Its old one must not come back either."""
         latest = self._thread.latest("")
         if latest is not None and not latest.graph and not isinstance(self._saver, InMemorySaver | None):
             self._session.markers.add(self._thread.id)

@@ -112,7 +112,7 @@ def _was_shown(run: Run, config: RunnableConfig, value: Any, number: int) -> boo
 
 
 def _asked_s(run: Run, record: Writes) -> float:
-    """Earlier releases and other checkpointers have stored only when the superstep began."""
+    """A record without that time, as from another checkpointer, tells only when the superstep began."""
     checkpoint = run.thread.checkpoints[record.namespace].get(record.checkpoint)
     if record.asked_s or checkpoint is None:
         return record.asked_s

@@ -16,7 +16,7 @@ from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.values import digest
 
 _REFRESH = "."
-"""Begins the namespace of a put that is a refresh. No label has a period, so to earlier releases it deletes nothing."""
+"""Begins the namespace of a put that is a refresh. No label has a period, so it is the namespace of no item."""
 
 
 def refresh_of(context: Context | SyncContext, namespace: Sequence[str], key: str) -> StorePut | None:

@@ -109,7 +109,7 @@ class Call(_Stored, frozen=True, tag="call"):
     writes: Ref | None = None
     """What it has written to the state through its config, beside its result."""
     slot: tuple[str, int, tuple[bytes, ...], str, int] | None = None
-    """Binds the number of an effect, a subgraph or a task to its input. Release 0.7.0 ignores it."""
+    """Binds the number of an effect, a subgraph or a task to its input."""
 
     def refs(self) -> list[Ref]:
         return list(filter(None, (self.result, self.writes)))
@@ -185,7 +185,7 @@ class Segment(_Stored, frozen=True):
     bases: tuple[str, ...] = ()
     """In a thread's log: the checkpoints of other segments that it continues."""
     notes: tuple[Note, ...] = ()
-    """In a journal. They are apart from the other records, among which release 0.3.0 would refuse them."""
+    """In a journal. They are stored apart from the other records."""
 
     def pack(self) -> bytes:
         """The bytes for a step's result or an item of memory."""

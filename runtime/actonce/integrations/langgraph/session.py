@@ -37,7 +37,7 @@ class Session:
         self.owners: dict[str, Owner] = {}
         """Thread id -> the graph that has run it last."""
         self.is_unlabelled = False
-        """Release 0.2.0 has begun this task, whose graphs may therefore share a thread."""
+        """This task's records do not name their graphs, which may therefore share a thread."""
         self.imported: set[str] = set()
         """The threads whose import is done, or not due."""
         self.previews: dict[str, bytes] = {}

@@ -98,7 +98,7 @@ class _QueueTap:
 
 
 def _message_id(message: Any) -> Any:
-    """Of a message, or of the event that starts one in version 3."""
+    """Of a message, or of the event that starts one in a "v3" stream."""
     return (
         (message.get("message_id") or message.get("id")) if isinstance(message, dict) else getattr(message, "id", None)
     )

@@ -145,7 +145,7 @@ def _renew(notes: dict[tuple[str, str], Noted], renewed: Noted) -> None:
 def _place_of(note: Step) -> tuple[str, str]:
     """Return the place of a note, and the tag of its operation."""
     subject = read_note(note)[1]
-    if not subject.startswith(READS):  # below mesh version 6, the subject is the id of a wait
+    if not subject.startswith(READS):  # a note without this prefix has the id of a wait as its subject
         return Place.WAIT, tag(subject)
     place, _, operation = subject.removeprefix(READS).partition(" ")
     return place, operation

@@ -9,7 +9,7 @@ step first. Ann's record is still unused. Her branch may only be slower this tim
 after what delay. It is due once that delay has passed again, with a margin.
 
 Times that end in `_s` are those of the handler loop's clock. A *moment* is the epoch and the timestamp of a stored
-entry. A branch also has a *legacy* digest, by which the records of releases before 0.4.0 know it.
+entry. A branch also has a *legacy* digest, by which legacy records know it.
 """
 
 from __future__ import annotations
