@@ -75,6 +75,9 @@ def _is_convincing(window: Iterable[str], recent: Sequence[str]) -> bool:
 
 
 def _digest(line: bytes) -> str | None:
-    """None for a blank line."""
-    content = strip_padding(line.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+    """None for a blank line. Stored cursors hold these digests, also those of lines that are not text."""
+    try:
+        content = strip_padding(line.decode(errors="surrogatepass")).encode(errors="surrogatepass")
+    except UnicodeDecodeError:
+        content = line.strip()
     return blake2b(content, digest_size=6).hexdigest() if content else None
