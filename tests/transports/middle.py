@@ -13,7 +13,7 @@ from actonce_transports.tls import server_identity
 class Mode(Enum):
     FORWARD = auto()
     BLOCK_TLS = auto()
-    """Cuts a connection that begins with TLS, as release 0.1.0 does."""
+    """Cuts a connection that begins with TLS."""
     SWAP_CERTIFICATE = auto()
     """Ends TLS with a certificate of its own, and forwards with TLS."""
     STRIP_TLS = auto()

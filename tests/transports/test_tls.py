@@ -77,9 +77,9 @@ async def test_a_recording_proxy_reads_only_links_without_a_secret(secret, is_re
     ("mode", "rewrite", "reason"),
     [
         (Mode.BLOCK_TLS, bytes, handshake.DOWNGRADE),
-        (Mode.BLOCK_TLS, claim_old_release, handshake.WRONG_SECRET),
+        (Mode.BLOCK_TLS, claim_old_release, "b" + handshake.OUTDATED),
         (Mode.SWAP_CERTIFICATE, bytes, handshake.SWAPPED_CERTIFICATE),
-        (Mode.SWAP_CERTIFICATE, claim_old_release, handshake.SWAPPED_CERTIFICATE),
+        (Mode.SWAP_CERTIFICATE, claim_old_release, "b" + handshake.OUTDATED),
         (Mode.STRIP_TLS, bytes, handshake.SWAPPED_CERTIFICATE),
     ],
 )
@@ -276,13 +276,6 @@ def shake(dialer, listener, alter=lambda message: message):
 
 
 TLS = Channel(Protection.TLS, bytes(range(32)))
-
-
-@pytest.mark.parametrize(("dialer", "listener"), [(None, Channel()), (Channel(), None), (None, TLS)])
-def test_version_1_links_count_as_unencrypted_and_can_be_refused(dialer, listener):
-    assert [(side.state, side.encrypted) for side in shake(dialer, listener)] == [(State.AGREE, False)] * 2
-    with pytest.raises(HandshakeFailed, match="requires TLS"):
-        shake(*(channel and replace(channel, tls_required=True) for channel in (dialer, listener)))
 
 
 def test_no_altered_proof_is_accepted():

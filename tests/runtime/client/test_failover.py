@@ -138,10 +138,13 @@ def test_nothing_stored_is_not_promised_after_an_unanswered_attempt(answer):
         (refusal(401, "this mesh has a secret"), actonce.ConfigError),
         (refusal(403, "a replica without a secret answers programs on its own host only"), actonce.ConfigError),
         (refusal(400, "priority=2000: use an integer"), actonce.PayloadInvalid),
-        (refusal(400, "the payload has 200,000 bytes; the limit is 131,072 bytes"), actonce.PayloadTooLarge),
+        (
+            refusal(400, "the payload has 200,000 bytes; the limit is 131,072 bytes", "PayloadTooLarge"),
+            actonce.PayloadTooLarge,
+        ),
         ((413, {}, [b"a body has at most 1048576 bytes\n"]), actonce.PayloadTooLarge),
-        (refusal(422, "key 'k' was used before"), actonce.KeyReused),
-        (refusal(503, "echo takes no new tasks"), actonce.Draining),
+        (refusal(422, "key 'k' was used before", "KeyReused"), actonce.KeyReused),
+        (refusal(503, "echo takes no new tasks", "Draining"), actonce.Draining),
         (refusal(400, "anything", "MemoryFull"), actonce.MemoryFull),
     ],
 )
@@ -153,7 +156,7 @@ def test_what_cannot_succeed_is_sent_once(answer, error):
 
 
 def test_an_unknown_kind_is_offered_to_each_replica_once():
-    unknown = always(refusal(404, "agent 'kevin' has no handler for 'echo'; it has: none"))
+    unknown = always(refusal(404, "agent 'kevin' has no handler for 'echo'; it has: none", "UnknownKind"))
     assert Scripted(a=unknown, b=accept).client().submit("echo", 1).new
     network = Scripted(a=unknown, b=DOWN, c=unknown)
     with pytest.raises(actonce.UnknownKind):
@@ -162,7 +165,7 @@ def test_an_unknown_kind_is_offered_to_each_replica_once():
 
 
 def test_a_follower_is_passed_over_and_a_member_is_waited_for():
-    follower = always(refusal(409, "replica 'a' only follows, and takes nothing in"))
+    follower = always(refusal(409, "replica 'a' only follows, and takes nothing in", "NotAMember"))
     network = Scripted(a=follower, b=in_turn(Fault.NOT_CONNECTED, reply(202, {"task": "echo/k", "new": True})))
     assert network.client().submit("echo", 1).new
     assert network.hosts() == "abb"

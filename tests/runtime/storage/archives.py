@@ -10,6 +10,7 @@ from actonce.core.journal import UPDATE, VIEW, Row
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import Contents, make_row, memory_key, read_contents, task_key
 from actonce.storage.blobs.files import BlobFiles
+from actonce.storage.migrations.formats import has_archive, write_format
 from actonce.storage.sqlite.journal import open_journal
 from actonce_crdt import VERSION_KEY, BlobRef, Cell, Document, MeshVersion, Task, encode, place
 
@@ -36,7 +37,7 @@ def memory_row(name, value):
 
 def batch_of(rows, head=None, deletes=()):
     """A batch that adds these rows and deletes those, with a correct head."""
-    head = head or ArchiveHead(number=7 << 20, cursors={"peer": 9})
+    head = head or ArchiveHead(number=7 << 20, cursors={"peer": 9}, linked=True, open_indexed=True)
     writes = []
     for row in rows:
         head.number += 1
@@ -79,6 +80,16 @@ def archived(folder, count=20, *, more_rows=(), more_entries=()):
 def execute(folder, sql, *values):
     with closing(sqlite3.connect(folder / "journal.db")) as db, db:
         return db.execute(sql, values).fetchall()
+
+
+def downgrade(folder, journal_format):
+    """Give a closed journal an earlier format. For format 1 its archive must be empty, and is removed."""
+    with closing(sqlite3.connect(folder / "journal.db")) as db, db:
+        write_format(db, journal_format)
+        if not has_archive(journal_format):
+            for (table,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall():
+                if table.startswith("archive"):
+                    db.execute(f"DROP TABLE {table}")
 
 
 def stored_rows(folder):

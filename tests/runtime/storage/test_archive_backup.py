@@ -1,6 +1,5 @@
 """Export, backup and import of a journal that has an archive and blobs."""
 
-import json
 import threading
 import tracemalloc
 
@@ -12,6 +11,7 @@ from tests.runtime.storage.archives import (
     archived,
     batch_of,
     cell,
+    downgrade,
     execute,
     memory_row,
     opened,
@@ -28,7 +28,7 @@ from actonce.storage.blobs.files import BlobFiles
 from actonce.storage.recovery import make_document, readable_records
 from actonce.storage.sqlite import archive_builder, backup, maintenance
 from actonce.storage.sqlite.export_file import ExportWriter
-from actonce_crdt import BlobRef
+from actonce_crdt import OLDEST_VERSION, BlobRef
 
 
 def restore(tmp_path, **options):
@@ -52,14 +52,14 @@ def test_an_import_has_every_row_and_blob_under_a_fresh_head(tmp_path):
     assert before["digest"] != make_document(recovered.updates).digest.hex()
 
 
-def test_a_journal_without_an_archive_stays_in_format_1(tmp_path):
+def test_a_journal_without_an_archive_is_exported_unchanged_and_restored_in_the_present_format(tmp_path):
     written(tmp_path / "a", 3)
+    downgrade(tmp_path / "a", 1)
     maintenance.export(tmp_path / "a", tmp_path / "state")
-    header, *_, footer = map(bytes.strip, (tmp_path / "state").read_bytes().splitlines())
-    assert list(json.loads(header)) == ["actonce export", "agent", "replica", "journal", "digest", "entries", "made_at"]
-    assert (json.loads(header)["actonce export"], list(json.loads(footer))) == (1, ["updates", "texts", "sum"])
     restore(tmp_path)
-    assert maintenance.check(tmp_path / "b")["format"] == 1
+    old, restored = (maintenance.check(tmp_path / name) for name in "ab")
+    assert (old["format"], restored["format"]) == (1, OLDEST_VERSION)
+    assert restored["digest"] == old["digest"]
 
 
 def test_a_backup_is_of_one_moment_while_rows_and_blobs_go(tmp_path, monkeypatch):

@@ -11,6 +11,7 @@ from tests.runtime.storage.archives import (
     PAGE_BYTES,
     archived,
     batch_of,
+    downgrade,
     execute,
     memory_row,
     opened,
@@ -108,8 +109,9 @@ def test_only_a_document_of_version_2_may_have_had_an_archive(tmp_path):
     journal.append([Row(UPDATE, Document("a", 8).append([entry]).update)], lambda: None)
     journal.close()
     for name in ("old", "new"):
+        downgrade(tmp_path / name, 1)
         (tmp_path / name / "mark").write_bytes(b"")
-    assert recovered_from(tmp_path / "old", rejoin=True).archive_head == b""
+    assert ArchiveHead.decode(recovered_from(tmp_path / "old", rejoin=True).archive_head).complete
     assert_the_next_start_quarantines(tmp_path / "new")
 
 

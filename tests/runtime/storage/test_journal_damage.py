@@ -108,7 +108,7 @@ def table(path: Path, seqs: Sequence[int], size: int) -> bytearray:
     """A file with these rows, of so much data each. Its second page is the root of their table."""
     rows = [(seq, UPDATE, bytes(size), checksum(seq, UPDATE, bytes(size))) for seq in seqs]
     with closing(sqlite3.connect(path)) as db:
-        db.executescript(SCHEMA)
+        db.executescript(";".join(SCHEMA))
         db.executemany("INSERT INTO rows VALUES (?, ?, ?, ?)", rows)
         write_head(db, seqs[-1], CLOSED)
         db.commit()

@@ -228,7 +228,7 @@ def test_no_fault_of_the_disk_is_silent_and_none_diverges(seed: int, tmp_path: P
 
 @needs_strace
 def test_a_full_disk_is_said_in_one_sentence(tmp_path: Path) -> None:
-    done = run_writer(tmp_path / "journal", 20, kill=False, inject="pwrite64:error=ENOSPC:when=70+")
+    done = run_writer(tmp_path / "journal", 20, kill=False, inject="pwrite64:error=ENOSPC:when=160+")
     assert done.status == 1
     assert done.error.endswith("failed: database or disk is full; free the disk, then start again")
     assert 0 < len(done.durable) < len(done.tried) <= 20

@@ -1,21 +1,27 @@
-"""A journal on its way from format 1 to format 2, and the size of its files afterwards."""
+"""A document on its way into the archive, and the size of the journal's files afterwards.
+
+`tests/release/test_migration.py` interrupts the migration of the journals that releases have stored.
+"""
 
 import asyncio
-import os
-import signal
-import subprocess
-import sys
 import time
 from dataclasses import replace
 from queue import SimpleQueue
 
 import pytest
 from tests.agents import OLDER_MODES, new_agent
-from tests.runtime.storage.archives import archived, batch_of, execute, opened, recovered_from, stored_rows, task_row
-from tests.runtime.storage.documents import written
+from tests.runtime.storage.archives import (
+    archived,
+    batch_of,
+    downgrade,
+    execute,
+    opened,
+    recovered_from,
+    stored_rows,
+    task_row,
+)
 
 from actonce import Replica
-from actonce.core.errors import JournalFailed
 from actonce.core.journal import UPDATE, Row
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.mesh import compaction
@@ -23,61 +29,10 @@ from actonce.storage import ledger
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import Contents, make_row
 from actonce.storage.retention import to_stamp
-from actonce.storage.sqlite import archive, maintenance, scrubber, store
+from actonce.storage.sqlite import maintenance, scrubber, store
 from actonce_crdt import Document, Done, Limits, Task, decode, encode
 
 WAIT_S = 240
-KILLED_WRITER = """
-import os, signal, sys, threading
-from pathlib import Path
-from tests.runtime.storage.archives import batch_of, opened, task_row
-from actonce.storage.sqlite import archive, store
-
-journal, _ = opened(Path(sys.argv[1]))
-owner = {"create_tables": archive, "write_batch": archive, "write_head": store, "append": store.Store}[sys.argv[2]]
-step = getattr(owner, sys.argv[2])
-
-def die_after(*arguments, **options):
-    step(*arguments, **options)
-    os.kill(os.getpid(), signal.SIGKILL)
-
-setattr(owner, sys.argv[2], die_after)
-journal.append([], print, batch_of([task_row(number, bytes(60_000)) for number in range(50)]))
-threading.Event().wait()
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("step", "version", "rows"),
-    [("create_tables", 1, 0), ("write_batch", 1, 0), ("write_head", 1, 0), ("append", 2, 50)],
-)
-def test_a_kill_around_the_first_batch_leaves_one_format_whole(tmp_path, step, version, rows):
-    """The batch is larger than SQLite's cache, so that part of it is in the write-ahead log before the commit."""
-    updates = written(tmp_path, 3)
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join([os.getcwd(), *filter(None, sys.path)])}
-    command = [sys.executable, "-c", KILLED_WRITER, str(tmp_path), step]
-    assert subprocess.run(command, env=environment, timeout=WAIT_S, check=False).returncode == -signal.SIGKILL
-    found = maintenance.check(tmp_path)
-    assert (found["damage"], found["format"], found["archived"]) == ("", version, rows)
-    assert list(recovered_from(tmp_path).updates) == updates
-
-
-def test_a_failed_first_batch_can_be_repeated(tmp_path, monkeypatch):
-    def disk_error(db, batch):
-        raise OSError("no space")
-
-    written(tmp_path, 3)
-    errors = SimpleQueue()
-    with monkeypatch.context() as patch:
-        patch.setattr(archive, "write_batch", disk_error)
-        journal, _ = opened(tmp_path, on_error=errors.put)
-        journal.append([], lambda: pytest.fail("acknowledged"), batch_of([task_row(1)]))
-        assert isinstance(errors.get(timeout=WAIT_S), JournalFailed)
-        journal.close()
-    assert maintenance.check(tmp_path)["format"] == 1
-    archived(tmp_path)
-    assert maintenance.check(tmp_path)["archived"] == 20
 
 
 def finished_task(number, payload):
@@ -119,6 +74,7 @@ def test_a_document_too_large_for_a_snapshot_drains_into_the_archive(tmp_path, m
         journal.append([Row(UPDATE, document.append(finished_task(number, payload)).update)], lambda: None)
     journal.close()
     del document
+    downgrade(tmp_path, 1)
     assert execute(tmp_path, "SELECT 1 FROM sqlite_master WHERE name = 'archive'") == []
 
     def has_drained(engine):
@@ -170,7 +126,7 @@ def test_a_running_replica_acts_on_what_its_scrubber_finds(tmp_path, monkeypatch
 def test_space_is_reused_as_rows_expire_and_the_log_is_cut_back(tmp_path, monkeypatch):
     monkeypatch.setattr(store, "LOG_BYTES_KEPT", 100_000)
     journal, _ = opened(tmp_path)
-    head = ArchiveHead()
+    head = ArchiveHead.decode(b"")
     durable = SimpleQueue()
     rows = []
     sizes = []

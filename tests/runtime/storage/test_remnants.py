@@ -6,7 +6,7 @@ from dataclasses import replace
 from itertools import islice
 
 import pytest
-from tests.runtime.storage.archives import batch_of
+from tests.runtime.storage.archives import batch_of, downgrade, execute, recovered_from
 
 from actonce.core.journal import UPDATE, Row
 from actonce.storage.sqlite import remnants
@@ -61,12 +61,12 @@ def test_a_file_of_an_earlier_release_is_vacuumed_once(store, tmp_path):
     assert store._db.execute("PRAGMA user_version").fetchone() == (journal_store.ZEROED,)
 
 
-@pytest.mark.parametrize(("old", "new", "is_zeroed"), [(2, 3, False), (2, 4, False), (3, 4, True)])
-def test_a_file_counts_as_zeroed_only_if_no_release_without_erasure_could_write_it(store, old, new, is_zeroed):
-    journal_store.migrate(store._db, old)
-    store._db.execute(f"PRAGMA user_version={journal_store.ZEROED}")
-    journal_store.migrate(store._db, new)
-    assert (store._db.execute("PRAGMA user_version").fetchone() == (journal_store.ZEROED,)) is is_zeroed
+@pytest.mark.parametrize(("old", "is_zeroed"), [(1, False), (2, False), (3, True), (6, True)])
+def test_a_file_counts_as_zeroed_only_if_no_release_without_erasure_could_write_it(tmp_path, old, is_zeroed):
+    recovered_from(tmp_path)
+    downgrade(tmp_path, old)
+    recovered_from(tmp_path)
+    assert (execute(tmp_path, "PRAGMA user_version") == [(journal_store.ZEROED,)]) is is_zeroed
 
 
 def test_the_file_of_a_new_mesh_needs_no_vacuum(store):

@@ -100,7 +100,7 @@ def test_export_and_import_carry_the_texts(tmp_path: Path) -> None:
 
 
 def test_an_import_that_renews_gives_up_what_only_grows(tmp_path: Path) -> None:
-    """How texts came about, the ids of those who wrote, and the places in memory from which all was taken away."""
+    """How texts came about, and the ids of those who wrote. A removal stays, since it may hide an archived value."""
     mood, gone = place("r", "mood"), place("s", "seen", "x")
     kept, was, erased = (
         *(Cell(mood, 1, "a", b"v", (), 0, ""), Cell(gone, 2, "a", b"v", (), 0, "")),
@@ -112,8 +112,8 @@ def test_an_import_that_renews_gives_up_what_only_grows(tmp_path: Path) -> None:
     made = maintenance.import_(tmp_path / "two", tmp_path / "file", agent="kevin", replica="b", renew=True)
     recovered, _ = journal_store.read(tmp_path / "two" / journal_store.FILE_NAME, agent="kevin", replica="b")
     document, texts = make_document(recovered.updates), make_texts(recovered.texts)
-    assert encode(kept) in {entry.data for entry in document.entries()}
-    assert (made["entries"], made["digest"], document.entry_count) == (5, document.digest.hex(), 5)
+    assert {encode(kept), encode(erased)} <= {entry.data for entry in document.entries()}
+    assert (made["entries"], made["digest"], document.entry_count) == (8, document.digest.hex(), 8)  # with a marker
     assert texts.read("notes").text == "0 1 2 3 "
     assert {7, 8}.isdisjoint({*document.state_vector(), *texts.state_vector()})
 

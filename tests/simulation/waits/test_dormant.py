@@ -28,7 +28,6 @@ from actonce.engine.status.steps import finish
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.run import run_seed
 from actonce.storage import dormant, open_tasks
-from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import task_key
 from actonce.storage.dormant import DormantTasks
 from actonce.tasks.claiming import dormancy
@@ -221,20 +220,6 @@ async def unreadable_entry_is_reported():
     assert any(f"These tasks do not run here: {task}" in warning for warning in degraded(desk.engine("a")))
 
 
-async def archive_of_an_earlier_release():
-    desk = await Desk(names="a", settings=ARCHIVING).form()
-    task = desk.put("approve")
-    await put_to_disk(desk, task)
-    disk = desk.world("a").archive
-    desk.kill("a")
-    head = ArchiveHead.decode(disk.head)
-    head.open_indexed, head.awaiting = False, {}
-    disk.head = head.encode()
-    assert task in desk.start("a").ledger.state.tasks
-    await desk.sure(lambda: are_dormant(desk, task))
-    assert desk.engine("a").ledger.dormant.awaiting("signal") == 1
-
-
 async def many_fall_due_together():
     def declare(agent):
         @agent.task("work")
@@ -380,7 +365,6 @@ SCENARIOS = [
     finished_and_forgotten_elsewhere,
     damaged_row,
     unreadable_entry_is_reported,
-    archive_of_an_earlier_release,
     many_fall_due_together,
     chat_finds_its_question,
     blocked_reminders_delay_no_other_conversation,

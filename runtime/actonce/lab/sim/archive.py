@@ -18,7 +18,7 @@ from actonce.core.archive import (
     RowWrite,
 )
 from actonce.storage.archive_head import ArchiveHead
-from actonce_crdt import FIRST_VERSION
+from actonce_crdt import OLDEST_VERSION
 
 
 class SimArchive:
@@ -28,7 +28,7 @@ class SimArchive:
         self.stored: dict[str, RowWrite] = {}
         """By key, in the order of the change feed."""
         self.head = b""
-        self.journal_format = FIRST_VERSION
+        self.journal_format = OLDEST_VERSION
 
     def commit(self, batch: ArchiveBatch) -> None:
         """The batch has reached the disk."""
@@ -44,7 +44,7 @@ class SimArchive:
         """Lose every row."""
         self.stored.clear()
         self.head = b""
-        self.journal_format = FIRST_VERSION
+        self.journal_format = OLDEST_VERSION
 
     def salvage(self, rng: random.Random) -> None:
         """As the salvage of a damaged journal: some rows are lost, and the head says that it is incomplete."""

@@ -1,6 +1,6 @@
 """Builds the indexes of links and of open rows, for an archive that release 0.2.0 has written.
 
-That release does not keep these indexes up to date, and drops their two flags whenever it writes the archive's head. So
+A release that lacks an index does not keep it up to date, and drops its flag whenever it writes the archive's head. So
 an index without its flag is built anew, even if a later release had built it before a rollback.
 """
 

@@ -3,8 +3,8 @@
 | Journal format | Release        | Differs from the one before                                               |
 |----------------|----------------|---------------------------------------------------------------------------|
 | 1              | 0.1.0          | It has only the tables `rows` and `head`.                                 |
-| 2              | 0.2.0          | It has an archive, but perhaps without the indexes of links or open rows. |
-| 3              | 0.3.0          | SQLite overwrites what it deletes, so that an erasure leaves no trace.    |
+| 2              | 0.2.0          | It has an archive, without the indexes of links and of open rows.         |
+| 3              | 0.3.0          | It has those indexes, and SQLite overwrites what it deletes.              |
 | 4 to 6         | 0.4.0 to 0.8.0 | Only the entries are new.                                                 |
 | 7              | 0.9.0          | The archive has an index of attributes.                                   |
 
