@@ -37,7 +37,13 @@ class Shop(Rig):
         self.wait_for_route("/readyz")
 
     def command(self, *arguments):
-        return [*CURRENT.command, *arguments, f"--at=127.0.0.1:{self.ports['a']}"]
+        at = [] if "--backup" in arguments else [f"--at={self.address('a')}"]
+        return [*CURRENT.command, *arguments, *at]
+
+    def back_up(self, file, *options, program=CURRENT):
+        """Back up replica a. Returns the options that make `check` read that file."""
+        self.cli("journal", "backup", file, "--data=a", *options, program=program)
+        return ["--backup", file]
 
     @property
     def environment(self):

@@ -1,4 +1,4 @@
-"""`actonce check` against real replicas with waiting tasks of every sort."""
+"""`actonce check` against real replicas with waiting tasks of every sort, and against their backups."""
 
 import json
 import signal
@@ -6,6 +6,7 @@ import subprocess
 from itertools import count, islice
 
 import pytest
+from tests.marks import others_soak
 from tests.processes import Terminal
 from tests.release.old_release import old_release
 from tests.runtime.cli.deploys.shop import Shop, source
@@ -140,9 +141,11 @@ def test_code_that_raises_or_hangs_outside_steps(shop):
     assert findings["plain/raises"]["why"] == "KeyError: 'setting'"
 
 
-def test_sigterm_removes_the_copy(shop):
+@pytest.mark.parametrize("is_backup", others_soak([False, True], but=[False]))
+def test_sigterm_removes_the_copy(shop, is_backup):
     (shop.folder / "hanging.py").write_text(source().replace('ctx.emit("begun")', "await asyncio.sleep(1000)"))
-    command = shop.command("check", "hanging.py:agent", "--timeout=1h")
+    backup = shop.back_up("interrupted") if is_backup else []
+    command = shop.command("check", "hanging.py:agent", "--timeout=1h", *backup)
     with subprocess.Popen(command, cwd=shop.folder, env=shop.environment, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr.readline() == "printed by a handler\n"
         process.send_signal(signal.SIGTERM)
@@ -162,7 +165,9 @@ def test_dormant_tasks_are_checked(tmp_path):
         shop.submit("order/queued", {"euros": 4}, delay=86_400)
         shop.submit("chat/1", "hello")
         shop.until("the tasks to be archived", is_archived)
-        report = json.loads(shop.check("insert", "step", options=["--json", "--kind=order", "--kind=chat"]).stdout)
+        options = ["--json", "--kind=order", "--kind=chat"]
+        report = json.loads(shop.check("insert", "step", options=options).stdout)
+        assert json.loads(shop.check("insert", "step", options=[*options, *shop.back_up("archived")]).stdout) == report
     verdicts = {row["task"]: row["verdict"] for row in report["findings"]}
     assert (report["checked"], verdicts) == (3, {"order/1": "diverges", "chat/1": "diverges"})
 
@@ -176,12 +181,58 @@ def test_another_agent_is_refused(shop):
     )
 
 
+@pytest.mark.parametrize("edits", others_soak(["", "insert field remove", "step catch"], but=["insert field remove"]))
+def test_a_backup_gets_the_report_of_its_mesh(shop, edits):
+    backup = shop.back_up(f"backup for {edits!r}")
+    live, stored = (shop.check(*edits.split(), options=["--json", *options]) for options in ([], backup))
+    assert json.loads(stored.stdout)["checked"] == 14
+    assert (stored.returncode, stored.stdout, stored.stderr) == (live.returncode, live.stdout, live.stderr)
+
+
+def test_a_backup_still_fits_when_its_waits_and_retentions_have_passed(shop):
+    backup = shop.back_up("last-year")
+    later = "import time\nreal = time.time\ntime.time = lambda: real() + 400 * 86_400\n"
+    (shop.folder / "later.py").write_text(later + "from agent import agent\n")
+    done = shop.run("check", "later.py:agent", *backup)
+    assert (done.returncode, done.stdout) == (0, "open tasks: 14 (fits 14)\n")
+
+
 @pytest.mark.soak
-def test_a_mesh_of_release_0_2_0(tmp_path):
-    """That release records no timeout, so the handler's must outlast a stall, or its wait may never begin."""
+def test_a_backup_that_lacks_a_blob_says_so(tmp_path):
     with Shop(tmp_path) as shop:
-        shop.deploy("old", "patient", names=["a"], program=old_release("0.2.0"))
+        shop.deploy(names=["a"])
+        shop.submit("ship/1", LARGE, delay=86_400)
+        shop.stop("a")
+        [blob] = (tmp_path / "a" / "blobs").glob("*/*")
+        blob.unlink()
+        done = shop.check(options=[*shop.back_up("partial", "--skip-lost-blobs"), "--timeout=0.5"])
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "open tasks: 1 (hangs 1)")
+    assert done.stderr.startswith("actonce: warning: partial lacks 1 of its large values")
+
+
+@pytest.mark.soak
+def test_a_running_mesh_of_the_last_release(tmp_path):
+    with Shop(tmp_path) as shop:
+        shop.deploy(names=["a"], program=old_release("0.9.0"))
         fill(shop)
-        assert shop.verdicts("patient") == {}
-        verdicts = shop.verdicts("insert", "step", "patient")
-        assert verdicts == dict.fromkeys(["order/1", "heavy/1", "chat/1", "rich/1", "branches/1"], "diverges")
+        assert shop.verdicts() == {}
+        assert shop.verdicts("late") == dict.fromkeys(PLAIN, "diverges")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("release", ["0.2.0", "0.8.0"])
+def test_an_older_mesh_is_refused_and_its_backup_is_checked(tmp_path, release):
+    """Release 0.2.0 records no timeout, so the handler's must outlast a stall, or its wait may never begin."""
+    with Shop(tmp_path) as shop:
+        shop.deploy("old", "patient", names=["a"], program=old_release(release))
+        fill(shop)
+        refused = shop.check("patient")
+        assert (refused.returncode, "runs a release before 0.9.0" in refused.stderr) == (1, True)
+        assert "actonce journal backup FILE --data DIR" in refused.stderr
+        assert "actonce check MODULE:AGENT --backup FILE" in refused.stderr
+
+        backup = shop.back_up("old", program=old_release(release))
+        assert shop.verdicts("patient", options=backup) == {}
+        verdicts = shop.verdicts("insert", "step", "patient", options=backup)
+        timed = [] if release == "0.2.0" else ["timed/1"]
+        assert verdicts == dict.fromkeys(["order/1", "heavy/1", "chat/1", "rich/1", "branches/1", *timed], "diverges")
