@@ -169,6 +169,14 @@ RESIDENT_READERS = (
     "lab/",
 )
 
+# Who may name a release before 0.9.0, or a mesh version below 7: the readers of old data, and of old digests.
+OLD_DATA_READERS = (
+    "runtime/actonce/storage/migrations/",
+    "runtime/actonce/features/legacy/",
+    "runtime/actonce/features/replay/identity.py",
+    "runtime/actonce/core/handler_source.py",
+)
+
 Rule = Callable[[Path], Iterator[str]]
 
 
@@ -485,6 +493,16 @@ def left_behind(root: Path) -> Iterator[str]:
                     yield f"{path.relative_to(root).as_posix()}:{number}: {what}: {line.strip()[:80]}"
 
 
+def old_releases(root: Path) -> Iterator[str]:
+    """Only the last release runs beside this one. Code that names an earlier one is probably kept for its sake."""
+    pattern = re.compile(r"(?<![\d.])0\.[1-8]\.0(?!\.?\d)|\b(mesh|below|from|at)\s+version\s+[1-6]\b", re.IGNORECASE)
+    for name, source in modules(root, SOURCE_ROOTS):
+        if not name.startswith(OLD_DATA_READERS):
+            for found in pattern.finditer(source):
+                number = source.count("\n", 0, found.start()) + 1
+                yield f"{name}:{number}: names {found[0]}; describe the data, or move its reader"
+
+
 def dead_links(root: Path) -> Iterator[str]:
     """What a page of ours links to is there, and so is the heading."""
     for path in files(root):
@@ -522,6 +540,7 @@ RULES: tuple[Rule, ...] = (
     imported_tests,
     agents_without_the_factory,
     left_behind,
+    old_releases,
     dead_links,
 )
 
@@ -616,6 +635,8 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (left_behind, {"crdt/README.md": "see " + "/" + "home/someone/x"}, "a path of one machine"),
     (left_behind, {".ci/run": f"# {TO_DO}: later"}, "work left open"),
     (left_behind, {"constraints.txt": "--index-" + "url x"}, "an index host"),
+    (old_releases, {"runtime/actonce/a.py": "# 127.0.1.0\n# As release 0.8.0 did."}, "a.py:2: names 0.8.0"),
+    (old_releases, {"crdt/a.py": "# Needs mesh version 3.", "runtime/actonce/b.py": "# 0.9.0"}, "mesh version 3"),
     (dead_links, {"README.md": "# A b\n[here](#a-b), [there](https://a.example/b), [gone](docs/a.md)"}, "docs/a.md"),
     (dead_links, {"README.md": "# A b\n[here](#a-b), [there](crdt/a.md#c)", "crdt/a.md": "# B"}, "crdt/a.md#c"),
 )

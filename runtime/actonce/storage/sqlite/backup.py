@@ -30,7 +30,7 @@ from actonce.storage.sqlite import archive_check, quarantine
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.archive_builder import NewArchive, history_marker
 from actonce.storage.sqlite.disk_set import DiskSet
-from actonce.storage.sqlite.export_file import ARCHIVE_FORMAT, Export, ExportedRow, ExportReader, ExportWriter
+from actonce.storage.sqlite.export_file import Export, ExportedRow, ExportReader, ExportWriter
 from actonce.storage.sqlite.high_water_mark import read_mark, sync_folder
 from actonce.storage.sqlite.renewal import renewed, renewed_rows, renewed_texts
 from actonce.storage.sqlite.store import ARCHIVE_HEAD, FILE_NAME
@@ -155,7 +155,6 @@ def _writing(
                 updates=updates,
                 texts=texts,
                 made_at=time.time(),
-                version=ARCHIVE_FORMAT,
             )
             out.flush()
             sync_file(out.fileno())

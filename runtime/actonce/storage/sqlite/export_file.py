@@ -7,8 +7,8 @@
     "blob " and base64                          a blob that the document or a row refers to
     {"updates": ..., "texts": ..., "archived": ..., "blobs": ..., "blobs_lost": ..., "digest": ..., "sum": ...}
 
-"sum" is the BLAKE2b-128 of all lines before, as hex. Format 1 has neither rows nor blobs nor their counts, and its
-first line holds the digest.
+"sum" is the BLAKE2b-128 of all lines before, as hex. The first format of this file is a subset of this one, so the
+same reader takes it: see `storage/migrations/formats.py`.
 
 The reader takes the file as editors, git and shells pass it on: with other line ends, blank lines, blanks around a
 line, or a byte order mark. The sum is of the lines as they were written.
@@ -29,11 +29,11 @@ from actonce.core.errors import ConfigError, ExportRefused
 from actonce.core.text_files import strip_padding, without_wide_bytes
 from actonce.storage.archive_head import FINGERPRINT_MODULUS, ArchiveHead
 from actonce.storage.archive_rows import row_checksum
+from actonce.storage.migrations.formats import FIRST_EXPORT_FORMAT
 from actonce.storage.recovery import make_document, make_texts
 from actonce_crdt import CrdtError, Document
 
-FORMAT = 1
-ARCHIVE_FORMAT = 2
+FORMAT = 2
 MAGIC = "actonce export"
 TEXT_LINE = b"text "
 ROW_LINE = b"row "
@@ -102,22 +102,19 @@ class ExportWriter:
         updates: Sequence[bytes],
         texts: Sequence[bytes],
         made_at: float,
-        version: int,
     ) -> None:
         self._out = out
         self._document = document
-        self._version = version
         self._totals = _Totals()
         self._counts: dict[str, Any] = {"updates": len(updates), "texts": len(texts)}
         self._header: dict[str, Any] = {
             "agent": identity["agent"],
             "replica": identity["replica"],
             "journal": identity["id"],
-            **({"digest": document.digest.hex()} if version == FORMAT else {}),
             "entries": document.entry_count,
             "made_at": made_at,
         }
-        self._write(json.dumps({MAGIC: version, **self._header}).encode())
+        self._write(json.dumps({MAGIC: FORMAT, **self._header}).encode())
         for update in updates:
             self._write(b64encode(update))
         for text in texts:
@@ -136,13 +133,12 @@ class ExportWriter:
     def finish(self, *, blobs_lost: int = 0) -> Export:
         """Write the last line."""
         footer = dict(self._counts)
-        if self._version >= ARCHIVE_FORMAT:
-            footer["archived"] = self._totals.archived
-            footer["blobs"] = self._totals.blobs
-            footer["blobs_lost"] = blobs_lost
-            footer["digest"] = self._totals.digest_with(self._document)
+        footer["archived"] = self._totals.archived
+        footer["blobs"] = self._totals.blobs
+        footer["blobs_lost"] = blobs_lost
+        footer["digest"] = self._totals.digest_with(self._document)
         self._write(json.dumps({**footer, "sum": self._totals.sum.hexdigest()}).encode())
-        return Export(**self._header, **footer, format=self._version)
+        return Export(**self._header, **footer)
 
     def _write(self, *parts: bytes) -> None:
         for part in (*parts, b"\n"):
@@ -180,7 +176,7 @@ class ExportReader:
 
     def rows(self) -> Iterator[ExportedRow]:
         """The archive rows. Read them before the blobs."""
-        while self.version >= ARCHIVE_FORMAT and self._line.startswith(ROW_LINE):
+        while self._line.startswith(ROW_LINE):
             try:
                 key, data = (b64decode(part, validate=True) for part in self._take(ROW_LINE).split(b" "))
                 row = ExportedRow(key.decode(), data)
@@ -191,7 +187,7 @@ class ExportReader:
 
     def blobs(self) -> Iterator[bytes]:
         """The blobs."""
-        while self.version >= ARCHIVE_FORMAT and self._line.startswith(BLOB_LINE):
+        while self._line.startswith(BLOB_LINE):
             try:
                 data = b64decode(self._take(BLOB_LINE), validate=True)
             except ValueError:
@@ -230,10 +226,10 @@ class ExportReader:
             if b"\0" in self._line and MAGIC.encode() in without_wide_bytes(self._line):
                 raise ExportRefused(f"{self._file} is not UTF-8 text: save it as UTF-8") from None
             raise ExportRefused(f"{self._file} was not made by `actonce journal export` or `backup`") from None
-        if version not in (FORMAT, ARCHIVE_FORMAT):
+        if version not in (FIRST_EXPORT_FORMAT, FORMAT):
             raise ExportRefused(
                 f"{self._file} was made by another version of Actonce (export format {version}, this one reads up to "
-                f"{ARCHIVE_FORMAT}): import it with that version"
+                f"{FORMAT}): import it with that version"
             )
         return version, header
 
