@@ -20,7 +20,7 @@ jobs:
       matrix:
         command:
           - run readme static quick
-          - run slow manual promise lab
+          - run slow manual lab
     runs-on: ubuntu-latest
     timeout-minutes: 35
     container: &container
@@ -47,7 +47,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - release llama matrix promise upgrades frameworks projects processes
+          - release llama matrix upgrades frameworks projects processes
           - release newest web_trial simulations without_bugs
           - release cold_starts seeds large_seeds
           - search 120

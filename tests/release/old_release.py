@@ -132,19 +132,6 @@ def find_unpacked(origin, version):
     return None
 
 
-def copy_of_release(origin, version, *, paths, target):
-    """Make `target` a folder with these paths of the release."""
-    folder = find_unpacked(origin, version)
-    if folder is None:
-        unpack(repository=origin, commit=RELEASES[version].commit, target=target, paths=paths)
-    elif missing := [path for path in paths if not (folder / path).exists()]:
-        raise ReleaseUnavailable(f"{folder} lacks {', '.join(missing)}")
-    else:
-        target.mkdir()
-        for path in paths:
-            (shutil.copytree if (folder / path).is_dir() else shutil.copy)(folder / path, target / path)
-
-
 def find_source(origin, version):
     release = RELEASES[version]
     if (folder := find_unpacked(origin, version)) is not None:
@@ -153,7 +140,7 @@ def find_source(origin, version):
     if cached.exists() and source_digest(cached) != release.digest:  # cleaners of temporary files remove single files
         shutil.rmtree(cached, ignore_errors=True)
     if not cached.exists():
-        unpack(repository=origin, commit=release.commit, target=cached, paths=SOURCE_ROOTS.values())
+        unpack(repository=origin, commit=release.commit, target=cached)
     assert source_digest(cached) == release.digest, f"{cached} is not the source of {release.commit}"
     return cached
 
@@ -175,9 +162,9 @@ def cache_folder():
     return folder
 
 
-def unpack(*, repository, commit, target, paths):
+def unpack(*, repository, commit, target):
     """The target appears whole or not at all, so parallel test processes may race for it."""
-    command = ["git", "-C", str(repository), "archive", commit, *paths]
+    command = ["git", "-C", str(repository), "archive", commit, *SOURCE_ROOTS.values()]
     try:
         archived = subprocess.run(command, capture_output=True, check=False)
     except FileNotFoundError:

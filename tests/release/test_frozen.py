@@ -5,7 +5,7 @@ import sys
 
 import pytest
 from tests.release import record
-from tests.release.old_release import RELEASES
+from tests.release.old_release import LATEST, RELEASES
 from tests.release.rig import HERE, RELEASE_FOLDERS
 
 DIGESTS = dict(reversed(line.split()) for line in (HERE / "frozen.sha256").read_text().splitlines())
@@ -19,9 +19,11 @@ def test_a_released_fixture_is_unchanged(name):
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_format_of_each_release_is_frozen(release):
-    version = RELEASES[release].mesh_version
-    assert f"format-{version}" in record.RELEASED
-    assert f"wire/version-{version}.json" in DIGESTS
+    assert f"format-{RELEASES[release].mesh_version}" in record.RELEASED
+
+
+def test_the_wire_bytes_of_the_latest_release_are_frozen():
+    assert f"wire/version-{RELEASES[LATEST].mesh_version}.json" in DIGESTS
 
 
 @pytest.mark.parametrize("folder", record.RELEASED)

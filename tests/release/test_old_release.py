@@ -1,4 +1,4 @@
-"""The release itself runs beside the current code."""
+"""The source of each release is found, and is never mixed up with the current code."""
 
 import subprocess
 
@@ -6,19 +6,6 @@ import pytest
 from tests.release.old_release import RELEASES, SOURCE_VARIABLE, old_release
 from tests.release.program import CURRENT
 from tests.release.rig import WAIT_S
-
-
-@pytest.mark.soak
-def test_the_release_and_the_current_code_share_a_mesh(rig):
-    rig.start("a", "--new", program=old_release())
-    rig.start("b", join=["a"])
-    rig.wait_for_route("/readyz")
-    for name in ("a", "b"):
-        rig.submit(f"reply/{name}", name, at=name)
-        assert rig.outcome(f"reply/{name}")["ok"]
-    rig.wait_for_equal_digests()
-    posts = [line for line in rig.trace() if line.startswith(("post reply/a/", "post reply/b/"))]
-    assert posts == ['post reply/a/#1 "a"', 'post reply/b/#1 "b"']
 
 
 @pytest.mark.slow

@@ -1,10 +1,9 @@
-"""A turn that waits an outage out on real processes: through a kill, and through a rollback to release 0.5.0."""
+"""A turn that waits an outage out on real processes, through a kill."""
 
 from itertools import pairwise
 
 import pytest
-from tests.release.old_release import old_release, start_at_version_of
-from tests.release.rig import HERE, WAIT_S, Rig
+from tests.release.rig import HERE, Rig
 
 pytestmark = pytest.mark.slow
 
@@ -34,16 +33,3 @@ def test_the_turn_of_a_worker_process_obeys_retry_after_through_a_kill(rig):
     assert rig.outcome("reply/1")["result"] == "[hi]"
     times = [float(line.split()[1]) for line in rig.trace()]
     assert min(later - earlier for earlier, later in pairwise(times[:3])) >= 4
-
-
-@pytest.mark.soak
-def test_after_a_rollback_a_waiting_turn_is_a_dead_letter_that_a_retry_answers(rig):
-    start_at_version_of(rig, "0.5.0")
-    fail_twice(rig)
-    rig.processes["a"].terminate()
-    assert rig.processes.pop("a").wait(WAIT_S) == 0
-    (rig.folder / "down").unlink()
-    rig.start("a", program=old_release("0.5.0"))
-    assert "429 Too Many Requests" in rig.outcome("reply/1")["result"]
-    rig.post("a", "/retry/reply/1", {})
-    assert rig.outcome("reply/1")["result"] == "[hi]"

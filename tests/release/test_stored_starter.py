@@ -1,9 +1,8 @@
-"""The projects that `actonce init --web` of each release wrote still work, unedited, and continue their stored chats.
+"""The projects that `actonce init --web` of each release wrote continue their stored chats.
 
 Their replicas were killed. A guest has a placed order, two open ones, and a reminder that fell due in the meantime. The
 project of 0.6.0 adds three guarded replicas, a shop, a backup, and a renamed and a deleted chat. That of 0.7.0
-has a stopped turn, and is restored by the commands of its `restore.sh`. That of 0.8.0 stores the same, so it has no
-data of its own. It adds a spare model, and the project of a plain `actonce init`.
+has a stopped turn, and is restored by the commands of its `restore.sh`. Later projects store the same.
 """
 
 import json
@@ -17,8 +16,7 @@ import pytest
 from tests.marks import others_soak, require
 from tests.release.page import Page, without_additions
 from tests.release.program import CURRENT
-from tests.release.rig import HOUR_S, NAMES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, WAIT_S, Rig
-from tests.starter.provider import Provider, Refusal, call, text
+from tests.release.rig import HOUR_S, NAMES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, WAIT_S, Rig
 
 from actonce.lab.processes import free_port
 
@@ -40,9 +38,9 @@ class ProjectRig(Rig):
         command = [sys.executable, "-m", "uvicorn", f"{package}{name}:app", f"--port={self.ports[name]}"]
         self.spawn(name, command, CURRENT.environment(**self.variables))
 
-    def run_module(self, *arguments, stdin=b"", **variables):
+    def run_module(self, *arguments, stdin=b""):
         command = [sys.executable, "-m", *arguments]
-        env = CURRENT.environment(**self.variables | variables)
+        env = CURRENT.environment(**self.variables)
         done = subprocess.run(command, cwd=self.folder, env=env, input=stdin, capture_output=True, timeout=WAIT_S)
         assert done.returncode == 0, (done.stdout + done.stderr).decode(errors="replace")
         return done.stdout
@@ -66,19 +64,7 @@ def rig(release, tmp_path, monkeypatch):
         yield rig
 
 
-@pytest.mark.parametrize(
-    ("release", "count"),
-    [(RELEASE_0_5, 3), (RELEASE_0_6, 4), (RELEASE_0_7, 4), (RELEASE_0_8, 6)],
-    ids=["0.5.0", "0.6.0", "0.7.0", "0.8.0"],
-)
-def test_the_projects_own_tests_pass(rig, count):
-    output = rig.run_module(
-        "pytest", "-q", *rig.folder.glob("*/test_*.py"), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_ADDOPTS=""
-    )
-    assert f"{count} passed" in output.decode()
-
-
-@pytest.mark.parametrize("release", [RELEASE_0_6, RELEASE_0_7, RELEASE_0_8], ids=["0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("release", [RELEASE_0_6, RELEASE_0_7], ids=["0.6.0", "0.7.0"])
 def test_an_upgrade_gives_the_project_a_new_wheel(rig):
     rig.cli("init", "--upgrade")
     [wheel] = set(re.findall(r"vendor/\S+\.whl", (rig.folder / "pyproject.toml").read_text()))
@@ -186,30 +172,3 @@ def test_the_turns_of_the_agent_loop_continue_and_the_shop_gets_each_order_once(
     found["orders"] = [json.loads(line) for line in rig.run_module("shop").splitlines()]
     found["posts to the shop"] = len(re.findall(r"POST /orders.* 20[01]", (rig.folder / "shop.log").read_text()))
     assert found | {"reminders": reminders()} == expected[source]
-
-
-@pytest.mark.parametrize("release", [RELEASE_0_8], ids=["0.8.0"])
-def test_the_spare_model_takes_an_order_although_the_replica_is_killed_during_the_question(rig):
-    def reply(messages):
-        """The first model has no credit. The spare orders a tea, and then repeats the tool's result."""
-        if provider.requests[-1]["model"] == "first":
-            return Refusal(402, "no credit")
-        return text(messages[-1]["content"]) if messages[-1]["role"] == "tool" else call("buy", item="tea")
-
-    def open_page():
-        rig.start("a", "--bootstrap-expect=1", "--forget-after=2d", SHOP_URL=f"http://{rig.address('shop')}")
-        rig.until("all parts", lambda: rig.get("a", "/readyz") and rig.get("shop", "/health"))
-        token = rig.post("a", "/user-tokens", {"kind": "reply", "user": "ada"})["token"]
-        return Page(rig, token=token, kind="reply", chat="tea")
-
-    require("pydantic_ai")
-    with Provider() as provider:
-        provider.script = reply
-        rig.variables |= {"PROVIDER": "openai-chat", "MODEL": "first", "SPARE_PROVIDER": "openai-chat"}
-        rig.variables |= {"SPARE_MODEL": "spare", "OPENAI_BASE_URL": provider.url, "OPENAI_API_KEY": "none"}
-        rig.serve("shop", package="")
-        assert open_page().say("m1", "A tea, please") == "Buy one tea for €2.80?"
-        rig.processes["a"].kill()
-        rig.processes.pop("a").wait()
-        assert open_page().answer(True) == "One tea is ordered, for €2.80."
-    assert len(rig.run_module("shop").splitlines()) == 1

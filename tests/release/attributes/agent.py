@@ -1,71 +1,10 @@
-"""An agent for release 0.8.0 and for this one. Only a replica that has attributes declares the kinds that need them."""
+"""An agent whose tasks store a text in attributes and in the answers of calls."""
 
 import asyncio
-from pathlib import Path
 
-from actonce import Agent, CallableSink, Context, NeedsUpgrade
+from actonce import Agent
 
 agent = Agent("kit")
-
-
-def trace(line):
-    with Path("trace").open("a") as file:
-        print(line, file=file)
-
-
-async def room(body, key):
-    trace(f"post {key}")
-
-
-agent.sink("room", CallableSink(room))
-
-
-async def reply(ctx, payload):
-    await ctx.post("room", payload)
-
-
-agent.task("reply")(reply)
-agent.task("guarded", guard="majority")(reply)
-
-
-@agent.task("chat")
-async def chat(ctx, text):
-    return text or await ctx.wait_for("text")
-
-
-async def send(ctx, task):
-    return await ctx.signal(task, "text", "from a handler")
-
-
-async def report(ctx, _):
-    ctx.set_attributes(stage="done")
-    return "reported"
-
-
-async def double(ctx, _):
-    call = await ctx.next_call("double")
-    await call.answer(2 * call.value)
-
-
-async def race(ctx, conversation):
-    child = await ctx.spawn("chat", "quick", conversation=conversation)
-    return await ctx.first(child=ctx.gather(child), late=ctx.sleep("1h"))
-
-
-async def label(ctx, conversation):
-    child = await ctx.spawn("chat", "labelled", conversation=conversation, attributes={"made_by": ctx.task})
-    return await ctx.gather(child)
-
-
-FEATURES = {feature.__name__: feature for feature in (send, report, double, race, label)}
-
-
-async def use(ctx, request):
-    feature, argument = request
-    try:
-        return await FEATURES[feature](ctx, argument)
-    except NeedsUpgrade as error:
-        return {"NeedsUpgrade": str(error)}
 
 
 async def account(ctx, _):
@@ -84,6 +23,7 @@ async def account(ctx, _):
             await call.answer(text * what)
 
 
+@agent.task("busy", timeout=None)
 async def busy(ctx, _):
     """It runs until it is stopped, and then sets one more attribute. It never answers the call that it has taken."""
     call = await ctx.next_call("hold")
@@ -101,8 +41,5 @@ async def filler(ctx, size):
         await ctx.step("fill", bytes, step_bytes)
 
 
-if hasattr(Context, "set_attributes"):
-    agent.task("account")(account)
-    agent.task("brief", retention="1s")(account)
-    agent.task("busy", timeout=None)(busy)
-    agent.task("use", retries=0)(use)
+agent.task("account")(account)
+agent.task("brief", retention="1s")(account)
