@@ -5,22 +5,17 @@ Those of a release are never recorded a second time.
 """
 
 import argparse
-import importlib
-import inspect
 import json
-import re
 import tarfile
 import tempfile
 import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.release import surface
-from tests.release.program import ROOT
 from tests.release.rig import LARGE_VALUE, NAMES, RELEASE_FOLDERS, WAIT_S, Rig
 
 RELEASED = (*(f"format-{number}" for number in range(1, 8)), *(folder.name for folder in RELEASE_FOLDERS))
-RECORDED = ("data.tar.gz", "expected.json", "export.actonce", "surface.json")
+RECORDED = ("data.tar.gz", "expected.json", "export.actonce")
 OWN_FACTS = ("quota", "marks")
 """The facts that differ from replica to replica."""
 
@@ -118,33 +113,6 @@ def record_data(fixtures):
     (fixtures / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
-def public_names():
-    """`__all__` of the packages, the contract suites, the memory types, and what the pages and examples import."""
-    integrations = (module for module in surface.EXTRAS if module.startswith("actonce.integrations."))
-    packages = (*surface.PACKAGES, *surface.MODULES, *integrations)
-    found = {f"{package}.{name}" for package in packages for name in importlib.import_module(package).__all__}
-    found |= {"actonce.sinks.nostr.NostrSink", "ctx.memory"}
-    found |= {f"ctx.memory.{kind}()" for kind in ("counter", "set", "map", "list", "text")}
-    for suite in surface.SUITES:
-        classes = inspect.getmembers(importlib.import_module(suite), inspect.isclass)
-        found |= {f"{suite}.{name}" for name, cls in classes if cls.__module__ == suite and not name.startswith("_")}
-    for pattern in ("*.md", "*/README.md", "runtime/docs/**/*.md", "runtime/examples/*.py"):
-        for file in ROOT.glob(pattern):
-            for module, names in re.findall(r"from (actonce[\w.]*) import (\([^)]*\)|[\w, ]+)", file.read_text()):
-                found |= {f"{module}.{name}" for name in re.findall(r"(\w+)(?: as \w+)?", names)}
-    return sorted(found)
-
-
-def record_surface(fixtures):
-    roots = public_names()
-    names = surface.names(roots)
-    if unresolved := [name for name in roots if name not in names]:
-        raise SystemExit(f"cannot be imported: {', '.join(unresolved)}")
-    with temporary_rig(fixtures) as rig:
-        recorded = {"roots": roots, "names": names, "commands": surface.commands(), **surface.served(rig)}
-    (fixtures / "surface.json").write_text(json.dumps(recorded, indent=1, sort_keys=True) + "\n")
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
@@ -158,7 +126,6 @@ def main():
             (fixtures / name).unlink(missing_ok=True)
     if [path.name for path in fixtures.glob("*")] != ["agent.py"]:
         parser.error(f"{fixtures} must hold agent.py and nothing else")
-    record_surface(fixtures)
     record_data(fixtures)
 
 

@@ -19,7 +19,7 @@ HERE = Path(__file__).resolve().parent
 FORMATS = sorted(HERE.glob("format-*"))
 """One folder of fixtures for each released format of stored data."""
 RELEASE_0_2 = HERE / "release-0.2.0"
-"""What that release added within format 2, and its whole surface. Its agent needs the three frameworks."""
+"""What that release added within format 2. Its agent needs the three frameworks."""
 RELEASE_0_3 = HERE / "release-0.3.0"
 """The same for that release and format 3. Its agent imports that of 0.2.0 as `earlier`."""
 RELEASE_0_4 = HERE / "release-0.4.0"
@@ -27,12 +27,14 @@ RELEASE_0_4 = HERE / "release-0.4.0"
 RELEASE_0_5 = HERE / "release-0.5.0"
 """The same for that release and format 5. Its agent also imports that of 0.4.0 as `fourth`."""
 RELEASE_0_6 = HERE / "release-0.6.0"
-"""What that release added within format 5, and its whole surface. Its agent imports no other."""
+"""What that release added within format 5. Its agent imports no other."""
 RELEASE_0_7 = HERE / "release-0.7.0"
 """The same for that release and format 6."""
 RELEASE_0_8 = HERE / "release-0.8.0"
-"""What that release added within format 6, and to the surface of 0.7.0. Its agent needs the three frameworks."""
-RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8)
+"""What that release added within format 6. Its agent needs the three frameworks."""
+RELEASE_0_9 = HERE / "release-0.9.0"
+"""The data of that release in format 7, the names and examples of its user docs, and an agent for rolling upgrades."""
+RELEASE_FOLDERS = sorted(HERE.glob("release-*"))
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400
@@ -40,6 +42,7 @@ LARGE_VALUE = "blob " * 3400
 HOUR_S = 3600
 WAIT_S = 90
 POLL_S = 0.1
+LINGER_S = 2
 
 
 def is_free(port):
@@ -89,7 +92,8 @@ class Rig:
 
     def set_clock(self, unix_s):
         """Let later processes go on from this time, since daily counts and approval cards last only a day."""
-        clock = shutil.copytree(RELEASE_0_7 / "clock", self.folder / "clock")  # outside the checkout: no fork server
+        clock = self.folder / "clock"  # outside the checkout: no fork server
+        shutil.copytree(RELEASE_0_7 / "clock", clock, dirs_exist_ok=True)
         self.variables["PYTHONPATH"] = os.pathsep.join([*CURRENT.roots.values(), str(clock)])
         self.variables["CLOCK_SHIFT_S"] = str(int(unix_s - time.time()))
 
@@ -110,6 +114,13 @@ class Rig:
         self.processes[name].terminate()
         assert self.processes[name].wait(WAIT_S) == 0
         del self.processes[name]
+
+    def stop_all(self):
+        for process in self.processes.values():
+            process.terminate()
+        for name in list(self.processes):
+            assert self.processes[name].wait(WAIT_S) == 0
+            del self.processes[name]
 
     def start(self, name, *flags, join=(), program=CURRENT, **variables):
         """No replica advertises an address, so the journals hold none that a later run would dial."""
@@ -192,6 +203,10 @@ class Rig:
             assert time.monotonic() < deadline, f"timed out waiting for {what}"
             time.sleep(POLL_S)
         return found
+
+    def linger(self):
+        """Give the replicas time for what no event announces, such as an action that they would wrongly repeat."""
+        time.sleep(LINGER_S)
 
     def wait_for_route(self, path):
         self.until(path, lambda: all(self.get(name, path) for name in self.processes))

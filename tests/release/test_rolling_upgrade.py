@@ -1,34 +1,40 @@
-"""Real processes of the release are replaced one by one, and are refused once the mesh version has risen."""
+"""Three replicas of the latest release are replaced one at a time under load, and nothing is lost or doubled.
 
-import json
+Each mix of old and new replicas must finish work, including what an earlier mix has begun.
+"""
+
 import threading
 from collections import Counter
 
 import pytest
-from tests.release.old_release import old_release
-from tests.release.rig import HERE, NAMES, WAIT_S, Rig
+from tests.release.client_rig import ClientRig
+from tests.release.old_release import LATEST, RELEASES, old_release
+from tests.release.program import CURRENT
+from tests.release.rig import NAMES, WAIT_S
 
+from actonce import NotSettled
 from actonce_crdt import VERSION
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.slow
 
-FLAGS = ("--preset=wan",)
-"""On a busy machine, a stall must not pass for a partition."""
-TASKS_PER_STAGE = 20
+BOOTSTRAP = "--bootstrap-expect=3"
+ORDERS_PER_STAGE = 16
+LEAD_MAX = 8
+"""How many numbers the submissions may be ahead of the ends. This fits the load to the machine."""
 
 
-@pytest.fixture
-def rig(tmp_path):
-    with Rig(fixtures=HERE / "format-1", folder=tmp_path) as rig:
-        yield rig
+def needs_approval(number):
+    return number % 4 == 0
 
 
 class Load:
-    """Submits tasks without a pause, and repeats each at the next replica until one acknowledges it."""
+    """Submits orders and turns as fast as earlier ones end. The key of each is its number."""
 
     def __init__(self, rig):
-        self.acknowledged = []
+        self.count = 0
         self._rig = rig
+        self._unapproved = []
+        self._error = None
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run)
 
@@ -39,110 +45,94 @@ class Load:
     def __exit__(self, *_):
         self._stopping.set()
         self._thread.join()
+        if self._error:
+            raise self._error
 
     def _run(self):
-        attempts = 0
-        while not self._stopping.wait(0.03):
-            number = len(self.acknowledged)
-            kind = "guarded" if number % 4 == 0 else "reply"
-            body = {"kind": kind, "key": f"load-{number}", "payload": number}
-            attempts += 1
-            if self._rig.call(NAMES[attempts % len(NAMES)], "/submit", body)[0] in (200, 202):
-                self.acknowledged.append(f"{kind}/load-{number}")
+        try:
+            while not self._stopping.wait(0.15):
+                self._submit("order", needs_approval(self.count))
+                self._submit("say", self.count)
+                self.count += 1
+                if self.count >= LEAD_MAX:
+                    self._wait_for(self.count - LEAD_MAX)
+        except Exception as error:
+            self._error = error
 
-    def wait_for_more(self):
-        wanted = len(self.acknowledged) + TASKS_PER_STAGE
-        self._rig.until("more acknowledged tasks", lambda: len(self.acknowledged) >= wanted)
+    def _submit(self, kind, payload):
+        try:
+            self._rig.client.submit(kind, payload, key=self.count)
+        except NotSettled:  # the manual says to submit it again with the same key
+            self._rig.client.submit(kind, payload, key=self.count)
 
+    def _wait_for(self, number):
+        self._rig.client.result(f"say/{number}", timeout_s=WAIT_S)
+        if not needs_approval(number):
+            self._rig.client.result(f"order/{number}", timeout_s=WAIT_S)
 
-def start_release(rig, names, *flags):
-    for name in names:
-        rig.start(name, *FLAGS, *flags, *["--new"] * (name == names[0]), join=names, program=old_release())
-    rig.wait_for_route("/readyz")
-
-
-def stop(rig, name):
-    process = rig.processes.pop(name)
-    process.terminate()
-    assert process.wait(WAIT_S) == 0
-
-
-def wait_for_newest_version(rig):
-    rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in rig.processes))
-
-
-def test_three_replicas_are_replaced_under_load(rig):
-    start_release(rig, NAMES, "--roster=a,b,c")
-    rig.until("three voters", lambda: len(rig.get("a", "/roster")["voters"]) == len(NAMES))
-    with Load(rig) as load:
-        for index, name in enumerate(NAMES):
-            load.wait_for_more()
-            if index:
-                status = rig.get("a", "/status")["upgrade"]
-                assert status["mesh_version"] == 1
-                assert set(status["held_back_by"]) >= set(NAMES[index:])
-            stop(rig, name)
-            rig.start(name, *FLAGS, "--roster=a,b,c", join=NAMES)
-            rig.wait_for_route("/readyz")
-        wait_for_newest_version(rig)
-        load.wait_for_more()
-    assert all(rig.outcome(task)["ok"] for task in load.acknowledged)
-    posts = Counter(line.split()[1].removesuffix("/#1") for line in rig.trace() if line.startswith("post "))
-    assert [task for task in load.acknowledged if not posts[task]] == []
-    assert [task for task, count in posts.items() if count > 1] == []
-    assert not any(rig.get(name, "/status")["gossip"].get("refused") for name in NAMES)
+    def see_work_through(self):
+        """Approve half of the orders that wait from earlier stages, and wait for their ends and those of new work."""
+        client = self._rig.client
+        new = range(self.count + 1, self.count + 1 + ORDERS_PER_STAGE)
+        self._rig.until("accepted submissions", lambda: self.count >= new.stop or self._error)
+        assert self._error is None
+        approved, self._unapproved = self._unapproved[::2], self._unapproved[1::2]
+        for number in approved:
+            client.signal(f"order/{number}", "approval", True)
+        for number in approved:
+            client.result(f"order/{number}", timeout_s=WAIT_S)
+        for number in new:
+            self._wait_for(number)
+        self._unapproved += filter(needs_approval, new)
 
 
-def test_a_retired_replica_is_refused_and_rejoins_once_it_is_upgraded(rig):
-    at = f"--at=127.0.0.1:{rig.ports['a']}"
-    start_release(rig, ("a", "b"))
-    rig.submit("reply/before", at="b")
-    rig.outcome("reply/before")
-    stop(rig, "a")
-    rig.start("a", *FLAGS, join=["b"])
-    rig.wait_for_route("/readyz")
-    assert "b  runs an older release" in rig.cli("upgrade", at)
-    assert "mesh version 1" in rig.cli("status", at)
-    assert rig.call("a", "/upgrade", {"without": ["b"]})[0] == 409
-    assert rig.call("a", "/upgrade", {"without": ["nobody"]})[0] == 404
-    assert rig.call("a", "/upgrade", {"without": "b"})[0] == 400
+def assert_each_acted_once(rig, count):
+    client, numbers = rig.client, range(count)
+    for number in filter(needs_approval, numbers):
+        if client.status(f"order/{number}") != "done":
+            client.signal(f"order/{number}", "approval", True)
+    offers = [client.result(f"order/{number}", timeout_s=WAIT_S) for number in numbers]
+    turns = [client.result(f"say/{number}", timeout_s=WAIT_S) for number in numbers]
+    rig.linger()
 
-    stop(rig, "b")
-    rig.until("b to leave the view", lambda: rig.get("a", "/status")["view"]["members"] == ["a"])
-    assert json.loads(rig.cli("upgrade", "--json", at))["held_back_by"] == ["b"]
-    assert json.loads(rig.cli("upgrade", "--without-absent", "--json", at))["held_back_by"] == []
-    wait_for_newest_version(rig)
-
-    rig.start("b", *FLAGS, join=["a"], program=old_release())
-    assert rig.processes.pop("b").wait(WAIT_S) == 1
-    assert rig.get("a", "/upgrade")["refused"] == ["b"]
-    assert f"'b' needs a newer Actonce: this mesh is at version {VERSION}" in (rig.folder / "b.log").read_text()
-    rig.start("b", *FLAGS, join=["a"])
-    rig.wait_for_route("/readyz")
-    wait_for_newest_version(rig)
-    assert not rig.submit("reply/before", at="b")["new"]
-
-    rig.kill()
-    rig.start("b", *FLAGS, join=["a"], program=old_release())
-    assert rig.processes.pop("b").wait(WAIT_S) == 1
-    assert f"has format {VERSION}" in (rig.folder / "b.log").read_text()
+    due = Counter(f"post say/{number} is turn {number + 1}" for number in numbers)
+    for what in ("post", "ship", "charge"):
+        due.update(f"{what} order/{number} {offers[number]}" for number in numbers)
+    assert Counter(rig.calls()) == due
+    assert turns == [number + 1 for number in numbers], "the turns did not see each other in order"
+    assert client.conversation("say", "ada")["memory"]["said"]["value"] == list(numbers)
+    assert client.recall("orders")["value"] == count
+    assert client.dead_letters() == []
+    assert rig.all_doubts() == []
 
 
-def test_the_release_reads_every_value_that_an_upgraded_peer_writes(rig):
-    start_release(rig, NAMES[:1])
-    rig.start("b", *FLAGS, join=NAMES[:2])
-    rig.wait_for_route("/readyz")
-    unsorted = {"zoe": 1, "ada": {"y": 1, "x": 2}}
-    tasks = [rig.submit(f"reply/{number}", unsorted, at="b")["task"] for number in range(8)]
-    assert all(rig.outcome(task)["ok"] and rig.get("a", f"/explain/{task}")["payload"] == unsorted for task in tasks)
-    assert not rig.submit("reply/0", unsorted, at="a")["new"]
-    status, answer = rig.call("b", "/submit", {"kind": "reply", "payload": 10**30})
-    assert (status, "until all replicas are upgraded" in str(answer)) == (400, True)
-
-    stop(rig, "a")
-    rig.start("a", *FLAGS, join=NAMES[:2])
-    rig.wait_for_route("/readyz")
-    wait_for_newest_version(rig)
-    assert not rig.submit("reply/0", unsorted, at="a")["new"]
-    rig.outcome(rig.submit("reply/after", [unsorted, 10**30], at="a")["task"])
-    assert json.dumps(rig.get("b", "/explain/reply/after")["payload"]) == json.dumps([unsorted, 10**30])
+@pytest.mark.promise("A rolling upgrade loses and doubles no action")
+@pytest.mark.parametrize(
+    ("agent", "rolls_back"),
+    [
+        pytest.param("recommended", False, id="recommended"),
+        pytest.param("plain", False, id="plain", marks=pytest.mark.soak),
+        pytest.param("recommended", True, id="rollback", marks=pytest.mark.soak),
+    ],
+)
+def test_no_action_is_lost_or_doubled(agent, rolls_back, tmp_path):
+    """A majority can be upgraded and rolled back, because the third replica holds the mesh version back."""
+    old = old_release(LATEST)
+    replacements = [("a", CURRENT), ("b", CURRENT), ("a", old), ("b", old)] if rolls_back else []
+    replacements += [(name, CURRENT) for name in NAMES]
+    with ClientRig(file="shop.py", agent=agent, folder=tmp_path) as rig:
+        rig.start_ready(NAMES, BOOTSTRAP, program=old)
+        with Load(rig) as load:
+            load.see_work_through()
+            for name, program in replacements:
+                assert rig.ask("upgrade")["mesh_version"] == RELEASES[LATEST].mesh_version
+                rig.stop(name)
+                rig.start_ready([name], BOOTSTRAP, program=program)
+                load.see_work_through()
+            rig.until("the newest mesh version", lambda: rig.ask("upgrade")["mesh_version"] == VERSION)
+            assert rig.ask("upgrade")["held_back_by"] == []
+            load.see_work_through()
+        assert_each_acted_once(rig, load.count)
+        for name in NAMES:
+            assert not rig.ask("status", f"--at={rig.address(name)}")["gossip"].get("refused")
+        assert rig.ask("submit", "order", "false", "--wait=60", program=old)["ok"], "an old client is not served"
