@@ -1,4 +1,4 @@
-"""A runnable copy of a release, for tests that mix it with the current code.
+"""A runnable copy of a release. The latest may share a mesh with the current code, and the others make data for it.
 
     rig.start("a", "--new", program=old_release("0.2.0"))
 

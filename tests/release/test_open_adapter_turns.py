@@ -1,10 +1,10 @@
-"""The adapters' numbered calls on real processes: between release 0.7.0 and the current code, and in a worker."""
+"""The adapters' numbered calls on real processes: through an upgrade, through a rollback, and in a worker."""
 
 import os
 
 import pytest
 from tests.marks import require
-from tests.release.old_release import old_release
+from tests.release.old_release import LATEST, old_release
 from tests.release.program import CURRENT, ROOT
 from tests.release.rig import HERE, Rig
 
@@ -39,14 +39,9 @@ def assert_paid_once(rig, task):
     assert paid_by(rig, task) == ["ann", "bob", "cy"]
 
 
-def test_open_turns_go_on_through_upgrades_and_a_rollback(rig):
-    old = old_release("0.7.0")
-    start(rig, old, name="b")
-    start(rig, CURRENT)
-    rig.stop("b")  # it is remembered, so it holds the mesh version back
-    rig.wait_for_route("/readyz")
-    rig.stop("a")
-    for stage, (program, held) in enumerate([(old, 4), (CURRENT, 8), (old, 4), (CURRENT, 0)]):
+def assert_turns_go_on_through(rig, programs):
+    """Kill the replica for each of four programs. The turns begin under the first two, and end two programs later."""
+    for stage, (program, held) in enumerate(zip(programs, (4, 8, 4, 0), strict=True)):
         rig.kill()
         start(rig, program, stage)
         for way in WAYS if stage < 2 else ():
@@ -55,6 +50,20 @@ def test_open_turns_go_on_through_upgrades_and_a_rollback(rig):
         for way in WAYS if stage >= 2 else ():
             assert_paid_once(rig, f"staged/{way}-{stage - 2}")
     assert "left it out" not in (rig.folder / "a.log").read_text()
+
+
+def test_the_open_turns_of_release_0_7_0_go_on(rig):
+    assert_turns_go_on_through(rig, [old_release("0.7.0"), CURRENT, CURRENT, CURRENT])
+
+
+def test_open_turns_go_on_through_upgrades_and_a_rollback(rig):
+    old = old_release(LATEST)
+    start(rig, old, name="b")
+    start(rig, CURRENT)
+    rig.stop("b")  # it is remembered, so it holds the mesh version back
+    rig.wait_for_route("/readyz")
+    rig.stop("a")
+    assert_turns_go_on_through(rig, [old, CURRENT, old, CURRENT])
 
 
 def test_a_worker_process_matches_calls_by_their_input(rig):

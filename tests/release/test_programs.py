@@ -1,5 +1,6 @@
-"""Generated, unchanged handlers act on the current code as on each release: posts and keys, effects, children, result.
+"""Generated, unchanged handlers act on the current code as on a release: posts and keys, effects, children, result.
 
+Those of the latest release must do so from their start. Those that any release has begun must go on to the same end.
 The reference is the release's uninterrupted run, since its own reruns may be wrong.
 """
 
@@ -11,7 +12,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.release.old_release import old_release, releases_from
+from tests.release.old_release import LATEST, RELEASES, old_release
 from tests.release.program import CURRENT
 from tests.release.programs.generator import generate
 from tests.release.rig import HERE, WAIT_S
@@ -36,14 +37,12 @@ def actions(report, seed):
     return [f"{task}: {line}" for task in tasks for line in report["actions"][task]]
 
 
-@pytest.mark.promise("Programs keep working")
-@pytest.mark.seeds(slow=range(40), soak=range(40, 240))
-@pytest.mark.parametrize("release", releases_from("0.1.0"))
-def test_a_program_acts_as_on_its_release(release, seeds, tmp_path):
+def compare(release, seeds, folder, **modes):
+    """Run the handlers in these modes on the current code, and return its reports, which must match the reference."""
     for seed in seeds:
-        (tmp_path / f"seed{seed}.py").write_text(generate(release, seed))
-    old = run(old_release(release), tmp_path, reference="straight", handed_over="begin")
-    new = run(CURRENT, tmp_path, straight="straight", interrupted="interrupted", handed_over="interrupted")
+        (folder / f"seed{seed}.py").write_text(generate(release, seed))
+    old = run(old_release(release), folder, reference="straight", handed_over="begin")
+    new = run(CURRENT, folder, **modes)
 
     reference = old["reference"]
     assert reference["starts"] == len(seeds), "the reference was interrupted"
@@ -57,4 +56,19 @@ def test_a_program_acts_as_on_its_release(release, seeds, tmp_path):
                 wrong.setdefault(name, []).append(seed)
                 print(f"\n# seed {seed}", generate(release, seed), *difference, sep="\n")
     assert not wrong, f"the seeds that differ: {wrong}"
-    assert new["interrupted"]["starts"] >= 2 * len(seeds) + (release != "0.1.0"), "no retry, or no unloading"
+    return new
+
+
+@pytest.mark.promise("Programs keep working")
+@pytest.mark.seeds(slow=range(40), soak=range(40, 240))
+def test_a_program_acts_as_on_the_latest_release(seeds, tmp_path):
+    new = compare(LATEST, seeds, tmp_path, straight="straight", interrupted="interrupted", handed_over="interrupted")
+    assert new["interrupted"]["starts"] > 2 * len(seeds), "no retry, or no unloading"
+
+
+@pytest.mark.soak
+@pytest.mark.seeds(slow=range(40), soak=range(40, 240))
+@pytest.mark.parametrize("release", [name for name in RELEASES if name != LATEST])
+def test_a_task_that_an_earlier_release_began_ends_as_it_would_have_there(release, seeds, tmp_path):
+    new = compare(release, seeds, tmp_path, handed_over="interrupted")
+    assert new["handed_over"]["starts"] >= len(seeds)

@@ -1,4 +1,4 @@
-"""What is settled stays settled on real processes, also while they upgrade from 0.7.0. A fake service is the judge."""
+"""What is settled stays settled on real processes, also through an upgrade. A fake service is the judge."""
 
 import itertools
 import threading
@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
 import pytest
-from tests.release.old_release import old_release
+from tests.release.old_release import LATEST, old_release
 from tests.release.rig import NAMES, POLL_S, WAIT_S
 from tests.release.settled.shop import open_shop
 
@@ -133,8 +133,34 @@ def resolve_doubts(shop, number, at):
         insist(shop, at, quote(f"/doubts/pay/{body['answer']}-{number}/transfer#0"), body)
 
 
-def test_a_mesh_of_0_7_0_upgrades_under_load_with_open_doubts_and_cancellations(shop):
+def ending(shop, name):
+    outcome = shop.outcome(f"pay/{name}")
+    return outcome["ok"] and outcome["result"], shop.service.saw(name)
+
+
+def check_resolved_doubts(shop, number):
+    assert ending(shop, f"posted-{number}") == ("by hand", ["transfer"])
+    assert ending(shop, f"resend-{number}") == ("processing", ["transfer"])
+    assert ending(shop, f"skip-{number}") == (False, [])
+
+
+def test_the_doubts_of_a_stopped_mesh_of_0_7_0_stay_open_or_resolved(shop):
     shop.form(old_release("0.7.0"))
+    open_doubts(shop, 2)
+    resolve_doubts(shop, 0, "a")
+    shop.stop_all()
+    for name in NAMES:
+        shop.start_member(name)
+    shop.until_whole()
+    resolve_doubts(shop, 1, "b")
+    check_cancelled_trips(shop)
+    for number in range(2):
+        check_resolved_doubts(shop, number)
+    shop.wait_for_equal_digests()
+
+
+def test_a_mesh_upgrades_under_load_with_open_doubts_and_cancellations(shop):
+    shop.form(old_release(LATEST))
     open_doubts(shop, 2 * len(NAMES))
     stop = threading.Event()
     with ThreadPoolExecutor() as pool:
@@ -153,17 +179,10 @@ def test_a_mesh_of_0_7_0_upgrades_under_load_with_open_doubts_and_cancellations(
         payments, trips = (load.result() for load in loads)
     print(f"{len(payments)} payments and {len(trips)} cancelled trips")
     check_cancelled_trips(shop)
-
-    def ending(name):
-        outcome = shop.outcome(f"pay/{name}")
-        return outcome["ok"] and outcome["result"], shop.service.saw(name)
-
     for name in payments:
-        assert ending(name) == ("processing", ["transfer"]), name
+        assert ending(shop, name) == ("processing", ["transfer"]), name
     for number in range(2 * len(NAMES)):
-        assert ending(f"posted-{number}") == ("by hand", ["transfer"])
-        assert ending(f"resend-{number}") == ("processing", ["transfer"])
-        assert ending(f"skip-{number}") == (False, [])
-    for name in trips:  # 0.7.0 may begin a hook before the booking has arrived, and then releases nothing
-        assert actions_of_trip(shop, name) in (UNDONE, ["apologize", "book"], ["book", "apologize"]), name
+        check_resolved_doubts(shop, number)
+    for name in trips:
+        assert actions_of_trip(shop, name) == UNDONE, name
     shop.wait_for_equal_digests()

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from tests.release.old_release import old_release
-from tests.release.rig import WAIT_S, Rig
+from tests.release.rig import Rig
 
 from actonce_crdt import VERSION
 
@@ -59,24 +59,21 @@ def test_tasks_and_schedules_continue_and_all_replicas_agree_on_the_times(tmp_pa
         rig.submit("sum/1")
         schedule("a", "stored", cron="*/90 9 1 7 *", tz="EST")
         rig.until("the wait", lambda: rig.get("a", "/explain/sum/1")["waiting_for"])
+        schedule("a", "period", every="180d", tz="Europe/Berlin")
+        before = times("a")
+        rig.stop("a")
+
+        rig.start("a", *FLAGS)
         rig.start("b", *FLAGS, join="a")
         rig.wait_for_route("/readyz")
-        schedule("b", "period", every="180d", tz="Europe/Berlin")
-        before = times("a")
-        assert times("b") == before
-
-        old = rig.processes.pop("a")
-        old.terminate()
-        assert old.wait(WAIT_S) == 0
         rig.cli("signal", "sum/1", posts()[-1]["signal"], '"Yes"', f"--at=127.0.0.1:{rig.ports['b']}")
         assert rig.outcome("sum/1")["result"] == "Yes"
         assert [post["text"] for post in posts()[-2:]] == ["Is it 2<i>3</i>4?", "5*6*7"]
         assert len(posts()) == 3
 
-        rig.start("a", *FLAGS, join="b")
-        rig.until("the raise", lambda: rig.get("b", "/upgrade")["mesh_version"] == VERSION)
+        rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in "ab"))
         summer = ("0 9 1 7 * (America/New_York)", before["summer"][1].replace("T14", "T13"))
-        assert times("b") == before | {"summer": summer}
+        assert times("a") == times("b") == before | {"summer": summer}
         again = schedule("b", "period", every="180d", tz="Europe/Berlin")
         assert again["next"] == before["period"][1]
         assert "Europe/Berlin" in again["when"]
@@ -93,9 +90,7 @@ def test_a_question_keeps_the_numbers_that_it_was_sent_with(tmp_path):
         rig.wait_for_route("/readyz")
         rig.submit("sum/1")
         rig.until("the wait", lambda: rig.get("a", "/explain/sum/1")["waiting_for"])
-        old = rig.processes.pop("a")
-        old.terminate()
-        assert old.wait(WAIT_S) == 0
+        rig.stop("a")
         rig.start("a", *FLAGS)
         rig.wait_for_route("/readyz")
         signal = json.loads(rig.trace()[-1])["body"]["signal"]

@@ -44,7 +44,7 @@ STATEMENTS = {
     "0.4.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
     "0.5.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
 }
-SAME_HANDLERS = {"0.6.0": "0.5.0", "0.7.0": "0.5.0", "0.8.0": "0.5.0"}
+SAME_HANDLERS = {"0.6.0": "0.5.0", "0.7.0": "0.5.0", "0.8.0": "0.5.0", "0.9.0": "0.5.0"}
 """Releases that add no statement, and whose handlers they get."""
 LOOPS = (
     "for turn in range(3):",
