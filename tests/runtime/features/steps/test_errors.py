@@ -204,3 +204,14 @@ def test_an_object_with_credentials_is_left_out_and_one_without_keeps_its_type()
     assert b"secret" not in pack_error(error)
     rebuilt = replayed(error)
     assert (repr(vars(rebuilt.error)), rebuilt.is_complete) == (repr({"limits": error.limits}), False)
+
+
+def test_an_attribute_that_release_0_9_0_has_stored_in_two_forms_comes_back_in_the_exact_one():
+    record = {
+        "classes": [["builtins", "ValueError"], ["builtins", "Exception"]],
+        "text": "x",
+        "attributes": {"status": 200, "args": ["tuple", ["x"]]},
+        "complete": True,
+        "exact": {"status": ["enum", "http:HTTPStatus", 200]},
+    }
+    assert rebuild_error(pack_value(record), __name__).error.status is HTTPStatus.OK
