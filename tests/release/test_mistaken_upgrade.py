@@ -3,13 +3,15 @@
 `tests/simulation/versions/test_outdated_mesh.py` has more orders of events, and the planted bug.
 """
 
+import subprocess
 import time
 from collections import Counter
 
 import pytest
 from tests.marks import others_soak
 from tests.release.old_release import RELEASES, old_release
-from tests.release.rig import FORMATS, Rig
+from tests.release.program import CURRENT
+from tests.release.rig import FORMATS, WAIT_S, Rig
 
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import LAN
@@ -52,6 +54,18 @@ def test_the_upgraded_replica_waits_for_the_old_one(release, has_secret, away_s,
         assert status == 503
         assert readiness["degraded"][0].startswith("this replica waits for b to be upgraded")
         rig.until("the advice in the log", lambda: ADVICE in (tmp_path / "a.log").read_text())
+
+        at_b = [f"--at={rig.address('b')}", *flags]
+        explained = subprocess.run(
+            [*CURRENT.command, "explain", "reply/open", *at_b],
+            cwd=tmp_path,
+            env=CURRENT.environment(),
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+        )
+        assert explained.returncode == 1
+        assert "Traceback" not in explained.stderr
 
         # Only b learns that the task is finished. Then it may stay away for longer than a would usually wait.
         rig.post("b", "/control", {"mode": "run", "kind": "reply"})

@@ -21,7 +21,7 @@ from click.core import ParameterSource
 from actonce.cli.all_cells import layout_of
 from actonce.cli.check_backups import CoveredCells, import_backup
 from actonce.cli.check_cells import CellCheck
-from actonce.cli.client import Client
+from actonce.cli.client import Client, is_outdated
 from actonce.cli.durations import DurationRange
 from actonce.cli.failure import Failure
 from actonce.cli.options import at_option, json_option, read_secret, secret_option
@@ -39,7 +39,6 @@ from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
 from actonce.server.dry_run import Checked, check_imported, check_mesh
 from actonce.server.process_exit import end_within
-from actonce_crdt import OLDEST_VERSION
 
 TASKS_NAMED = 3
 """Of those with one finding."""
@@ -207,7 +206,7 @@ def _find_replica(agent: Agent, client: Client) -> str:
     status = answer.value
     if status["agent"] != agent.name:
         raise Failure(f"{answer.address} runs agent {status['agent']!r}, not {agent.name!r}")
-    if status.get("upgrade", {}).get("highest_version", 0) < OLDEST_VERSION:
+    if is_outdated(status):
         raise Failure(
             f"{answer.address} runs a release before 0.9.0, whose mesh this release cannot join. Check a backup:\n"
             "  with the old release, on the replica's host: actonce journal backup FILE --data DIR\n"

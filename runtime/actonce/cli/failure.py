@@ -13,6 +13,9 @@ from actonce.core.errors import ActonceError
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 """Error numbers of a write to a full or broken disk."""
 
+RELEASE_CHECK = "actonce.release_check"
+"""In click's `Context.meta`: a function that raises `Failure` if the replica which was asked is too old."""
+
 
 class Failure(click.ClickException):
     """An error message for the user."""
@@ -33,6 +36,10 @@ class Commands(click.Group):
             return super().invoke(ctx)
         except ActonceError as error:
             raise Failure(str(error)) from error
+        except KeyError:  # as when a replica's answer lacks a field
+            if (check_release := ctx.meta.get(RELEASE_CHECK)) is not None:
+                check_release()
+            raise
         except KeyboardInterrupt:  # not click's "Aborted!" with status 1, which means failure
             raise SystemExit(INTERRUPTED) from None
         except OSError as error:

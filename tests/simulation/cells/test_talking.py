@@ -19,7 +19,9 @@ from actonce.client.session import Session
 from actonce.core.cells import HOME_SLOT, slot_of
 from actonce.core.errors import KeyReused, NoSuchTask, NotSettled, WrongState
 from actonce.core.settings import EAGER_ARCHIVE, LAN
+from actonce.features.cells import calls
 from actonce.lab.sim.cluster import simulate
+from actonce_crdt import OLDEST_VERSION
 
 
 def people(slots):
@@ -148,6 +150,19 @@ def test_a_forwarded_submission_keeps_its_attributes(path):
         assert (await shop.http("a", f"POST {path}", body)).status == 202
         assert (await shop.http("b", "GET /attributes/parcel/1")).json["attributes"] == {"to": "Oslo"}
 
+    run(scenario)
+
+
+@pytest.mark.parametrize(("version", "status"), [(OLDEST_VERSION, 202), (OLDEST_VERSION - 1, 503)])
+def test_a_cell_refuses_the_call_of_one_that_is_too_old(version, status, monkeypatch):
+    async def scenario(shop):
+        answer = await shop.http(
+            "a", "POST /submit", {"kind": "parcel", "key": "1", "payload": 1, "conversation": AWAY}
+        )
+        assert answer.status == status, answer.text
+        assert ("stop all cells" in answer.text) == (status != 202)
+
+    monkeypatch.setattr(calls, "VERSION", version)
     run(scenario)
 
 
