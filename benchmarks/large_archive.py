@@ -19,7 +19,7 @@ from actonce.storage.retention import to_stamp
 from actonce.storage.sqlite import quarantine
 from actonce.storage.sqlite.archive import write_batch
 from actonce.storage.sqlite.archive_builder import NewArchive, history_marker
-from actonce_crdt import Claim, Done, Intent, Receipt, Record, Task, pack_value
+from actonce_crdt import OLDEST_VERSION, Claim, Done, Intent, Receipt, Record, Task, pack_value
 
 KINDS = ("reply", "research", "refund", "ship", "digest", "import", "notify", "review")
 SPAN_S = 5 * 86_400.0
@@ -66,6 +66,7 @@ def write_rows(folder: Path, rows: Iterator[ArchiveRow], *, agent: str, replica:
         rows=[Row("opened", b"%d" % int(now_s * 1000)), Row(UPDATE, history_marker(replica))],
         after={"new": True},
         archive=NewArchive(rows=(), complete=True),
+        journal_format=OLDEST_VERSION,
     )
     with closing(sqlite3.connect(folder / quarantine.DRAFT)) as db:
         db.execute("PRAGMA synchronous = OFF")

@@ -69,7 +69,7 @@ def test_compaction_copies_unreadable_entries_byte_for_byte():
 
 
 def test_the_mesh_version_never_goes_down():
-    assert State().mesh_version == 1
+    assert State().mesh_version == 0
     entries = [MeshVersion("version", 1, "a", 3), MeshVersion("version", 2, "b", 2)]
     for ordered in (entries, entries[::-1]):
         assert State.fold(((1, clock), entry) for clock, entry in enumerate(ordered)).mesh_version == 3

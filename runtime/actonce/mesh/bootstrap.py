@@ -27,7 +27,6 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.session import PeerSession
 from actonce.mesh.wire.bootstrap_messages import Candidacy, Founder, Proposal
 from actonce.storage.ledger import Ledger
-from actonce_crdt import FIRST_VERSION
 
 DENIAL_SEARCHES = 3
 """For how many search periods a refusal keeps a replica from founding: longer than the pause between two dials."""
@@ -157,7 +156,7 @@ class Bootstrap:
     def _holds_history(self) -> bool:
         """Whether the document has entries that only a mesh writes. Submissions may precede the mesh."""
         state = self._ledger.state
-        if state.mesh_version > FIRST_VERSION or state.upgrades or state.rosters or state.floors:
+        if self._ledger.is_founded or state.upgrades or state.rosters or state.floors:
             return True
         if any(quota.gifts for quota in state.quotas.values()):  # not shares: with `reclaim`, every start writes one
             return True
