@@ -70,7 +70,7 @@ def write_journals(folder: Path, turns: int, tasks: int, *, agent: str = "bench"
             rows=rows,
             after={"new": True},
             archive=archive,
-            journal_format=NEWEST_FORMAT,  # or the first erasure would vacuum the file, as after an upgrade from 0.2.0
+            journal_format=NEWEST_FORMAT,  # or the first erasure would vacuum the file
         )
         quarantine.install(folder / name)
 

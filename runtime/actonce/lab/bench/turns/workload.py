@@ -1,7 +1,7 @@
 """The work of a turn, and the command loop of a worker process. Every measured system shares both.
 
 A turn has a payload, three steps and one post, each of 2,000 bytes. The post is a line in a file that all workers
-share. This module needs only the standard library, so that it also runs beside an earlier release.
+share. This module needs only the standard library.
 """
 
 from __future__ import annotations
