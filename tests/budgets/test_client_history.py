@@ -9,7 +9,7 @@ from benchmarks.turns.counts import count_requests
 from tests.agents import OLDER_MODES
 from tests.budgets.limits import check
 from tests.runtime.harness import run
-from tests.simulation.chats.chatting import content, start
+from tests.simulation.chats.chatting import content, start, store_payloads_whole
 
 from actonce import LAN
 
@@ -28,9 +28,9 @@ async def reply(ctx, message):
     return text(f"answer to {len(message['messages'])}")
 
 
-async def bytes_of_chat(turns, version):
+async def bytes_of_chat(turns):
     """Those that two replicas write to their journals and blob stores, and those that they send."""
-    user = await start(reply, "ab", settings=LAN, history="client", **version)
+    user = await start(reply, "ab", settings=LAN, history="client")
     counts = Counter()
     user.lab.network.inspect = lambda process, frame: counts.update(sent=len(frame))
     for node in user.lab.nodes.values():
@@ -46,8 +46,8 @@ async def bytes_of_chat(turns, version):
     return {"stored": counts["bytes of journal rows"] + blobs, "gossiped": counts["sent"]}
 
 
-def check_chat(**version):
-    few, many = (run(bytes_of_chat, turns, version) for turns in (TURNS, 10 * TURNS))
+def check_chat():
+    few, many = (run(bytes_of_chat, turns) for turns in (TURNS, 10 * TURNS))
     check({f"client history: {name} bytes": many[name] / few[name] for name in few}, HINT)
 
 
@@ -56,6 +56,7 @@ def test_a_turn_does_not_store_or_send_the_earlier_ones_again():
 
 
 @pytest.mark.slow
-def test_a_mesh_version_that_shares_no_history_exceeds_both_budgets():
+def test_a_chat_that_shares_no_history_exceeds_both_budgets(bug_patch):
+    store_payloads_whole(bug_patch)
     with pytest.raises(pytest.fail.Exception, match=r"(?s)stored bytes.*gossiped bytes"):
-        check_chat(version=4)
+        check_chat()

@@ -287,7 +287,7 @@ def test_an_agent_as_a_tool_asks_for_approval():
     assert marks_of(kit, desk) == {"tool a", "approved tool", "tool b"}
 
 
-def test_the_record_of_earlier_releases_is_written_for_them_and_read(monkeypatch):
+def test_the_record_of_release_0_3_0_is_read(monkeypatch):
     async def book(run) -> str:
         run.context["seat"] = 7
         return "booked"
@@ -298,11 +298,11 @@ def test_the_record_of_earlier_releases_is_written_for_them_and_read(monkeypatch
         return trip
 
     def as_released(record):
-        return json.dumps({key: value for key, value in record.items() if key != "has_state"})
+        known = {key: value for key, value in record.items() if key != "has_state"}
+        return json.dumps(known | {"context": {"clock": 1, "fields": {"seat": ["plain", "7"]}}})
 
     kit = OpenAI()
     desk = kit.agent(["book"], [kit.tool(book)])
-    monkeypatch.setattr("actonce.engine.handler.context_calls.Calls.mesh_version", lambda self: 3)
     monkeypatch.setattr("actonce.features.changes.watch.Watch.restore", lambda self, batch: None)
     monkeypatch.setattr("actonce.integrations.openai_agents.tools.to_text", as_released)
     assert play(kit, handler, "before return")[0][0] == {"seat": 7}

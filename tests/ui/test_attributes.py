@@ -1,7 +1,6 @@
 """Attributes and calls in the dashboard, in Chromium against a real replica."""
 
 import json
-import re
 from urllib.parse import quote
 
 import httpx
@@ -117,12 +116,6 @@ def test_a_filter_that_cannot_be_applied_lists_nothing_and_offers_no_action(page
             page.goto(f"{replicas.dashboards['a']}#/{section}?where=customer=acme")
             expect(page.locator("main")).to_contain_text("broken/1")
             expect_refusal(f"{section}?where={quote(where)}", message)
-
-    # Behind a proxy, a replica of release 0.8.0 may answer, and ignore the filter.
-    [old_row] = replicas.call("/tasks")
-    del old_row["attributes"]
-    page.route(re.compile(r"/tasks\?.*where="), lambda route: route.fulfill(json=[old_row]))
-    expect_refusal("tasks?search=broken&where=customer=other", "older release")
 
 
 def test_a_timeline_tells_calls_answers_and_refusals(page, expect, replicas):

@@ -14,7 +14,7 @@ from actonce_transports import HttpResponse, Identity, Timings
 from actonce_transports.address import Address
 from actonce_transports.connection import Connection, Hub
 from actonce_transports.errors import HandshakeFailed
-from actonce_transports.handshake import NONCE_BYTES, Handshake, State
+from actonce_transports.handshake import NONCE_BYTES, Channel, Handshake, Protection, State
 from actonce_transports.links import Ready
 from actonce_transports.listener import Listener
 from actonce_transports.websocket_messages import client_protocol
@@ -42,7 +42,8 @@ REQUESTS = [
 
 
 def side(name, *, dialed, secret):
-    return Handshake(Identity(name, b"about"), dialed=dialed, secret=secret, nonce=bytes(NONCE_BYTES))
+    channel = Channel(Protection.TLS, bytes(32)) if secret else None  # a side with a secret refuses a link in clear
+    return Handshake(Identity(name, b"about"), dialed=dialed, secret=secret, nonce=bytes(NONCE_BYTES), channel=channel)
 
 
 def transcript(*, dialed, secret):

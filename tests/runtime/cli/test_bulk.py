@@ -7,7 +7,6 @@ import pytest
 from click.testing import CliRunner
 from tests.agents import OLDER_MODES, new_agent
 from tests.real_cells import SECRET, RealCells
-from tests.runtime.client.scripted import Scripted, reply
 
 from actonce import NonRetryable, SyncClient, TaskFailed
 from actonce.cli import show
@@ -53,16 +52,6 @@ def test_a_command_that_does_not_clearly_name_or_select_its_tasks_is_refused(com
 @pytest.mark.parametrize("command", [command for command in COMMANDS if command != "dead retry"])
 def test_only_a_retry_has_a_dry_run_for_a_named_task(command):
     actonce(f"{command} a/1 --dry-run", status=2)
-
-
-@pytest.mark.parametrize("command", [*COMMANDS, "dead list", "tasks"])
-def test_a_replica_that_would_ignore_a_filter_is_not_asked_to_apply_it(command, monkeypatch):
-    def answer(message):
-        assert message.target.startswith("/select/")
-        return reply(404, {"error": "no such page; there are POST /submit"})
-
-    monkeypatch.setattr("actonce.cli.client.BlockingNetwork", lambda tls: Scripted(a=answer))
-    assert "older release" in actonce(f"{command} --user ada --at a:1", status=1).stderr
 
 
 @pytest.mark.slow

@@ -7,8 +7,6 @@ import shlex
 
 import pytest
 from click.testing import CliRunner
-from tests.processes import Replicas
-from tests.release.old_release import old_release
 from tests.runtime.client.scripted import Scripted, reply
 from tests.runtime.server.test_calls_and_attributes import PAST_A_LIMIT, UNRULY, WAIT_S, make_agent, until_one_waits
 
@@ -20,16 +18,6 @@ from actonce.client.network import Fault
 pytestmark = pytest.mark.anyio
 
 WITH_FILTERS = ("tasks", "dead list", "dead retry", "dead drop", "cancel")
-OLD_BOT = """
-from actonce import Agent
-
-agent = Agent("shop")
-
-
-@agent.task("desk")
-async def desk(ctx, _):
-    await ctx.wait_for("open")
-"""
 
 
 def run(line, status=0, stdin=None):
@@ -144,21 +132,3 @@ def test_a_bad_pair_is_refused_before_a_replica_is_asked(command, monkeypatch):
     for limit in ("32 attributes", "64 characters", "256 bytes"):
         pairs = f" {option} ".join(f"{name}={value}" for name, value in PAST_A_LIMIT[limit].items())
         assert f"the limit is {limit}" in run(f"{command} {pairs}", status=2).stderr
-
-
-@pytest.mark.slow
-def test_a_replica_of_release_0_8_drops_no_attribute_and_ignores_no_filter(tmp_path, monkeypatch):
-    (tmp_path / "bot.py").write_text(OLD_BOT)
-    with Replicas(tmp_path) as replicas:
-        replicas.start("a", program=old_release("0.8.0"))
-        monkeypatch.setenv("ACTONCE_AT", replicas.addresses["a"])
-        run("submit desk null --key 1")
-        submissions = (f"submit desk {way} --attribute a=1" for way in ("null", "null --conversation c", "- --lines"))
-        for line in (*submissions, *(f"{name} --where a=1" for name in WITH_FILTERS), "call desk/1 ask"):
-            refused = run(line, status=1, stdin="null\n")
-            assert (refused.stdout, "older release" in refused.stderr) == ("", True), line
-        monkeypatch.setattr(show, "on_terminal", lambda: True)
-        run("tasks")
-        run("explain desk/1")
-        [row] = json.loads(run("tasks --json").stdout)
-        assert row["state"] != "cancelled"

@@ -1,4 +1,4 @@
-"""Clients and real replicas that freeze, die, or run release 0.1.0."""
+"""Clients and real replicas that freeze, die, or run release 0.9.0."""
 
 import asyncio
 
@@ -101,8 +101,8 @@ def test_a_stream_goes_on_when_its_replica_freezes(replicas):
 
 
 @pytest.mark.soak
-def test_a_replica_of_the_release(replicas):
-    replicas.start("a", program=old_release())
+def test_a_replica_of_the_last_release(replicas):
+    replicas.start("a", program=old_release("0.9.0"))
     with actonce.SyncClient(replicas.addresses["a"]) as client:
         handle = client.submit("echo", {"text": "é"}, key="k", priority=1, delay="1ms")
         assert (handle.result(WAIT_S), handle.status(), handle.cancel()) == ({"text": "é"}, "done", "done")
@@ -114,21 +114,10 @@ def test_a_replica_of_the_release(replicas):
             (actonce.UnknownKind, lambda: client.submit("other", 1)),
             (actonce.KeyReused, lambda: client.submit("echo", 2, key="k")),
             (actonce.PayloadInvalid, lambda: client.submit("echo", 2, priority=5000)),
-            (actonce.PayloadTooLarge, lambda: client.submit("echo", "x" * 200_000)),
-            (actonce.PayloadTooLarge, lambda: client.submit("echo", "x" * 2_000_000)),
-            (actonce.NeedsUpgrade, lambda: client.submit("echo", b"raw")),
-            (actonce.NeedsUpgrade, lambda: list(handle.stream())),
-            (actonce.NeedsUpgrade, lambda: handle.signal("go")),
-            (actonce.NeedsUpgrade, lambda: client.submit("echo", 1, conversation="c")),
-            (actonce.NeedsUpgrade, lambda: client.submit("echo", 2, key="k", first_counts=True)),
-            (actonce.NeedsUpgrade, lambda: client.submit("raw", "text", key="k").result(WAIT_S)),
         ]:
             with pytest.raises(error):
                 call()
-    turn = CliRunner().invoke(commands, ["submit", "echo", "1", "--conversation", "c", "--at", replicas.addresses["a"]])
-    assert (turn.exit_code, "runs an older release" in turn.stderr) == (1, True)
-    replicas.start("b")
-    with actonce.SyncClient(replicas.addresses.values()) as client:
-        assert client.result("raw/k", WAIT_S) == [b"text"]
-    with actonce.SyncClient(replicas.addresses.values()) as client:
         assert client.submit("echo", b"raw").result(WAIT_S) == b"raw"
+        assert client.submit("raw", "text").result(WAIT_S) == [b"text"]
+        assert client.submit("echo", "x" * 2_000_000).result(WAIT_S) == "x" * 2_000_000
+        assert client.submit("echo", 1, conversation="c").result(WAIT_S) == 1

@@ -12,7 +12,7 @@ from actonce.core.settings import LAN
 from actonce.engine.status import reporting
 from actonce.engine.status.health import DENIAL_S, troubles
 from actonce.model.agent import Agent
-from actonce.model.writes import Put, Revision
+from actonce.model.writes import Revision
 from actonce.tasks.control_state import Target
 from actonce_crdt import Delta, Done, Task, pack_value
 
@@ -253,23 +253,15 @@ def test_a_document_that_has_nearly_used_up_its_ids() -> None:
 
 
 def test_memory_that_is_nearly_full_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.engine.status.health.PLACES_MAX", 10)
     monkeypatch.setattr("actonce_crdt.texts.CLIENTS_MAX", 1)
-    monkeypatch.setattr("actonce.features.memory.service.Memory.is_archived", False)
 
     async def scenario() -> None:
         lab = await formed("a")
         engine = lab.engine("a")
-        seen = [Put("s", "seen", str(number), pack_value(True)) for number in range(7)]
-        engine.memory.write(seen, "")
         assert not list(troubles(engine))
         engine.memory.write([Revision("notes", engine.memory.texts.read("notes"), ("x",), "x")], "")
-        places, texts = troubles(engine)
-        assert places.startswith(
-            "memory uses 8 of 10 places, including those of removed values. At the limit, handlers"
-        )
+        [texts] = troubles(engine)
         assert texts.startswith("the edit history of texts in memory is 100% full. At the limit, edits are refused.")
-        assert "import --renew`" in places
         assert "import --renew`" in texts
 
     run(scenario)

@@ -1,4 +1,4 @@
-"""Messages and metadata of a later release are tolerated, and a version 1 peer is spared those of this one."""
+"""Messages and metadata of a later release are tolerated."""
 
 from collections import Counter
 from dataclasses import replace
@@ -14,25 +14,21 @@ from actonce.core.errors import MessageInvalid
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.session import CHUNK_BYTES, PeerSession
 from actonce.mesh.wire.base import MessageBase
-from actonce.mesh.wire.messages import Ack, Chunk, Push, decode, encode
+from actonce.mesh.wire.messages import Chunk, Push, decode, encode
+from actonce_crdt import VERSION
 
 
 class Later(MessageBase, frozen=True, tag=109):
     data: bytes
 
 
-class LongerAck(MessageBase, frozen=True, tag=4):
-    clock: int
-    added: str
-
-
 def extended(data, *fields):
     return msgpack.packb([*msgpack.unpackb(data, strict_map_key=False), *fields])
 
 
-def session_with(version, sent):
-    link = SimpleNamespace(send=lambda frame: sent.append(frame) or True)
-    return PeerSession(None, link, replace(METADATA, version=version), Counter(), lambda session: True)
+def new_session():
+    link = SimpleNamespace(send=lambda frame: True)
+    return PeerSession(None, link, replace(METADATA, version=VERSION), Counter(), lambda session: True)
 
 
 def receive_in_chunks(session, whole):
@@ -47,34 +43,26 @@ def test_further_fields_of_a_message_are_skipped(message):
 
 def test_further_fields_of_a_large_message_are_skipped():
     push = Push(bytes(CHUNK_BYTES))
-    assert receive_in_chunks(session_with(2, []), extended(encode(push), 1, b"later")) == push
+    assert receive_in_chunks(new_session(), extended(encode(push), 1, b"later")) == push
 
 
 def test_further_fields_and_reserved_rows_of_the_metadata_are_skipped():
-    later = replace(METADATA, kinds={**METADATA.kinds, "@later": "yes"}, version=3)
-    assert PeerMetadata.decode(extended(later.encode(), 1, ["more"])) == replace(METADATA, version=3)
+    later = replace(METADATA, kinds={**METADATA.kinds, "@later": "yes"}, version=VERSION + 1)
+    assert PeerMetadata.decode(extended(later.encode(), 1, ["more"])) == replace(METADATA, version=VERSION + 1)
 
 
 @pytest.mark.parametrize("version", ["", "two", "0", "-1"])
 def test_a_version_that_is_no_positive_number_is_refused(version):
     with pytest.raises(MessageInvalid):
-        PeerMetadata.decode(replace(METADATA, kinds={"@version": version}, version=1).encode())
+        PeerMetadata.decode(replace(METADATA, version=version).encode())
 
 
 def test_unknown_messages_of_any_size_are_counted():
-    session = session_with(2, [])
+    session = new_session()
     assert session.receive(encode(Later(b""))) is None
     assert session.receive(msgpack.packb([109, *range(20)])) is None
     assert receive_in_chunks(session, encode(Later(bytes(CHUNK_BYTES)))) is None
     assert session.counts == {"unknown_messages": 3}
-
-
-def test_a_version_1_peer_gets_no_later_message_or_field():
-    sent = []
-    session = session_with(1, sent)
-    assert not session.send(Later(b""))
-    assert session.send(LongerAck(7, "later"))
-    assert sent == [encode(Ack(7))]
 
 
 def test_an_unknown_message_leaves_the_link_up():

@@ -113,7 +113,7 @@ async def test_a_recording_proxy_between_replicas_sees_no_payload(tmp_path, secr
     ("mode", "rewrite", "with_secret", "with_token"),
     [
         (Mode.BLOCK_TLS, bytes, "downgrade", "downgrade"),
-        (Mode.BLOCK_TLS, claim_old_release, "different secret", "only the mesh's secret can confirm"),
+        (Mode.BLOCK_TLS, claim_old_release, "does not speak TLS", "does not speak TLS"),
         (Mode.SWAP_CERTIFICATE, bytes, "swapped certificate", "swapped certificate"),
         (Mode.STRIP_TLS, bytes, "swapped certificate", "swapped certificate"),
         (

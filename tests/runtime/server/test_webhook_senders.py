@@ -219,16 +219,6 @@ def test_a_delivery_from_before_keys_had_a_path_is_still_a_duplicate(text):
     run(scenario)
 
 
-def test_beside_the_first_release_a_free_id_is_used_bare():
-    async def scenario():
-        lab = Lab(make_agent(north=PLAIN, south=PLAIN), "ab", version=1)
-        await lab.form()
-        assert await send(lab, "north", {"n": 1}, SEVEN) == (202, {"task": "event/7", "new": True})
-        assert await send(lab, "south", {"n": 2}, SEVEN) == (202, {"task": "event/south:7", "new": True})
-
-    run(scenario)
-
-
 def test_a_replica_that_is_catching_up_does_not_take_a_bare_key_for_free():
     async def scenario():
         lab = Lab(make_agent(north=PLAIN, south=PLAIN), "ab")

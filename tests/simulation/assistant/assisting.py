@@ -404,23 +404,8 @@ async def turn_with_the_only_ticket_loses_the_head():
     await chat.settle()
 
 
-async def earlier_release_keeps_its_rules():
-    chat = Assistant(version=2, concurrency=1)
-    await chat.form()
-    await chat.say("a", 0, work_s=0.5)
-    await chat.say("a", 1, stop=True)
-    await chat.say("a", 2, quiet=0)
-    await chat.say("a", 3, spawns=True)
-    await chat.settle()
-    assert [chat.result(0), chat.result(1)] == [[0], [1]]
-    assert chat.result(2).startswith("NeedsUpgrade: ctx.take_messages")
-    assert chat.result(3).startswith("NeedsUpgrade: cancel_with_parent")
-    assert all(state.policy is None for state in chat.engine("a").ledger.state.tasks.values())
-
-
 SCENARIOS = (
     stop_goes_ahead_of_the_queue,
-    earlier_release_keeps_its_rules,
     caller_of_a_taken_message_gets_the_result_and_the_stream,
     takeover_after_the_taking,
     taking_that_only_a_dead_replica_recorded,

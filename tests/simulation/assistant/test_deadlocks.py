@@ -44,8 +44,8 @@ def job(kind, *children, **fields):
     return {"kind": kind, "children": list(children), **fields}
 
 
-async def started(agent, names, *roots, **options):
-    lab = Lab(agent, names, **options)
+async def started(agent, names, *roots):
+    lab = Lab(agent, names)
     await lab.form()
     for number, root in enumerate(roots):
         lab.put(root["kind"], root, key=f"r{number}")
@@ -62,11 +62,11 @@ def warnings(lab):
     return [text for engine in lab.live() for text in reporting.degraded(engine)]
 
 
-def finish(agent, names, *roots, **options):
+def finish(agent, names, *roots):
     """The refusals, once all tasks have ended."""
 
     async def scenario():
-        lab = await started(agent, names, *roots, **options)
+        lab = await started(agent, names, *roots)
         assert await lab.done(), lab.story()
         assert warnings(lab) == []
         return refusals(lab)
@@ -201,21 +201,6 @@ def test_a_long_gather_writes_few_notes(kind, most):
         assert bool(most) <= len(notes(lab)) <= most
 
     run(scenario)
-
-
-def test_before_the_upgrade_a_cycle_across_replicas_writes_no_note_and_its_limit_is_named():
-    async def scenario():
-        lab = await started(nested(other={"concurrency": 1}), "abc", *CYCLES["two groups"], version=3)
-        await lab.lapse(15)
-        assert sum(bool(engine.children.gathers) for engine in lab.live()) == 2
-        assert notes(lab) == []
-        assert {row["cause"] for row in reporting.status(lab.engine("a"))["overdue"]} == {"concurrency"}
-
-    run(scenario)
-
-
-def test_before_the_upgrade_a_cycle_on_one_replica_is_ended():
-    assert len(finish(nested(), "a", *CYCLES["a child"], version=3)) == 1
 
 
 @pytest.mark.parametrize("victim", "abc")

@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.cells.chatting import people
 from tests.simulation.cells.outage import AWAY, HERE, run
 
-from actonce.features.cells import copies, relay
+from actonce.features.cells import copies
 
 SECRET = f"text {AWAY} 0;"
 
@@ -80,16 +80,5 @@ def test_a_turn_that_erases_spares_the_stored_messages_behind_it():
         await shop.answered(AWAY)
         await shop.erased("d", AWAY)
         assert shop.holders(SECRET) == []
-
-    run(scenario)
-
-
-def test_a_result_is_still_gathered_from_a_cell_of_an_earlier_release(monkeypatch):
-    monkeypatch.delitem(relay._BY_NAME, "read_conversation")
-
-    async def scenario(shop):
-        task = shop.say(AWAY)
-        shop.say(HERE, gathers=task)
-        await shop.answered(HERE, within_s=5)
 
     run(scenario)

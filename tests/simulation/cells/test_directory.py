@@ -7,6 +7,8 @@ from tests.simulation.cells.chatting import MOVING, STAYING, Chats
 from tests.simulation.cells.deployment import SECRET, SimCell
 
 from actonce.core.errors import ConfigError
+from actonce.features.cells import following, split
+from actonce.features.cells.directory import Directory
 from actonce.lab.sim.cluster import simulate
 
 KEY = "layout.kevin"
@@ -134,22 +136,32 @@ def test_the_secret_can_be_changed(steps, is_split):
     simulate(scenario)
 
 
-def test_unsigned_layouts_count_while_a_cell_is_below_mesh_version_5():
+def write_as_release_0_4_0(patch):
+    """It signs no layout, and lists no cell as one that signs."""
+    plan = split._plan
+    patch.setattr(split, "_plan", lambda *given, **named: structs.replace(plan(*given, **named), signing=frozenset()))
+    patch.setattr(following, "_corrected", lambda *_, **__: None)
+    patch.setattr(Directory, "_sign", lambda self, fields: frozenset())
+
+
+def test_the_unsigned_layout_of_release_0_4_0_is_adopted_and_then_signed(monkeypatch):
     async def scenario():
-        chats = Chats()
-        for cell, name in (("home", "a"), ("two", "d")):
-            chats.cells[cell] = SimCell(chats, cell, name, version=4)
-            await chats.cells[cell].form()
-        layout = await chats.split()
-        chats.cells["home"].nodes["a"].version = 5
-        chats.cells["home"].restart("a")
-        await chats.cells["home"].sure(lambda: chats.engine("d").ledger.slots.layout.signing == {"home"})
-        moved = structs.replace(layout, revision=9, cells=layout.cells | {"two": {"d": "d:1", "e": "e:1"}})
-        overwrite(chats, json.encode(moved))  # as release 0.4.0 writes
-        await anyio.sleep(3)
-        assert chats.engine("a").ledger.slots.layout.cells == moved.cells
+        with monkeypatch.context() as patch:
+            write_as_release_0_4_0(patch)
+            chats = await Chats().begin("a", "d")
+            layout = await chats.split()
+            for name in "ad":
+                await chats.mesh_of(name).leave(name)
+        assert not layout.signing
+        unread = structs.replace(layout, revision=9, cells=layout.cells | {"two": {"d": "d:1", "e": "e:1"}})
+        overwrite(chats, json.encode(unread))
+        for name in "ad":
+            chats.mesh_of(name).start(name)
+        await anyio.sleep(5)
+        assert "e" in chats.engine("a").ledger.slots.layout.cells["two"]
         directory = chats.directory("test")
-        assert (await directory.read()).signing == {"home"}
+        assert (await directory.read()).signing == {"home", "two"}
         assert directory.is_signed
+        await serves(chats)
 
     simulate(scenario)

@@ -9,11 +9,13 @@ from functools import cache
 from urllib.parse import parse_qsl
 
 from tests.agents import new_agent
-from tests.runtime.harness import VERSION, Lab
+from tests.runtime.harness import Lab
 
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import LAN
+from actonce.mesh.blobs.pieces import CutValue
 from actonce.server.http.api import HttpApi
+from actonce_crdt import BlobRef
 from actonce_transports import HttpRequest
 
 SECRET = b"a secret of the mesh"
@@ -74,11 +76,21 @@ def rambling(*texts):
     return handler
 
 
-async def start(handler, names="a", *, settings=SETTINGS, version=VERSION, **options):
+def store_payloads_whole(patch):
+    """Give each payload a blob of its own, so that no turn shares its history with an earlier one."""
+
+    def uncut(payload, messages, *, salt):
+        ref = BlobRef.of(payload)
+        return CutValue(ref=ref, blobs={ref.digest: payload})
+
+    patch.setattr("actonce.server.http.chats.conversation.cut_payload", uncut)
+
+
+async def start(handler, names="a", *, settings=SETTINGS, **options):
     agent = new_agent("shop")
     agent.task("reply", retries=0, interrupt=lambda payload: "stop" in str(payload))(handler)
     agent.chat("reply", **options)
-    lab = Lab(agent, names, settings, version=version)
+    lab = Lab(agent, names, settings)
     await lab.form()
     return User(lab)
 

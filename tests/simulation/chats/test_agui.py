@@ -10,9 +10,10 @@ from tests.simulation.chats.agui_client import answer, interrupts, run_agent, wr
 from tests.simulation.chats.chatting import Shop, echo, refund, start
 
 from actonce import WaitTimeout
+from actonce.server.http.chats import agui_runs
 from actonce.server.http.chats.conversation import UNDISCLOSED
+from actonce.server.http.chats.messages import Utterance
 from actonce.server.http.routes import agui
-from actonce_crdt import VERSION
 
 
 def test_an_interrupt_takes_one_clear_answer_from_its_own_thread():
@@ -170,14 +171,31 @@ def test_a_failed_turn_is_an_error_and_a_stopped_one_is_cancelled():
     run(scenario)
 
 
-@pytest.mark.parametrize("version", [3, 4])
-def test_a_message_is_known_by_its_id_and_by_its_run(version):
+async def send_as_release_0_3_0(chat, run_input, recent):
+    """In a mesh with that release, a turn got the key of its run, and its message's key was only noted."""
+    last = run_input.messages[-1]
+    said = agui_runs._said(last)
+    message = await chat.prepare(said.text, files=said.files, history=[])
+    _, message_key = await chat.turns_of_message(last.id, said)
+    note = agui_runs._alias_note(chat, last)
+    utterance = Utterance(message=said, history=[], key=chat.task_key(run_input.run_id), has_id=True, id_note=note)
+    follower = await agui_runs.send(chat, utterance, message, may_queue=False)
+    chat.call.commands.record_reply(follower.turn.task, message_key, note)
+    return follower
+
+
+@pytest.mark.parametrize("is_keyed_by_run", [False, True])
+def test_a_message_is_known_by_its_id_and_by_its_run(is_keyed_by_run, monkeypatch):
+    if is_keyed_by_run:
+        monkeypatch.setattr(agui_runs, "_send", send_as_release_0_3_0)
+
     async def scenario():
         shop = Shop()
-        user = await start(shop.reply, "abc", version=version)
+        user = await start(shop.reply, "abc")
         for user.at, run_id, message_id in (("a", "1", "m"), ("b", "2", "m"), ("c", "1", "other")):
             events = await run_agent(user, run_id, messages=[{"id": message_id, "role": "user", "content": "buy"}])
             assert events[-1]["result"] == "Bought."
+            monkeypatch.undo()
         restored = (await run_agent(user, "reload"))[1]["messages"]
         await run_agent(user, "regenerate", messages=restored[:1])
         assert shop.bought == 1
@@ -185,9 +203,8 @@ def test_a_message_is_known_by_its_id_and_by_its_run(version):
     run(scenario)
 
 
-@pytest.mark.parametrize("version", [3, VERSION])
 @pytest.mark.parametrize(("history", "sends_history"), [("agent", False), ("agent", True), ("client", True)])
-def test_a_script_may_give_all_messages_one_id(version, history, sends_history):
+def test_a_script_may_give_all_messages_one_id(history, sends_history):
     cart = []
 
     async def handler(ctx, message):
@@ -196,7 +213,7 @@ def test_a_script_may_give_all_messages_one_id(version, history, sends_history):
         return " ".join(cart)
 
     async def scenario():
-        user = await start(handler, "ab", version=version, history=history)
+        user = await start(handler, "ab", history=history)
         texts = ["tea", "milk", "tea", "milk", "tea", *["tea"] * sends_history]
         shown = []
         for number, text in enumerate(texts):

@@ -177,13 +177,3 @@ def test_an_unnamed_retry_gets_an_error_in_place_of_what_may_be_another_persons_
             assert (await content(response), len(script.turns)) == ("Done.", 2)
 
     run(scenario)
-
-
-def test_nothing_is_noted_while_an_earlier_release_may_read_it():
-    async def scenario():
-        script = Script()
-        user = await start(script.reply, "ab", version=4)
-        await time_out(user, "think buy")
-        assert not any("unheard" in step.name for step in user.lab.engine("a").ledger.state.steps.values())
-
-    run(scenario)

@@ -1,7 +1,6 @@
 """A revocation or an erasure ends the tokens of a conversation that were minted before it, and no later ones."""
 
 import asyncio
-import base64
 import json
 
 import pytest
@@ -128,21 +127,6 @@ def test_a_replica_that_missed_a_revocation_mints_once_it_has_read_it():
         await operator.ask(REVOKE)
         lab.start("c")
         assert await statuses(await holder(operator, "c"), "abc") == {200}
-
-    run(scenario)
-
-
-def test_before_the_upgrade_tokens_stay_as_the_last_release_reads_them():
-    async def scenario():
-        operator = await start(echo, "ab", version=3)
-        for line, body in ((REVOKE, None), ("POST /tokens", {"scopes": ["chat"]})):
-            refusal = await operator.request(line, body)
-            assert (refusal.status, b"needs mesh version 4" in refusal.body) == (409, True)
-        await operator.ask(ERASE, {})
-        user = await holder(operator)
-        claims = json.loads(base64.urlsafe_b64decode(user.token.split(".")[1] + "=="))
-        assert claims.keys() == {"kind", "key", "expires_ms", "issuer"}
-        assert await statuses(user, "ab") == {200}
 
     run(scenario)
 

@@ -14,7 +14,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.cells.deployment import AGENT, Deployment
 from tests.simulation.cells.deployment import SECRET as CELLS_SECRET
-from tests.simulation.chats.chatting import SETTINGS, Shop, User, content, read_events, start
+from tests.simulation.chats.chatting import SETTINGS, Shop, User, content, read_events, start, store_payloads_whole
 
 import actonce_crdt.state
 from actonce.core.cells import slot_of
@@ -23,7 +23,7 @@ from actonce.core.http_protocol import http_token
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.engine.queries import Queries
 from actonce.storage import archive_rows
-from actonce_crdt import blob_refs, pack_value, parse_ref, value_size
+from actonce_crdt import VERSION, blob_refs, pack_value, parse_ref, value_size
 
 
 def words(seed, size):
@@ -167,16 +167,18 @@ OTHER_WAYS = (by_unnamed_completions, with_the_time_in_the_prompt, with_a_window
 
 
 @pytest.mark.parametrize("say", [by_completions, *(pytest.param(way, marks=pytest.mark.slow) for way in OTHER_WAYS)])
-def test_handlers_get_the_same_payloads_as_below_version_5_from_far_fewer_bytes(say):
-    async def scenario(version):
+def test_handlers_get_the_same_payloads_as_if_stored_whole_from_far_fewer_bytes(say, monkeypatch):
+    async def scenario():
         model = Model()
-        chat = Chat(await start(model.reply, "ab", version=version, history="client"), messages=earlier_messages(200))
+        chat = Chat(await start(model.reply, "ab", history="client"), messages=earlier_messages(200))
         for _ in range(12):
             await say(chat)
         assert await chat.user.lab.quiet()
         return [{**payload, "chat": ""} for payload in model.payloads], blob_bytes(chat.user.lab, "b")
 
-    (whole_payloads, whole_bytes), (payloads, shared_bytes) = run(scenario, 4), run(scenario, 5)
+    payloads, shared_bytes = run(scenario)
+    store_payloads_whole(monkeypatch)
+    whole_payloads, whole_bytes = run(scenario)
     assert len(payloads) >= 12
     assert payloads == whole_payloads
     assert whole_bytes > 12 * 180_000
@@ -359,8 +361,8 @@ async def two_cells(model, **options):
         return agent
 
     cells = Deployment(make_agent, settings=SETTINGS)
-    await cells.add("home", "ab")
-    await cells.add("two", "cd", **options)
+    await cells.add("home", "ab", **options)
+    await cells.add("two", "cd")
     return cells
 
 
@@ -388,9 +390,9 @@ def test_a_history_moves_whole_to_another_cell():
     run(scenario)
 
 
-def test_a_cell_that_could_not_read_pieces_gets_none():
+def test_a_cell_of_a_lower_mesh_version_gets_no_slots():
     async def scenario():
-        cells = await two_cells(Model(), version=4)
+        cells = await two_cells(Model(), version=VERSION + 1)
         with pytest.raises(WrongState, match="below mesh version"):
             await cells.split()
 

@@ -232,12 +232,3 @@ def test_an_erasure_reaches_the_chats_that_began_on_the_other_side_of_a_partitio
 def test_a_replica_that_keeps_those_chats_is_caught(bug_patch):
     bug_patch.setattr(Erasures, "_erase_own_chats", lambda self, owner: None)
     assert run(traces_after_a_partition)
-
-
-def test_a_mesh_with_the_last_release_mints_none():
-    async def scenario():
-        operator = await start(echo, "ab", version=4)
-        refusal = await operator.request("POST /user-tokens", {"kind": "reply", "user": "ada"})
-        assert (refusal.status, b"needs mesh version 5" in refusal.body) == (409, True)
-
-    run(scenario)

@@ -18,7 +18,7 @@ from actonce.core.ownership import Member, owner
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.memory.scopes import scope_of
 from actonce.lab.sim.feed import FeedSink
-from actonce_crdt import VERSION, unpack_value
+from actonce_crdt import unpack_value
 
 HOUR_S = 3600.0
 
@@ -26,9 +26,9 @@ HOUR_S = 3600.0
 class Chat(Lab):
     """Each turn appends its number to the history, and returns the history that it found."""
 
-    def __init__(self, names="abc", *, settings=LAN, seed=1, version=VERSION, extend=None, **options):
+    def __init__(self, names="abc", *, settings=LAN, seed=1, extend=None, **options):
         roster = tuple(names) if options.get("guard") == "majority" else ()
-        super().__init__(self._agent, names, settings, seed, roster=roster, version=version)
+        super().__init__(self._agent, names, settings, seed, roster=roster)
         self.options = {"conversation": lambda message: message["chat"], "retries": 0, **options}
         self.extend = extend
         self.key = "7"

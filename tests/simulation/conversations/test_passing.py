@@ -11,7 +11,6 @@ from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.conversations.passing import Passing
 from actonce.features.memory.transaction import Transaction
 from actonce.tasks.turns import queues as turn_queues
-from actonce_crdt import VERSION
 
 SOON_DORMANT = replace(EAGER_ARCHIVE, unload_after_s=0.2)
 
@@ -45,17 +44,22 @@ def test_a_dormant_turn_is_passed():
 
 
 @pytest.mark.slow
-def test_a_reminder_passes_once_the_last_old_replica_is_upgraded():
+def test_a_reminder_passes_a_turn_that_release_0_3_0_has_left_waiting(monkeypatch):
+    """That release did not note which memory a turn has used."""
+
     async def scenario():
-        lab = Waiting(settings=SOON_DORMANT, version=3)
-        lab.nodes["b"].version = lab.nodes["c"].version = VERSION
-        await lab.form()
-        await lab.tell("buy", "approval")
+        lab = Waiting(settings=SOON_DORMANT)
+        with monkeypatch.context() as old_writer:
+            old_writer.setattr(Passing, "_note", lambda self, run: None)
+            await lab.form()
+            await lab.tell("buy", "approval")
+            await lab.lapse(5)
+            for name in "abc":
+                lab.kill(name)
+        for name in "abc":
+            lab.start(name)
+        await lab.lapse(3)
         await lab.remind("tea")
-        await lab.lapse(5)
-        assert lab.texts() == ["buy"]
-        lab.nodes["a"].version = VERSION
-        lab.restart("a")
         await lab.has_posted("tea")
         await lab.lapse(1)
         lab.signal("b", "chat/buy", "approval")

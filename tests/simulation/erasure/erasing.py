@@ -11,7 +11,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.steps import finish
 from actonce.lab.sim.feed import FeedSink
-from actonce_crdt import VERSION, is_erased, unpack_value
+from actonce_crdt import is_erased, unpack_value
 
 MARKER = "passport-X7741"
 ADA = "chat/ada"
@@ -21,9 +21,9 @@ EMPTY = {"history": [], "count": 0, "notes": ""}
 class Assistant(Lab):
     """A turn returns the memory that it found."""
 
-    def __init__(self, names="abc", *, settings=LAN, seed=1, version=VERSION, **options):
+    def __init__(self, names="abc", *, settings=LAN, seed=1, **options):
         roster = tuple(names) if options.get("guard") == "majority" else ()
-        super().__init__(self._agent, names, settings, seed, roster=roster, version=version)
+        super().__init__(self._agent, names, settings, seed, roster=roster)
         self.options = options
         self.started = []
 

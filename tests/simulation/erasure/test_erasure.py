@@ -6,7 +6,7 @@ from tests.runtime.harness import run
 from tests.simulation.erasure import erasing
 from tests.simulation.erasure.erasing import Assistant, after
 
-from actonce.core.errors import NeedsUpgrade, WrongState
+from actonce.core.errors import WrongState
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.conversations import erasure
 from actonce.mesh.blobs.service import Blobs
@@ -123,18 +123,6 @@ def test_streams_and_notes_are_dropped():
     run(scenario)
 
 
-def test_erasure_needs_mesh_version_3_and_export_does_not():
-    async def scenario():
-        lab = Assistant("a", version=2, settings=EAGER_ARCHIVE)
-        await lab.form()
-        assert "needs mesh version 3" in await lab.ask("a", 1, forget=True)
-        await lab.ask("a", 2)
-        assert isinstance(await lab.erase(), NeedsUpgrade)
-        assert [task["kind"] for task in lab.export("a")["tasks"]] == ["chat", "chat", "child", "child"]
-
-    run(scenario)
-
-
 def confirm_without_extending(known, ours, join=erasure.join_erasures):
     return join(known, erasure.replace(ours, acted=(), submitted=()))
 
@@ -143,11 +131,15 @@ def screen_only_erasures(self, records, screen=eraser.Eraser.screen):
     screen(self, [record for record in records if isinstance(record, eraser.Erase)])
 
 
+def origin_elsewhere(*fields, origin=inbox.Origin, **named):
+    return origin(*fields, **named | {"conversation": "chat/nobody"})
+
+
 PLANTED = {
     "no snapshot": (Ledger, "snapshot", lambda self: True, erasing.everything_goes, "holds the marker"),
     "blobs stay": (Blobs, "collect_now", lambda self: (), erasing.everything_goes, "holds the marker"),
     "texts stay": (Texts, "empty_erased", lambda self, scopes: (), erasing.everything_goes, "holds the marker"),
-    "no origin": (inbox, "ERASURE_VERSION", 99, erasing.a_child_outlives_its_turn, "holds the marker"),
+    "wrong origin": (inbox, "Origin", origin_elsewhere, erasing.a_child_outlives_its_turn, "holds the marker"),
     "no farewell": (eraser, "FAREWELL_S", 0, erasing.a_handler_says_goodbye, "farewell was lost"),
     "queue erased": (
         erasure.Erasures,

@@ -24,6 +24,7 @@ from actonce.engine.status import reporting
 from actonce.engine.status.health import troubles
 from actonce.lab.sim.cluster import simulate
 from actonce.mesh import compaction as compactor
+from actonce.storage.residency import Residency
 from actonce.tasks.readiness import Terms
 from actonce_crdt import stamp_wall_s
 from actonce_crdt.horizon import state as horizon
@@ -38,11 +39,10 @@ HOUR_S = 3600.0
 Patch = pytest.MonkeyPatch
 
 
-@pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("scenario", SCENARIOS)
 @pytest.mark.seeds(slow=[0])
-def test_nothing_begins_again_whoever_was_away(seed, scenario, version):
-    assert run(seed, replace(scenario, version=version)).violations == []
+def test_nothing_begins_again_whoever_was_away(seed, scenario):
+    assert run(seed, scenario).violations == []
 
 
 @contextmanager
@@ -373,15 +373,20 @@ def test_a_clock_that_is_behind_when_its_replica_starts_holds_no_floor_back() ->
     simulate(scenario)
 
 
+def forget_without_archiving(residency, removed, unflushed):
+    for entry_id in removed:
+        residency._state.remove(entry_id)
+
+
 def test_a_key_is_used_anew_while_voters_remember_their_grants(monkeypatch: Patch) -> None:
-    """Each replica shortens its own log, at its own time; the one that held the task lives on."""
+    """Release 0.1.0 had no archive, and each replica shortened its own log at its own time. So grants were left."""
 
     async def scenario() -> None:
         cluster = Guarded("abc", "majority", SOON, tuple("abc"))
         key = next(f"k{n}" for n in range(1000) if first_of(f"tries/k{n}", "abc") == "a")
         cluster.fails = False
-        for node in cluster.nodes.values():
-            node.version = 1  # with an archive, a task is forgotten whole
+        monkeypatch.setattr(compactor.Compactor, "_archived_rule", lambda self: None)
+        monkeypatch.setattr(Residency, "evict", forget_without_archiving)
         await cluster.meet("abc")
         assert await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), 10.0)
         await asyncio.sleep(1.0)

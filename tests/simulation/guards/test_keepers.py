@@ -52,7 +52,7 @@ def test_a_step_does_not_wait_for_a_keeper_whose_disk_hangs(asks_others, monkeyp
 
 @pytest.mark.parametrize("holder", ["a", "b"])
 def test_a_peer_that_does_not_announce_requests_gets_none_and_all_its_confirmations(holder, monkeypatch):
-    """Replica b stands for release 0.5.0, which never asks."""
+    """Replica b never asks, and its metadata lacks the announcement."""
     encode, choose = PeerMetadata.encode, Keepers.choose
 
     def announced(self):

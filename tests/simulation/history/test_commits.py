@@ -353,24 +353,6 @@ async def an_outcome_that_arrives_alone_brings_its_edit():
     assert await shop.call(read, on="b") == WRITTEN
 
 
-async def below_version_6_an_error_waits_for_the_majority():
-    async def order(ctx):
-        async def ship():
-            if len(shop.calls) == 1:
-                shop.isolate("a")
-                raise ConnectionError
-
-        try:
-            await ctx.step("ship", ship)
-        except ConnectionError:
-            await ctx.spawn("job", "write")
-
-    shop = await Shop(order, write, version=5).open()
-    await shop.result(shop.begin(order), "b")
-    await shop.settle()
-    assert shop.calls == ["order", "order"]
-
-
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -391,7 +373,6 @@ async def below_version_6_an_error_waits_for_the_majority():
         a_message_stays_that_only_a_cut_off_turn_has_consumed,
         parallel_schedules_keep_their_limit,
         an_outcome_that_arrives_alone_brings_its_edit,
-        below_version_6_an_error_waits_for_the_majority,
     ],
 )
 def test_commits(scenario):

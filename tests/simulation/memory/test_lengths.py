@@ -10,6 +10,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
 from actonce.features.memory import store
+from actonce.features.memory.transaction import Transaction
 
 SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1, unload_after_s=1)
 
@@ -91,14 +92,17 @@ def test_the_length_reads_no_archived_item_and_a_copy_reads_each_once(monkeypatc
     run(scenario)
 
 
-@pytest.mark.parametrize("recorded_at", [4, 5])
-def test_a_rerun_gets_the_length_that_it_had_before_its_wait(recorded_at, monkeypatch):
+@pytest.mark.parametrize("records_items", [False, True])
+def test_a_rerun_gets_the_length_that_it_had_before_its_wait(records_items, monkeypatch):
+    """Releases up to 0.4.0 recorded the items in place of their number."""
+
     async def scenario():
         lab = Lab(make_agent(), "a", SETTINGS)
         await lab.form()
         await lab.outcome("edit", [("append", 3)], "before")
         with monkeypatch.context() as patch:
-            patch.setattr("actonce.features.memory.service.Memory.mesh_version", recorded_at)
+            if records_items:
+                patch.setattr(Transaction, "_counts_by_reading", lambda self, name: True)
             lab.put("ask")
             await asyncio.sleep(5)
         await lab.outcome("edit", [("append", 2)], "during")

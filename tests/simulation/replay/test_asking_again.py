@@ -10,7 +10,6 @@ from actonce import TaskFailed, WaitTimeout
 from actonce.core.app import VERSION_VARIABLE
 from actonce.engine.queries import Queries
 from actonce.features.replay.matching import Matcher
-from actonce.features.steps import attempt
 from actonce.features.waits import signals
 from actonce.testing import Harness
 
@@ -253,15 +252,6 @@ def test_the_policy_hold_waits_for_a_rollback(shop):
         assert (task.state, shop.charged) == ("held", [])
         shop.deploy(bot, 585)
         assert (task.result(within="2h"), len(bot.posts()), shop.charged) == (True, 1, [585])
-
-
-def test_it_stops_while_an_earlier_release_could_deliver_the_void_answer(shop, monkeypatch):
-    monkeypatch.setattr(attempt, "VOID_VERSION", 99)
-    with Harness(release(shop.book)) as bot:
-        task = waiting(bot)
-        shop.deploy(bot, 595)
-        task.signal("approval", True)
-        assert (task.state, len(bot.posts()), shop.charged) == ("failed", 1, [])
 
 
 @pytest.mark.parametrize(("later", "posts"), [("Ring bob?", 2), ("Call ada?", 1)])

@@ -27,7 +27,7 @@ from actonce.engine.commands import Commands
 from actonce.lab.sim.loop import VirtualLoop
 from actonce.server.http.api import HttpApi
 from actonce.tasks.control_state import Target
-from actonce_crdt import Floor, Task, pack_value
+from actonce_crdt import VERSION, Floor, Task, pack_value
 from actonce_transports import HttpRequest
 
 QUOTED = re.compile(r"`(actonce [^`]*)`")
@@ -232,15 +232,14 @@ def test_the_founder_is_lost_when_a_limit_is_raised(operator, monkeypatch):
 def test_a_lost_replica_holds_the_mesh_version_back(operator):
     fleet = operator.fleet = operator.call(Fleet, guard="available", reclaim=None)
     for name in "abc":
-        operator.call(fleet.add, name, version=1)
+        operator.call(fleet.add, name)
     operator.wait(lambda: fleet.permits("c") > 0)
     for name in "abc":
         operator.call(fleet.kill, name)
     fleet.settings = replace(fleet.settings, start_alone_after_s=2.0)
-    fleet.nodes["a"].version = 2
+    fleet.nodes["a"].version = VERSION + 1
     operator.call(fleet.start, "a")
-    assert operator.advice("held by b") == ["actonce upgrade"]
-    operator.follow("the mesh is still at version 1")
+    operator.follow(f"the mesh is still at version {VERSION}")
     operator.follow("held by b")
     operator.follow("held by c")
     assert fleet.permits() == LIMIT

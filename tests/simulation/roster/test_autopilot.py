@@ -15,6 +15,7 @@ from actonce.core.errors import ConfigError, RosterRefused
 from actonce.core.settings import LAN
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
+from actonce.guards import departures
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import run_seed
 from actonce_crdt.roster import VERSIONS_KEPT
@@ -241,25 +242,26 @@ def test_one_member_with_a_manual_roster_turns_the_autopilot_off(manual):
 
 
 @pytest.mark.slow
-def test_it_waits_for_the_last_replica_of_the_old_release_and_respects_its_removals():
+def test_it_respects_the_removals_of_release_0_1_0(monkeypatch):
+    """That release had no autopilot, and did not record why a replica has lost its vote."""
+
     async def scenario():
-        fleet = Fleet()
-        for name in "abcde":
-            fleet.add(name, version=1)
-        await fleet.sure(lambda: all(map(fleet.is_ready, "abcde")))
-        for change, name in (("add", "b"), ("add", "c"), ("add", "d"), ("remove", "d")):
-            replies = []
-            getattr(fleet.engine("a").electorate, change)(name, replies.append)
-            await fleet.sure(lambda: replies == [None])  # noqa: B023 - awaited before the next round
-        for name in "abdec":
+        fleet = Fleet(autopilot=False)
+        with monkeypatch.context() as old_writer:
+            old_writer.setattr(departures, "record", lambda *_, **__: None)
+            await fleet.form("abcde")
+            for change, name in (("add", "b"), ("add", "c"), ("add", "d"), ("remove", "d")):
+                replies = []
+                getattr(fleet.engine("a").electorate, change)(name, replies.append)
+                await fleet.sure(lambda: replies == [None])  # noqa: B023 - awaited before the next round
             assert fleet.voters() == list("abc")
-            await fleet.leave(name)
-            fleet.nodes[name].version = 2
-            fleet.nodes[name].join = tuple(fleet.running())
+            for name in "abcde":
+                fleet.kill(name)
+        fleet.settings = replace(fleet.settings, autopilot=True)
+        for name in "abcde":
             fleet.start(name)
-            await fleet.sure(lambda: fleet.is_ready(name))  # noqa: B023
-            await anyio.sleep(LAN.voter_stable_after_s + 0.5)
         await fleet.sure(lambda: fleet.voters() == list("abce"))
+        await anyio.sleep(2 * LAN.voter_stable_after_s)
         assert not fleet.engine("d").electorate.votes
 
     run(scenario)

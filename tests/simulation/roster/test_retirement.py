@@ -12,6 +12,7 @@ from actonce.engine.queries import Queries
 from actonce.engine.retirement import DeathUnproved
 from actonce.features.quotas.service import Quotas
 from actonce.lab.sim.limit_checkers import limits_kept
+from actonce_crdt import VERSION
 
 
 async def load(fleet, windows=2.5):
@@ -146,21 +147,21 @@ def test_permits_that_exist_twice_are_withdrawn(cause, planted, monkeypatch):
     run(scenario)
 
 
-def test_it_lets_the_mesh_version_rise_and_then_takes_the_permits():
+def test_it_takes_the_permits_and_lets_the_mesh_version_rise():
     async def scenario():
         fleet = Fleet(guard="available", reclaim=None)
         for name in "abc":
-            fleet.add(name, version=1)
+            fleet.add(name)
         await fleet.sure(lambda: fleet.permits("c") == SHARE)
         fleet.kill("c")
         for name in "ab":
             fleet.kill(name)
-            fleet.nodes[name].version = 2
+            fleet.nodes[name].version = VERSION + 1
             fleet.nodes[name].join = ("a", "b")
             fleet.start(name)
             await fleet.sure(lambda: fleet.is_ready(name))  # noqa: B023 - awaited before the next round
         assert fleet.engine("a").versions.holdouts() == ["c"]
         assert (await retire(fleet, "c")).permits == {RESOURCE: SHARE}
-        assert fleet.engine("a").ledger.mesh_version == 2
+        await fleet.sure(lambda: fleet.engine("a").ledger.mesh_version == VERSION + 1)
 
     run(scenario)

@@ -333,18 +333,3 @@ def test_a_single_voter_hands_over_to_a_member_whose_name_sorts_first():
         assert studio.voters() == ["a"]
 
     run(scenario)
-
-
-def test_a_leaver_does_not_wait_for_the_answer_of_an_earlier_release():
-    async def scenario():
-        studio = Studio()
-        studio.add("b", version=2)
-        studio.add("a")
-        await studio.sure(lambda: all(map(studio.is_ready, "ab")))
-        await studio.fill(1)
-        studio.engine("b").copies._confirm = lambda session: None  # as in release 0.2.0
-        began = studio.loop.time()
-        await studio.leave("a")
-        assert studio.loop.time() - began < 2
-
-    run(scenario)

@@ -9,7 +9,7 @@ from tests.agents import in_modes
 from tests.runtime.harness import broken, run
 from tests.simulation.schedules.reminders import ADA, Reminders, violations
 
-from actonce.core.errors import NeedsUpgrade, NotSettled
+from actonce.core.errors import NotSettled
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.commands import Commands
 from actonce.features.memory.scopes import internal_name
@@ -272,15 +272,6 @@ async def without_its_scope_nothing_is_left():
     assert len(list(engine.ledger.archive.rows_between(*row_range("l", DUE + "remind")))) == 1
 
 
-async def an_old_mesh_refuses():
-    lab = await formed("a", version=2)
-    with pytest.raises(NeedsUpgrade):
-        await lab.create(**TICK)
-    ok, error = await lab.outcome("chat", [["set", TICK]])
-    assert not ok
-    assert "needs mesh version 3" in error
-
-
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -304,7 +295,6 @@ async def an_old_mesh_refuses():
         an_erasure_finds_a_conversation_by_its_schedule,
         a_deleted_conversation_can_begin_again,
         without_its_scope_nothing_is_left,
-        an_old_mesh_refuses,
     ],
 )
 def test_a_trap(scenario):

@@ -17,7 +17,6 @@ from actonce.lab.sim.checkers import no_long_wait
 from actonce.lab.sim.feed import FeedSink
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_conversation
-from actonce_crdt import VERSION
 
 THINK_S = 0.15
 
@@ -25,8 +24,8 @@ THINK_S = 0.15
 class Chats(Chat):
     """Many conversations. A turn makes some steps, and posts once."""
 
-    def __init__(self, names="abc", *, settings=LAN, version=VERSION, **options):
-        super().__init__(names, settings=settings, version=version, **options)
+    def __init__(self, names="abc", *, settings=LAN, **options):
+        super().__init__(names, settings=settings, **options)
         self.numbers = count()
         self.thoughts = []
 

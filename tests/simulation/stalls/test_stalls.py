@@ -4,8 +4,6 @@ import statistics
 from dataclasses import replace
 
 import pytest
-from msgspec import msgpack
-from msgspec.structs import astuple
 from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.stalls import planted_stalls, stall_seeds, stalling
@@ -15,7 +13,6 @@ from actonce import NotSettled
 from actonce.core.placement import Traits
 from actonce.core.settings import LAN
 from actonce.engine.status.reporting import status
-from actonce.mesh.wire.messages import Heartbeat, decode
 from actonce.tasks.intake.inbox import Submitted
 
 slow = pytest.mark.slow
@@ -147,30 +144,6 @@ def test_a_caller_at_the_hung_replica_gets_the_outcome_that_counts(guard):
         assert outcomes == [mesh.engine("a").ledger.task(f"chat/{number}").done]
 
     run(scenario)
-
-
-@slow
-def test_nobody_is_excluded_while_a_member_runs_an_earlier_release():
-    """That member would keep it in play, with tasks that it may not run."""
-
-    async def scenario():
-        mesh = Chats()
-        await mesh.form()
-        for session in mesh.engine("b").gossip.sessions.values():
-            link = session.link
-            link.send = lambda frame, send=link.send: send(as_release_0_2_0(frame))
-        mesh.slow("c", 0.4)
-        mesh.nodes["c"].disk.sync_s = (0.6, 0.7)
-        await mesh.keep_asking(12.0)
-        assert mesh.members() == "abc"
-        assert "replica c has a hung or very slow disk" in mesh.warnings()
-
-    run(scenario)
-
-
-def as_release_0_2_0(frame):
-    message = decode(frame)
-    return msgpack.encode((1, *astuple(message)[:13])) if isinstance(message, Heartbeat) else frame
 
 
 # Handler loops

@@ -8,7 +8,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.streams.streaming import Reader, run_streams
 
-from actonce import NeedsUpgrade, NoSuchTask, Step, StreamLost, StreamReset
+from actonce import NoSuchTask, Step, StreamLost, StreamReset
 from actonce.core.world import nothing
 from actonce.features.streams import buffer, readers, router, service
 from actonce.features.streams.readers import Ended
@@ -428,8 +428,7 @@ def test_a_cancelled_task_ends_its_stream(delay):
     run(scenario)
 
 
-@pytest.mark.parametrize("version", [2, 3])
-def test_readers_share_messages_unless_the_peer_is_too_old(version, monkeypatch):
+def test_readers_share_messages(monkeypatch):
     sizes = []
     send = PeerSession.send
 
@@ -444,7 +443,6 @@ def test_readers_share_messages_unless_the_peer_is_too_old(version, monkeypatch)
         agent = new_agent("kevin")
         agent.task("talk")(count_slowly)
         lab = Lab(agent, "ab")
-        lab.nodes["a"].version = version
         await lab.form()
         _, other = await running(lab)
         found = [Reader(lab, TASK, other) for _ in range(router.BUNDLE_MAX + 5)]
@@ -452,7 +450,7 @@ def test_readers_share_messages_unless_the_peer_is_too_old(version, monkeypatch)
         assert all(reader.held == list(range(20)) for reader in found)
 
     run(scenario)
-    assert max(sizes, default=0) == (router.BUNDLE_MAX if version == 3 else 0)
+    assert max(sizes) == router.BUNDLE_MAX
 
 
 def test_an_unknown_task_is_an_error():
@@ -461,21 +459,6 @@ def test_an_unknown_task_is_an_error():
         found = [Reader(lab, TASK, name) for name in "af"]
         await ended(lab, *found)
         assert [type(reader.end) for reader in found] == [NoSuchTask, NoSuchTask]
-
-    run(scenario)
-
-
-def test_beside_an_old_replica_a_task_may_emit_and_a_reader_is_told_to_upgrade():
-    async def scenario():
-        agent = new_agent("kevin")
-        agent.task("talk")(count_at_once)
-        lab = Lab(agent, "ab")
-        lab.nodes["a"].version = 1
-        await lab.form()
-        assert await lab.outcome("talk") == (True, None)
-        reader = Reader(lab, TASK, "b")
-        await ended(lab, reader)
-        assert isinstance(reader.end, NeedsUpgrade)
 
     run(scenario)
 

@@ -141,21 +141,20 @@ def test_submissions_that_wait_for_a_slow_disk_are_limited():
     run(scenario)
 
 
-def test_a_mesh_at_version_1_has_the_large_limit_and_points_to_the_upgrade(monkeypatch):
-    monkeypatch.setattr(Ledger, "archives", False)
+def test_the_history_that_release_0_1_0_kept_in_the_document_does_not_count(monkeypatch):
+    """Its document states no mesh version, and only the large cap applies until it does."""
     monkeypatch.setattr(admission, "DOCUMENT_BYTES_CAP", 50_000)
 
     async def scenario():
         lab = Lab(worker(60.0), settings=replace(LAN, document_bytes_max=20_000))
         await lab.form()
-        for number in range(5):
-            lab.put("work", "x" * 10_000, key=str(number))
-        error = refusal(lab, "5")
-        assert error.limit == "document"
-        assert "actonce upgrade" in str(error)
-        monkeypatch.setattr(Ledger, "archives", True)
+        with monkeypatch.context() as patch:
+            patch.setattr(Ledger, "is_founded", False)
+            for number in range(5):
+                lab.put("work", "x" * 10_000, key=str(number))
+            assert refusal(lab, "5").limit == "document"
         monkeypatch.setattr(admission, "DOCUMENT_BYTES_CAP", MIB)
-        for number in range(5, 7):  # the inherited history does not count
+        for number in range(5, 7):
             lab.put("work", "x" * 10_000, key=str(number))
         assert "--max-document" in str(refusal(lab, "7"))
 

@@ -134,16 +134,15 @@ def test_one_trace_across_a_retry_a_wait_and_a_child():
     run(scenario)
 
 
-@pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("traceparent", [TRACEPARENT, "00-nonsense"])
-def test_a_takeover_stays_in_the_trace(traceparent, version):
+def test_a_takeover_stays_in_the_trace(traceparent):
     async def scenario():
-        lab = Traced("ab", version=version)
+        lab = Traced("ab")
         await lab.form()
         assert await lab.submit_with("slow", traceparent=traceparent) == 202
         await lab.lapse(1)
         owner = lab.state("slow/k").claim.claimant[0]
-        is_stored = version == 2 and traceparent == TRACEPARENT
+        is_stored = traceparent == TRACEPARENT
         assert (lab.state("slow/k").trace is not None) == is_stored
         lab.kill(owner)
         spans = await lab.finish()
@@ -164,7 +163,7 @@ def test_ids_that_depend_on_the_replica_are_caught(bug_patch):
     derive = Telemetry._derived_context
     bug_patch.setattr(Telemetry, "_derived_context", lambda self, task: derive(self, task + self.replica))
     with pytest.raises(ValueError, match="too many values"):
-        test_a_takeover_stays_in_the_trace("", version=2)
+        test_a_takeover_stays_in_the_trace("")
 
 
 def test_a_sync_handler_nests_its_spans():

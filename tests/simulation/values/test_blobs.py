@@ -10,7 +10,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.values import planted_blobs
 
-from actonce.core.errors import KeyReused, PayloadTooLarge, ValueUnavailable
+from actonce.core.errors import KeyReused, ValueUnavailable
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
@@ -435,24 +435,17 @@ def test_a_full_disk_refuses_submissions_and_does_not_stop_the_others():
     run(scenario)
 
 
-def test_the_old_limit_holds_until_the_upgrade_and_old_keys_still_match():
+def test_a_key_still_matches_a_large_payload_that_release_0_1_0_has_stored_without_a_blob():
     async def scenario():
         lab = Blobby("a")
-        lab.nodes["a"].version = 1
         await lab.form()
+        lab.engine("a").blobs.inline_bytes_max = INLINE_BYTES_LIMIT
         inline = large("p", INLINE_BYTES_LIMIT - 5)
         assert (await lab.answer("echo", inline)).new
-        error = await lab.answer("echo", inline + "p", key="more")
-        assert isinstance(error, PayloadTooLarge)
-        assert "131,072 bytes until all replicas are upgraded" in str(error)
-        await lab.answer("turn", "p")
-        assert "until all replicas are upgraded" in await lab.result("turn/k")
-        assert "65,536 bytes until all replicas are upgraded" in (await lab.outcome("write", "m"))[1]
-        assert not lab.disk("a").files
+        assert parse_ref(lab.engine("a").ledger.task("echo/k").task.payload) is None
         await lab.leave("a")
-        lab.nodes["a"].version = 2
         engine = lab.start("a")
-        await lab.sure(lambda: engine.blobs.enabled)
+        await lab.sure(lambda: engine.membership.settled is not None)
         assert not (await lab.answer("echo", inline)).new
         assert isinstance(await lab.answer("echo", inline.upper()), KeyReused)
         assert (await lab.answer("echo", inline + "p", key="more")).new

@@ -1,4 +1,4 @@
-"""Typed values through steps, takeovers, merges and sources, and in a mesh that still has release 0.2.0."""
+"""Typed values through steps, takeovers, merges and sources."""
 
 import asyncio
 from datetime import date
@@ -14,7 +14,6 @@ from actonce import Step
 from actonce.core.values import payloads
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
-from actonce.mesh.blobs.service import Blobs
 from actonce.testing import Harness
 from actonce_crdt import decode, has_notes, parse_ref, parse_update
 from actonce_crdt.blobs import VALUE_FIELDS
@@ -97,7 +96,7 @@ def test_an_unvalidated_copy_with_a_secret_arrives_alike_on_every_path_and_in_a_
     assert seen == [Event(day=date(2031, 2, 2))] * 9
 
 
-def values_with_notes(versions, size):
+def values_with_notes(size):
     """The types of the entries that get notes when a task uses every kind of value."""
     agent = new_agent("pond")
     change = Change(name="x" * size)
@@ -114,13 +113,8 @@ def values_with_notes(versions, size):
         return payload
 
     async def scenario():
-        lab = Lab(agent, "ab", version=2)
+        lab = Lab(agent, "ab")
         await lab.form()
-        for name, version in versions.items():
-            await lab.leave(name)
-            lab.nodes[name].version = version
-            lab.start(name)
-            await lab.lapse(3)
         engine = lab.engine("a")
         packed = pack_payload("the payload", change, with_notes=True)
         for key in range(6):  # some run on each replica
@@ -142,14 +136,9 @@ def values_with_notes(versions, size):
 
 
 @pytest.mark.parametrize("size", [1, 20_000])
-def test_notes_are_written_only_once_every_replica_can_read_them(size):
-    assert values_with_notes({"a": 3}, size) == set()
-    assert values_with_notes({"a": 3, "b": 3}, size) == {"Task", "Step", "Receipt", "Signal", "Cell", "Done"}
-
-
-def test_the_check_notices_notes_in_a_mixed_mesh(bug_patch):
-    bug_patch.setattr(Blobs, "keeps_notes", True)
-    assert values_with_notes({"a": 3}, 1)
+def test_every_kind_of_value_is_stored_with_its_notes(size):
+    found = values_with_notes(size) - {"Proposal"}  # it refers to the blobs of the entries that it proposes
+    assert found == {"Task", "Step", "Receipt", "Signal", "Cell", "Done"}
 
 
 @pytest.mark.modes(guard="available")

@@ -1,20 +1,18 @@
-"""Values on their way through a mesh: their order, their types, bad items of sources, and mesh version 1."""
+"""Values on their way through a mesh: their order, their types, and bad items of sources."""
 
 import asyncio
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from uuid import UUID
 
-import msgpack
 import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce import Item, Polled
-from actonce.core.errors import KeyReused, MemoryInvalid, PayloadInvalid, raise_if_error
+from actonce.core.errors import KeyReused, PayloadInvalid, raise_if_error
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.reporting import status
-from actonce_crdt import place, unpack_value
+from actonce_crdt import unpack_value
 
 UNSORTED = {"zoe": 1, "ada": {"y": 1, "x": 2}}
 REORDERED = {"ada": {"x": 2, "y": 1}, "zoe": 1}
@@ -71,21 +69,6 @@ def test_a_payload_keeps_its_order_and_equals_its_reordering(size):
     run(scenario)
 
 
-def test_a_joiner_that_does_not_know_the_mesh_version_yet_loses_no_order():
-    async def scenario():
-        agent, seen = echo_agent()
-        lab = Lab(agent, "ab")
-        lab.start("a", new=True)
-        await lab.lapse(1)
-        lab.start("b")
-        assert lab.engine("b").ledger.mesh_version == 1
-        await submit(lab, [UNSORTED, 10**30], name="b")
-        await lab.sure(lambda: bool(seen))
-        assert repr(seen) == repr([[UNSORTED, 10**30]])
-
-    run(scenario)
-
-
 @pytest.mark.parametrize("size", [1, 40_000])
 def test_concurrent_writes_that_differ_in_order_are_no_conflict(size):
     async def scenario():
@@ -107,51 +90,6 @@ def test_concurrent_writes_that_differ_in_order_are_no_conflict(size):
         assert await lab.outcome("read") == (True, [0, 2])
 
     run(scenario)
-
-
-def test_below_version_2_only_what_the_old_release_reads_is_written():
-    async def scenario():
-        agent, seen = echo_agent()
-
-        @agent.poll("1s", kind="echo")
-        async def items(ctx, cursor):
-            return Polled([Item("polled", UNSORTED), Item("big", 10**30)], UNSORTED)
-
-        @agent.task("work", retries=0)
-        async def work(ctx, _):
-            for value in (10**30, "\ud83d"):
-                with pytest.raises(MemoryInvalid, match="until all replicas are upgraded"):
-                    ctx.memory["bad"] = value
-            with pytest.raises(MemoryInvalid, match="until all replicas are upgraded"):
-                ctx.memory.set("words").add("a\u200cb")
-            ctx.memory["value"] = UNSORTED
-            await ctx.spawn("echo", UNSORTED)
-            assert list(await ctx.step("step", _unsorted)) == ["ada", "zoe"]  # as in a replay
-            return UNSORTED
-
-        lab = Lab(agent, "ab", version=1)
-        engine = await lab.form()
-        await submit(lab, UNSORTED)
-        for value in (10**30, "\ud83d", {1: 2}):
-            with pytest.raises(PayloadInvalid, match="until all replicas are upgraded"):
-                await submit(lab, value, "bad")
-        assert await lab.outcome("work") == (True, REORDERED)
-        await lab.sure(lambda: len(seen) == 3 and "items" in engine.ledger.state.cursors)
-        state = engine.ledger.state
-        written = {
-            *(task.task.payload for key, task in state.tasks.items() if key.startswith("echo/") and "big" not in key),
-            state.tasks["work/k"].done.result,
-            state.cursors["items"].value,
-            state.cells[place("r", "value")].live[0].value,
-        }
-        assert written == {msgpack.packb(REORDERED)}
-        assert "until all replicas are upgraded" in failure(lab, "echo/refused:big")
-
-    run(scenario)
-
-
-async def _unsorted():
-    return UNSORTED
 
 
 def test_children_and_memory_are_typed():

@@ -1,4 +1,4 @@
-"""Changed arguments and caught errors on real processes that are killed, with release 0.4.0 before and beside them."""
+"""Changed arguments and caught errors on real processes that are killed, with releases before and beside them."""
 
 from pathlib import Path
 
@@ -10,7 +10,6 @@ from tests.release.rig import Rig
 pytestmark = pytest.mark.slow
 
 PROGRAM = Path(__file__).with_name("program")
-OLD_REASON = "a rerun cannot repeat"  # as releases up to 0.8.0 word it
 PLAIN = (
     "Basket(rows=[{'n': 1}, {'n': 2}, {'n': 3}], notes={'a/b': {'new': 1}}, tags={2}, recent=deque([2], maxlen=1), "
     "total=3)"
@@ -61,18 +60,16 @@ def test_a_buffer_is_restored_in_the_replica_and_in_a_worker(tmp_path):
     assert taken_over(tmp_path, ["change/buffer", "isolated/buffer"], first=CURRENT, second=CURRENT) == ["pdf", "pdf"]
 
 
-@pytest.mark.parametrize("order", ["upgrade", "rollback"])
-def test_a_task_with_a_buffer_stops_if_release_7_runs_a_part_of_it(tmp_path, order):
-    first, second = (old_release("0.7.0"), CURRENT) if order == "upgrade" else (CURRENT, old_release("0.7.0"))
+def test_a_task_with_a_buffer_stops_if_release_0_7_0_has_begun_it(tmp_path):
     tasks = ["change/plain", "change/buffer"]
-    plain, buffer = taken_over(tmp_path, tasks, first=first, second=second, is_mixed=order == "rollback")
-    reason = "a replay cannot repeat" if order == "upgrade" else OLD_REASON
-    assert (plain, reason in buffer) == (PLAIN, True)
+    plain, buffer = taken_over(tmp_path, tasks, first=old_release("0.7.0"), second=CURRENT)
+    assert (plain, "a replay cannot repeat" in buffer) == (PLAIN, True)
 
 
-@pytest.mark.soak
-def test_the_old_release_restores_what_it_can_and_stops_for_the_rest(tmp_path):
-    tasks = ["change/plain", "isolated/plain", "catch/1", "change/typed", "change/slots"]
-    *done, typed, slots = taken_over(tmp_path, tasks, first=CURRENT, second=old_release("0.4.0"), is_mixed=True)
-    assert done == [PLAIN, PLAIN, ERROR % "402, None"]
-    assert all(OLD_REASON in one for one in (typed, slots))
+def test_the_last_release_takes_over_and_restores_them(tmp_path):
+    tasks = ["change/plain", "change/typed", "isolated/slots", "catch/1", "change/buffer"]
+    outcomes = taken_over(tmp_path, tasks, first=CURRENT, second=old_release("0.9.0"), is_mixed=True)
+    plain, typed, slots, error, buffer = outcomes
+    assert (plain, slots, buffer) == (PLAIN, "Quote([1])", "pdf")
+    assert error == ERROR % "<HTTPStatus.PAYMENT_REQUIRED: 402>, Decimal('2')"
+    assert "total=Decimal('1.50')" in typed

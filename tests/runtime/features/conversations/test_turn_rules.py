@@ -9,7 +9,7 @@ from tests.agents import OLDER_MODES, new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.conversations.conversing import Chat
 
-from actonce import Concurrency, ConfigError, Item, KeyReused, NeedsUpgrade, PayloadInvalid
+from actonce import Concurrency, ConfigError, Item, KeyReused, PayloadInvalid
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.engine.status.selection import Selection
@@ -164,20 +164,6 @@ def test_a_replica_without_the_kind_neither_owns_nor_blocks_turns():
             await chat.say("c", number)
         await chat.expect([0, 1, 2])
         assert {name for _, name in chat.started} == {"b"}
-
-    run(scenario)
-
-
-def test_below_mesh_version_2_a_turn_is_refused():
-    async def scenario():
-        chat = Chat("a", version=1)
-        await chat.form()
-        answers = []
-        chat.engine("a").intake.submit(
-            "chat", pack_payload("it", {}), "k", answers.append, Terms(conversation="chat/7")
-        )
-        assert isinstance(answers[0], NeedsUpgrade)
-        assert not chat.engine("a").ledger.state.tasks
 
     run(scenario)
 

@@ -86,8 +86,8 @@ def test_the_list_is_bounded(fail):
     assert not failure.has_all_effects
 
 
-def test_an_older_mesh_keeps_the_records_of_release_0_3_0(fail, monkeypatch):
-    monkeypatch.setattr(service, "EFFECTS_VERSION", 1000)
+def test_a_failure_that_release_0_3_0_has_stored_lists_no_effects(fail, monkeypatch):
+    monkeypatch.setattr(service.Endings, "effects_of", lambda self, task: [])
     bot, seen = fail(lambda ctx: ctx.post("room", "Booking"))
     monkeypatch.undo()
     reader = bot.tasks()[1]

@@ -12,15 +12,13 @@ from actonce.engine.context import Context
 from actonce.features.memory.api import MemoryView
 from actonce.model.agent import Agent
 from actonce.model.run import Run
-from actonce_crdt import VERSION, MemoryRecord
+from actonce_crdt import MemoryRecord
 
 Body = Callable[[MemoryView], Any]
 
 
 class MemoryLab(Lab):
-    def __init__(
-        self, names: str = "a", settings: Settings = EAGER_ARCHIVE, version: int = VERSION, agent: Agent | None = None
-    ) -> None:
+    def __init__(self, names: str = "a", settings: Settings = EAGER_ARCHIVE, agent: Agent | None = None) -> None:
         self.agent = agent or new_agent("kevin", **OLDER_MODES)
         self._bodies: list[Body] = []
         self._keys = count()
@@ -29,7 +27,7 @@ class MemoryLab(Lab):
         async def do(ctx: Context, number: int) -> Any:
             return self._bodies[number](ctx.memory)
 
-        super().__init__(self.agent, names, settings, version=version)
+        super().__init__(self.agent, names, settings)
 
     async def do(self, body: Body, name: str = "a") -> Any:
         """Run `body` as a task, and return its result."""

@@ -12,7 +12,7 @@ from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
 
 from actonce import Agent, Conflict, Context
-from actonce.core.errors import ArchiveDamaged, NeedsUpgrade
+from actonce.core.errors import ArchiveDamaged
 from actonce.engine.queries import Queries
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import pack_memory
@@ -129,21 +129,6 @@ def test_one_handler_deletes_a_name_and_fills_it_again(shape: str) -> None:
         await lab.archived()
         assert await lab.do(again) == 2
         assert (recall(engine, "x")["value"], len(names(engine))) == (2, 1)
-
-    run(scenario)
-
-
-def test_version_1_pops_but_does_not_delete_a_collection() -> None:
-    async def scenario() -> None:
-        lab = MemoryLab(version=1)
-        await lab.form()
-        await lab.do(FILL["list"])
-        assert await lab.do(lambda memory: memory.list("x").pop()) == "value"
-        for refused in (delete, lambda memory: memory.list("x").trim(1)):
-            with pytest.raises(NeedsUpgrade, match="needs mesh version 2"):
-                refused(lab.view())
-        assert (await Api(lab).ask("POST", "/memory/x", {"remove": True}, headers=JSON))[0] == 409
-        assert len(lab.view().list("x")) == 299
 
     run(scenario)
 

@@ -33,11 +33,11 @@ def agent_of(*bodies: Any) -> Agent:
     return agent
 
 
-def outcomes(*bodies: Any, names: str = "a", version: int = 2) -> list[tuple[bool, Any]]:
+def outcomes(*bodies: Any, names: str = "a") -> list[tuple[bool, Any]]:
     """Each body is a task, one after the other, on whichever replica; its outcome."""
 
     async def scenario() -> list[tuple[bool, Any]]:
-        lab = Lab(agent_of(*bodies), names, version=version)
+        lab = Lab(agent_of(*bodies), names)
         await lab.form()
         return [await lab.outcome(str(number)) for number in range(len(bodies))]
 
@@ -186,14 +186,12 @@ def test_what_cannot_be_remembered_is_refused_and_changes_nothing(wrong: Any, er
     assert outcomes(write, attempt)[1] == (True, 1)
 
 
-@pytest.mark.parametrize(("version", "fits"), [(1, False), (2, True)])
-def test_only_version_1_limits_memory_to_8_mib(version: int, fits: bool) -> None:
+def test_memory_holds_more_than_8_mib() -> None:
     def fill(memory: MemoryView) -> None:
         for _ in range(150):
             memory.list("l").append("x" * 60_000)
 
-    ((ok, result),) = outcomes(fill, version=version)
-    assert (ok, "8,388,608 bytes" in str(result)) == (fits, not fits)
+    assert outcomes(fill) == [(True, None)]
 
 
 def test_concurrent_writers_conflict_until_one_has_seen_both() -> None:
@@ -294,28 +292,6 @@ def test_a_step_cannot_write_since_it_does_not_run_again(plain: bool) -> None:
     run(scenario)
 
 
-def test_the_number_of_places_has_a_limit_at_version_1(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.features.memory.service.PLACES_MAX", 3)
-
-    def write(memory: MemoryView) -> Any:
-        memory["a"] = 1
-        memory.set("s").add("x")
-        memory.counter("c").add()
-        with pytest.raises(MemoryFull, match="0 of 3 places, and keeps those of what is taken away: use names"):
-            memory.map("m")["f"] = 1
-
-    def write_again(memory: MemoryView) -> Any:
-        with pytest.raises(MemoryFull, match="3 of 3 places"):
-            memory["b"] = 1
-        del memory["a"]
-        memory["a"] = 2
-        memory.set("s").discard("x")
-        memory.counter("c").add()
-        return memory["a"]
-
-    assert outcomes(write, write_again, lambda memory: memory["a"], version=1) == [(True, None), (True, 2), (True, 2)]
-
-
 def test_a_field_of_a_map_expires_alone() -> None:
     async def scenario() -> None:
         def write(memory: MemoryView) -> None:
@@ -344,32 +320,6 @@ def test_what_expires_is_forgotten() -> None:
         assert (await api.ask("GET", "/memory/note"))[0] == 404
         assert (await api.ask("GET", "/memory"))[1] == []
         assert (await api.ask("GET", "/memory/note", query={"history": "1"}))[1][0]["value"] == 1
-
-    run(scenario)
-
-
-@pytest.mark.slow
-def test_what_has_expired_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.features.memory.service.MEMORY_BYTES_MAX", 1_000)
-    monkeypatch.setattr("actonce.mesh.compaction.EXPIRED_BYTES_MIN", 500)
-
-    def fill(memory: MemoryView) -> None:
-        memory["kept"] = "x" * 100
-        memory.put("offer", "x" * 400, ttl="1m")
-        memory.map("offers").put("late", "x" * 400, ttl="1h")
-        with pytest.raises(MemoryFull):
-            memory["more"] = "x" * 400
-
-    def write(memory: MemoryView) -> list[int]:
-        memory["more"] = "x" * 400
-        return [len(memory["kept"]), len(memory.map("offers")["late"])]
-
-    async def scenario() -> None:
-        lab = Lab(agent_of(fill, write), "ab", version=1)
-        await lab.form()
-        assert await lab.outcome("0") == (True, None)
-        await lab.until(lambda: False, 300.0)
-        assert await lab.outcome("1") == (True, [100, 400])
 
     run(scenario)
 

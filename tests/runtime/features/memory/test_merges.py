@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from tests.agents import new_agent
@@ -226,8 +227,8 @@ def test_nothing_that_a_handler_had_seen_and_replaced_comes_back(values: str, do
 
 
 def write_too_much(memory: MemoryView) -> None:
-    with pytest.raises(MemoryFull):
-        memory["mood"] = "x" * 100
+    with patch("actonce.features.memory.service.WRITES_MAX", 0), pytest.raises(MemoryFull):
+        memory["mood"] = "refused"
     read(memory)
 
 
@@ -238,9 +239,7 @@ def look_too_late(memory: MemoryView) -> None:
 
 
 @pytest.mark.parametrize("do", [write_too_much, look_too_late])
-def test_what_a_handler_was_not_shown_is_left_to_the_merge(do: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.features.memory.service.MEMORY_BYTES_MAX", 100)
-    monkeypatch.setattr("actonce.features.memory.service.Memory.is_archived", False)
+def test_what_a_handler_was_not_shown_is_left_to_the_merge(do: Any) -> None:
     left = left_by(do, "xy")
     assert (len(left), "new" in left) == (2, True)
 

@@ -9,7 +9,9 @@ from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
 
 from actonce.model.writes import Revision
-from actonce_crdt import Version
+from actonce_crdt import TextDocument, Version
+from actonce_crdt.drafts import Draft
+from actonce_crdt.text_merge import merge
 
 pytestmark = pytest.mark.modes(**OLDER_MODES)
 
@@ -64,11 +66,21 @@ def test_rewrites_merge_and_their_clash_is_reported_until_the_text_is_removed(na
     run(scenario)
 
 
-def test_a_mesh_of_the_last_version_merges_and_stores_nothing_hidden():
+def rewrite_as_release_0_6_0(document, name, base, text):
+    """It stored a rewrite as a plain edit, without marks or flags."""
+    present = document.read(name)
+    pieces = Draft.between(present.text, merge(base, present.text, text)).pieces
+    return document.plan_edit(name, present.text, present.number, pieces)
+
+
+def test_rewrites_merge_in_a_text_that_release_0_6_0_has_rewritten(monkeypatch):
     async def scenario():
-        lab = MemoryLab(agent=editor(), version=5)
+        lab = MemoryLab(agent=editor())
         engine = await lab.form()
-        await lab.outcome("edit", {"": NOTES}, key="first")
+        with monkeypatch.context() as old_writer:
+            old_writer.setattr(TextDocument, "plan_rewrite", rewrite_as_release_0_6_0)
+            await lab.outcome("edit", {"": NOTES.replace("700", "600")}, key="first")
+            await lab.outcome("edit", {"600": "700"}, key="second")
         assert b"700\n" not in engine.texts.document.diff({})
         for number, changes in enumerate(EDITS):
             lab.put("edit", changes, key=str(number))

@@ -119,15 +119,14 @@ def test_declared_schedules(caplog):
     assert slots == ["13:00", "16:00", "20:00", "00:00"]
 
 
-@pytest.mark.parametrize(("version", "zone"), [(3, "EST"), (4, "America/New_York")])
-def test_the_scheduler_reads_a_declared_zone_as_the_oldest_replica_does(version, zone):
+def test_the_scheduler_reads_an_abbreviated_zone_as_its_region():
     async def scenario():
         agent = new_agent("clock")
         agent.cron("0 9 * * *", name="east", tz="EST")(chat)
-        lab = Lab(agent, "a", version=version)
+        lab = Lab(agent, "a")
         await lab.form()
         marks = lab.engine("a").ledger.state.marks
         assert await lab.until(lambda: "east" in marks, 60)
-        assert marks["east"].rhythm == f"0 9 * * * ({zone})"
+        assert marks["east"].rhythm == "0 9 * * * (America/New_York)"
 
     run(scenario)

@@ -12,7 +12,6 @@ from actonce import LAN, Replica, TaskFailed
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.steps import api
 from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, TRACEBACK_BYTES_MAX
-from actonce.mesh.blobs.service import Blobs
 
 pytestmark = pytest.mark.anyio
 
@@ -100,13 +99,6 @@ async def test_by_default_no_input_is_read_and_only_tracebacks_are_kept(tmp_path
     assert [one["type"] for one in found] == ["step", "step", "error", "outcome"]
     assert "in refuse" in found[-1]["traceback"]
     assert PROMPT not in str(found)
-
-
-async def test_nothing_is_written_that_an_earlier_release_would_take_for_a_step(tmp_path, monkeypatch):
-    monkeypatch.setattr(Blobs, "keeps_notes", False)
-    async with started(tmp_path) as (replica, http):
-        found = await events(http, await fail(replica, "async"))
-    assert [one.keys() & {"input", "traceback"} for one in found] == [set()] * 4
 
 
 async def test_tracebacks_are_limited_and_no_run_inherits_a_note(tmp_path):

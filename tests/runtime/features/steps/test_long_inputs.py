@@ -12,6 +12,7 @@ from actonce import TaskFailed
 from actonce.core.values.images import image_of
 from actonce.features.replay import identity, long_lists
 from actonce.features.replay.long_lists import LongLists
+from actonce.features.replay.records import Packing
 from actonce.features.steps import attempt
 from actonce.testing import Harness
 
@@ -21,9 +22,22 @@ def batch(euros):
     return [*({"item": "tea", "euros": 1} for _ in range(100)), {"item": "cake", "euros": euros}]
 
 
+def record_with(packing, monkeypatch):
+    """Until the patch is undone, runs digest long inputs in this way, as the release did that knew no later one."""
+    begin = attempt.Replay.__init__
+
+    def begin_with_packing(replay, **parts):
+        begin(replay, **parts)
+        replay.packing = packing
+        replay._long_lists = None
+
+    if packing is not Packing.CONTINUED:
+        monkeypatch.setattr(attempt.Replay, "__init__", begin_with_packing)
+
+
 @pytest.mark.parametrize("is_in_step", [False, True])
-@pytest.mark.parametrize("begins_at_version_4", [False, True])
-def test_effects_in_another_order_get_their_own_results(monkeypatch, begins_at_version_4, is_in_step):
+@pytest.mark.parametrize("packing", Packing, ids=lambda packing: packing.name)
+def test_effects_in_another_order_get_their_own_results(monkeypatch, packing, is_in_step):
     agent = new_agent("shop", **OLDER_MODES)
     amounts = [4, 40]
     charged = []
@@ -45,8 +59,7 @@ def test_effects_in_another_order_get_their_own_results(monkeypatch, begins_at_v
         receipts = await (ctx.step("all", charge_all) if is_in_step else charge_all())
         return dict(receipts)
 
-    if begins_at_version_4:
-        monkeypatch.setattr(attempt, "PACKED_VERSION", 99)
+    record_with(packing, monkeypatch)
     with Harness(agent) as bot:
         assert bot.submit("bill").result(within="1h") == {4: 4, 40: 40}
     assert charged == [4, 40]
@@ -127,11 +140,9 @@ def test_a_growing_list_is_hashed_once(monkeypatch):
     assert 0 < sum(hashed) < len(image_of(long_history())) * 2
 
 
-@pytest.mark.parametrize("begins_at_version_6", [False, True])
+@pytest.mark.parametrize("packing", [Packing.WHOLE, Packing.CONTINUED], ids=lambda packing: packing.name)
 @pytest.mark.parametrize("is_changed", [False, True])
-def test_an_effect_with_a_long_list_is_replayed_or_stops_across_an_upgrade(
-    monkeypatch, begins_at_version_6, is_changed
-):
+def test_an_effect_with_a_long_list_is_replayed_or_stops_across_an_upgrade(monkeypatch, packing, is_changed):
     agent = new_agent("shop")
     messages = long_history()
     sent = []
@@ -144,8 +155,7 @@ def test_an_effect_with_a_long_list_is_replayed_or_stops_across_an_upgrade(
         await ctx.effect("send", send, messages)
         await ctx.wait_for("go")
 
-    if begins_at_version_6:
-        monkeypatch.setattr(attempt, "LONG_LISTS_VERSION", 99)
+    record_with(packing, monkeypatch)
     with Harness(agent) as bot:
         task = bot.submit("mail")
         monkeypatch.undo()

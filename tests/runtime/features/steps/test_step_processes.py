@@ -42,7 +42,7 @@ def test_a_survivor_replays_errors_and_parallel_steps_and_repeats_no_effect(tmp_
 
 def test_steps_that_the_old_release_recorded_are_replayed(tmp_path):
     with Rig(fixtures=PROGRAM, folder=tmp_path) as rig:
-        rig.start("a", "--new", program=old_release(), STOPS="1")
+        rig.start("a", "--new", program=old_release("0.1.0"), STOPS="1")
         rig.wait_for_route("/readyz")
         rig.submit("old/1")
         rig.until("the task to stop", lambda: "stopped" in rig.trace())

@@ -209,15 +209,6 @@ def test_the_number_of_tokens_is_bounded(monkeypatch):
     run(scenario)
 
 
-def test_tokens_wait_for_the_upgrade():
-    async def scenario():
-        mesh = await Mesh.formed(version=1)
-        status, answer = await mesh.ask("POST /tokens", {"scopes": ["read"]})
-        assert (status, "needs mesh version 2" in answer["error"]) == (409, True)
-
-    run(scenario)
-
-
 def test_neither_the_token_nor_its_digest_can_be_read():
     async def scenario():
         mesh = await Mesh.formed()
