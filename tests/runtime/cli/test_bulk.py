@@ -94,5 +94,6 @@ def test_filters_list_retry_drop_and_cancel_in_all_cells(tmp_path, monkeypatch):
 @pytest.mark.parametrize(("cell", "is_terminal"), [({}, False), ({}, True), ({"cell": "two"}, True)])
 def test_a_table_of_tasks_names_the_conversation(monkeypatch, capsys, cell, is_terminal):
     monkeypatch.setattr(show, "on_terminal", lambda: is_terminal)
-    show.print_tasks([{"task": "ship/1", "conversation": "ship/ada", **cell}], ("task",), as_json=False)
+    row = {"task": "ship/1", "conversation": "ship/ada", "attributes": {}, **cell}
+    show.print_tasks([row], ("task",), as_json=False)
     assert "ship/ada" in capsys.readouterr().out

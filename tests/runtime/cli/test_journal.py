@@ -19,9 +19,12 @@ from tests.runtime.storage.documents import fail, killed, written
 
 from actonce.cli.main import commands
 from actonce.core.journal import VIEW, Row
+from actonce.storage.recovery import make_document
 from actonce.storage.sqlite.journal import open_journal
 
 WAIT_S = 60.0
+MARKER = 1
+"""A journal that founds its mesh anew gets one more entry, which makes joiners wait for its archive."""
 AGENT = """
 import os
 from actonce import Agent, Context
@@ -114,7 +117,7 @@ def test_a_loss_is_accepted_only_by_a_word(tmp_path: Path) -> None:
     assert facts("repair", "--data", tmp_path / "a", "--accept-loss")["alone"]
     opened, recovered = open_journal(tmp_path / "a", agent="kevin", replica="a", post=lambda call: None, on_error=fail)
     opened.close()
-    assert (recovered.new, recovered.view, len(recovered.updates)) == (True, None, 3)
+    assert (recovered.new, recovered.view, len(recovered.updates)) == (True, None, 3 + MARKER)
 
 
 def test_a_loss_is_accepted_after_a_repair_in_vain_too(tmp_path: Path) -> None:
@@ -129,7 +132,7 @@ def test_a_loss_is_accepted_after_a_repair_in_vain_too(tmp_path: Path) -> None:
     assert (accepted["alone"], accepted["replaces"]) == (True, repaired["journal"])
     opened, recovered = open_journal(tmp_path / "a", agent="kevin", replica="a", post=lambda call: None, on_error=fail)
     opened.close()
-    assert (recovered.new, recovered.damage, len(recovered.updates)) == (True, "", 3)
+    assert (recovered.new, recovered.damage, len(recovered.updates)) == (True, "", 3 + MARKER)
     assert not facts("repair", *data, "--accept-loss")["damage"], "it waits for nobody"
 
 
@@ -150,6 +153,13 @@ def test_where_damage_hides_whose_it_is_the_name_is_asked_for(tmp_path: Path) ->
     assert (repaired["updates"], repaired["lost"]) == (0, "rows 1 to 5")
 
 
+def entries_in(folder: Path) -> set[tuple[str, bytes]]:
+    """The entries of the replica that is named like this folder, each with its log."""
+    opened, recovered = open_journal(folder, agent="kevin", replica=folder.name, post=lambda call: None, on_error=fail)
+    opened.close()
+    return {(entry.log, entry.data) for entry in make_document(recovered.updates).entries()}
+
+
 def test_a_file_goes_from_one_disk_to_another(tmp_path: Path) -> None:
     written(tmp_path / "a", 6)
     append_view(tmp_path / "a")
@@ -161,8 +171,9 @@ def test_a_file_goes_from_one_disk_to_another(tmp_path: Path) -> None:
     assert (found["digest"], found["replica"]) == (made["digest"], "b")
     other = ("--data", tmp_path / "c", "--agent", "kevin", "--name", "c")
     renewed = facts("import", tmp_path / "state", *other, "--renew")
-    assert renewed["digest"] == made["digest"]
-    assert facts("check", "--data", tmp_path / "c")["digest"] == made["digest"]
+    assert renewed["entries"] == made["entries"] + MARKER
+    assert entries_in(tmp_path / "c") > entries_in(tmp_path / "a")
+    assert facts("check", "--data", tmp_path / "c")["digest"] == renewed["digest"]
     assert found["journal"] != made["journal"]
     opened, recovered = open_journal(tmp_path / "b", agent="kevin", replica="b", post=lambda call: None, on_error=fail)
     opened.close()
@@ -210,7 +221,7 @@ def test_bad_input_is_one_sentence_and_nothing_changes(tmp_path: Path) -> None:
     (tmp_path / "cut").write_bytes(state[:-30])
     (tmp_path / "less").write_bytes(b"".join(lines[:2] + lines[3:]))
     (tmp_path / "flipped").write_bytes(state.replace(lines[2][:1], b"%"))
-    (tmp_path / "newer").write_bytes(state.replace(b'"actonce export": 1', b'"actonce export": 3', 1))
+    (tmp_path / "newer").write_bytes(state.replace(b'"actonce export": 2', b'"actonce export": 3', 1))
     (tmp_path / "text").write_text("shopping: milk, eggs")
     (tmp_path / "list").write_text("[1, 2]\n")
     (tmp_path / "empty").write_text("")

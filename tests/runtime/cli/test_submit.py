@@ -23,7 +23,7 @@ class Mesh:
     def __init__(self, *, crowded: bool) -> None:
         self._crowded = crowded
 
-    def post_task(self, body: object) -> dict[str, Any]:
+    def post(self, path: str, body: object, *, repeatable: bool) -> dict[str, Any]:
         return ACCEPTED
 
     def outcome(self, task: str, wait_s: float) -> None:

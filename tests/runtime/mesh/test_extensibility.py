@@ -51,8 +51,8 @@ def test_further_fields_and_reserved_rows_of_the_metadata_are_skipped():
     assert PeerMetadata.decode(extended(later.encode(), 1, ["more"])) == replace(METADATA, version=VERSION + 1)
 
 
-@pytest.mark.parametrize("version", ["", "two", "0", "-1"])
-def test_a_version_that_is_no_positive_number_is_refused(version):
+@pytest.mark.parametrize("version", ["", "two", "-1"])
+def test_a_version_that_is_negative_or_no_number_is_refused(version):
     with pytest.raises(MessageInvalid):
         PeerMetadata.decode(replace(METADATA, version=version).encode())
 

@@ -146,7 +146,7 @@ def test_orders() -> None:
             ("echo/k", "cancelled", "it was cancelled")
         ]
         assert (await api.ask("POST", "/drop/echo/k", {}, headers=JSON))[1]["state"] == "dropped"
-        assert (await api.ask("GET", "/tasks", query={"state": "dead"}))[1] == []
+        assert (await api.ask("GET", "/tasks", query={"state": "dead"}))[0] == 400
         assert (await api.ask("POST", "/cancel/echo/none", {}, headers=JSON))[0] == 404
         assert (await api.ask("POST", "/cancel/echo/k", b"", headers={"content-type": "text/plain"}))[0] == 415
 

@@ -181,10 +181,13 @@ def test_no_empty_or_mistyped_filter_selects_everything():
                 await http.call(RouteCall(path="/select/drop", query=query))
         with pytest.raises(NoSuchTarget):
             await http.call(RouteCall(path="/select/drop", query={"all": "true", "cell": "tow"}))
-        for query in ({"usr": "ada"}, {"Kind": "job"}, {"user": ""}, {"error": " "}, {"version": "1"}):
-            for path in ("/dead", "/tasks"):  # as in release 0.5.0
+        for query in ({"state": "unknown"}, {"user": ""}, {"error": " "}):
+            for path in ("/dead", "/tasks", "/select/drop"):
+                with pytest.raises(PayloadInvalid):
+                    await http.call(RouteCall(path=path, query={"state": "failed", **query}))
+        for query in ({"usr": "ada"}, {"Kind": "job"}, {"version": "1"}):
+            for path in ("/dead", "/tasks"):  # a listing ignores an unknown parameter
                 assert len(await http.call(RouteCall(path=path, query={"state": "failed", **query}))) == 1
-            assert await http.call(RouteCall(path="/tasks", query={"state": "unknown", **query})) == []
             with pytest.raises(PayloadInvalid):
                 await http.call(RouteCall(path="/select/drop", query={"state": "failed", **query}))
         assert await client.tasks(since="23:59:59") == before
