@@ -30,6 +30,7 @@ def warnings_of(rig, name):
     return status["degraded"] if status else []
 
 
+@pytest.mark.promise("A rolling upgrade loses and doubles no action")
 @pytest.mark.parametrize(("has_secret", "away_s"), [(True, 0), pytest.param(False, LONG_S, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("release", others_soak(OUTDATED, but=[OUTDATED[0], OUTDATED[-1]]))
 def test_the_upgraded_replica_waits_for_the_old_one(release, has_secret, away_s, tmp_path):
