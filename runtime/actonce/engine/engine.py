@@ -283,9 +283,8 @@ class Engine(Parts):
 
         # Cleaning up
         if is_active:
-            self.compactor.tick(
-                acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded
-            )
+            is_acting = now < self.gate.until and self.claims.enabled and not self.electorate.is_missing
+            self.compactor.tick(acting=is_acting, crowded=self.executor.slots.is_crowded)
         self.ledger.sweep_memory()
         self.purge.tick(caught_up=caught_up)
         self.world.call_later(self.settings.tick_s, self._tick)

@@ -53,7 +53,8 @@ class Availability:
     def may_resume_with(self, peers: Collection[Peer]) -> bool:
         """Whether these peers know all that we need. Without any, our roster might be that of an old copy of a disk."""
         kinds = self._kinds()
-        return bool(peers and kinds) and all(map(self._is_guarded, kinds)) and self._is_majority_with(peers)
+        is_guarded = all(map(self._is_guarded, kinds)) and not any(map(_has_unguarded_kinds, peers))
+        return bool(peers and kinds) and is_guarded and self._is_majority_with(peers)
 
     def unanswered(self, peer: Peer, now: float) -> None:
         """Hold back the messages of a member whose heartbeats have answered none of ours for too long."""
@@ -92,3 +93,7 @@ class Availability:
     def _is_majority_with(self, peers: Iterable[Peer]) -> bool:
         members = {self._membership.me, *(peer.member for peer in peers)}
         return self._electorate.version is not None and self._electorate.is_majority(members)
+
+
+def _has_unguarded_kinds(peer: Peer) -> bool:
+    return peer.metadata is not None and bool(peer.metadata.unguarded)

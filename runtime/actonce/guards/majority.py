@@ -11,6 +11,15 @@ later roster count.
 A sink's `publish_timeout_s` plays no part; it is usually longer than any contact window. An effect that passed the gate
 in time but arrives late is in doubt: the next holder knows its intent, and trusts an "absent" from the sink only after
 that timeout.
+
+While a deploy adds the guard to a kind, some members still run that kind *unguarded*. They act without asking anybody,
+and they neither grant claims nor confirm what is on their disk. Waiting for them would stop the upgraded replicas and
+protect nothing. So for as long as such a member is in play, the rules of the guard "available" stand in for its part:
+
+- As a voter, it counts as having granted each claim, and as keeping whatever it has read.
+- A claim holds only while it is the task's standing claim, which is all that the member goes by.
+
+A replica that is cut off loses those members from its view. From then on it needs a real majority.
 """
 
 from __future__ import annotations
@@ -27,6 +36,7 @@ from actonce.guards.keepers import Keepers
 from actonce.guards.roster import Version, Voter
 from actonce.guards.voting import Voting, holder, released, void_epoch
 from actonce.mesh.membership import Membership
+from actonce.mesh.peers import Peer
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Grant, Release, TaskState
@@ -44,7 +54,10 @@ class Majority:
         electorate: Electorate,
         voting: Voting,
         keepers: Keepers,
+        *,
+        guarded_kinds: frozenset[str],
     ) -> None:
+        self._guarded_kinds = guarded_kinds
         self._world = world
         self._ledger = ledger
         self._membership = membership
@@ -66,6 +79,10 @@ class Majority:
         """As of the last `tick`: `Electorate.contact` of each voter."""
         self._roster: tuple[Version, frozenset[Voter]] | None = None
         """As of the last `tick`: the version and its closed voters."""
+        self._unguarded: dict[str, frozenset[Member]] = {}
+        """As of the last `tick`: the result of `_find_unguarded`, which is empty except during such a deploy."""
+        self._members_under = -1
+        """As of the last `tick`: the version of the membership."""
         self._is_cut_off = False
         self._cut_off_under: tuple[int, Version | None] | None = None
         """The versions of the membership and the roster for which `_is_cut_off` holds."""
@@ -129,7 +146,7 @@ class Majority:
         version = self._electorate.version
         if version is None:
             return False
-        is_kept = self._count_kept(version, clock, others) >= version.majority
+        is_kept = self._count_kept(run.spec.kind, clock, others) >= version.majority
         if not is_kept:
             self._keepers.lack(clock)
         return is_kept
@@ -177,8 +194,12 @@ class Majority:
         for voter, peer in electorate.open_peers().items():
             contacts[voter] = peer.contact
         roster = (electorate.version, electorate.closed)
-        has_moved = contacts != self._contacts or roster != self._roster
+        has_moved = (
+            contacts != self._contacts or roster != self._roster or self._members_under != self._membership.version
+        )
         if has_moved:
+            self._members_under = self._membership.version
+            self._unguarded = self._find_unguarded()
             self._contacts = contacts
             self._roster = roster
             tasks |= dict.fromkeys([*self._asked, *self._reading])
@@ -187,6 +208,17 @@ class Majority:
                 self._advance_claim(task)
         if tasks or has_moved:
             self.vouched.emit(None if has_moved else tasks)
+
+    def _find_unguarded(self) -> dict[str, frozenset[Member]]:
+        """Return the members in play that run one of our guarded kinds without the guard, by kind."""
+        membership = self._membership
+        found: dict[str, frozenset[Member]] = {}
+        for peer in membership.peers.values():
+            kinds = peer.metadata.unguarded if peer.metadata is not None else None
+            if kinds and peer.member in membership.in_play():
+                for kind in kinds & self._guarded_kinds:
+                    found[kind] = found.get(kind, frozenset()) | {peer.member}
+        return found
 
     def decided(self, state: TaskState) -> tuple[Member, int] | None:
         """Who holds the task by a majority of the roster that we know, with its epoch: the highest there is."""
@@ -242,6 +274,10 @@ class Majority:
         me = self._membership.me
         for grant in state.grants:
             if grant.epoch > epoch and holder(grant) != me:
+                return True
+        if self._unguarded and state.task is not None and state.task.kind in self._unguarded:
+            claim = state.standing
+            if claim is None or Member(*claim.claimant) != me:
                 return True
         return epoch <= void_epoch(state) or released(state, me, epoch)
 
@@ -316,7 +352,32 @@ class Majority:
             is_wanted = (grant.epoch, grant.roster, grant.claimant, grant.incarnation) == wanted
             if is_wanted and voter in version.voters and (voter != self._electorate.me or self._is_durable(grant.key)):
                 found.append(grant)
+        if self._unguarded and state.task is not None:
+            voted = set(map(voter_of, found))
+            for (name, journal), peer in self._electorate.open_peers().items():
+                if self._lacks_guard(peer, state.task.kind) and (name, journal) not in voted:
+                    implied = Grant(
+                        key=state.task.key,
+                        stamp=0,
+                        author=name,
+                        epoch=epoch,
+                        claimant=member.name,
+                        incarnation=member.incarnation,
+                        journal=journal,
+                        roster=version.number,
+                        over=0,
+                    )
+                    found.append(implied)
         return found
+
+    def _lacks_guard(self, peer: Peer, kind: str) -> bool:
+        return peer.member in self._unguarded.get(kind, ())
+
+    def _has_kept(self, peer: Peer, kind: str, clock: int) -> bool:
+        """Whether a voter has confirmed this clock of ours, or has read it and lacks the guard."""
+        if peer.kept >= clock:
+            return True
+        return self._lacks_guard(peer, kind) and peer.read.get(self._ledger.client_id, 0) >= clock
 
     def _is_durable(self, task: str) -> bool:
         return self._ledger.durable_clock >= self._voting.writing.get(task, 0)
@@ -336,14 +397,16 @@ class Majority:
         """Return the other voters' processes that have read these clocks."""
         return frozenset(peer.member for peer in self._electorate.open_peers().values() if peer.covers(clocks))
 
-    def is_kept_by(self, members: frozenset[Member], clock: int) -> bool:
+    def is_kept_by(self, members: frozenset[Member], kind: str, clock: int) -> bool:
         """Whether we and those of these processes that have confirmed this clock of ours are a majority."""
         electorate = self._electorate
-        count = sum(peer.member in members and peer.kept >= clock for peer in electorate.open_peers().values())
+        voters = electorate.open_peers().values()
+        count = sum(peer.member in members and self._has_kept(peer, kind, clock) for peer in voters)
         return electorate.version is not None and count + electorate.counts_itself >= electorate.version.majority
 
-    def _count_kept(self, version: Version, clock: int, others: Mapping[int, int]) -> int:
+    def _count_kept(self, kind: str, clock: int, others: Mapping[int, int]) -> int:
         count = int(self._electorate.counts_itself and self._ledger.durable_clock >= clock)
         for peer in self._electorate.open_peers().values():
-            count += peer.kept >= clock and (not others or peer.covers(others))
+            has_kept = self._has_kept(peer, kind, clock) if self._unguarded else peer.kept >= clock
+            count += has_kept and (not others or peer.covers(others))
         return count

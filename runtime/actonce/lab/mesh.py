@@ -109,11 +109,11 @@ class Mesh(Rig):
         return next(replica for replica in self.replicas if replica.name == name)
 
     def start(self, replica: Replica) -> None:
-        """Start, or start again, with the same arguments."""
+        """Start a replica, or start it again. The first one bootstraps the mesh, and joins it after a restart."""
         options = [f"--name={replica.name}", f"--data={replica.data}", f"--listen={replica.address}"]
         joins = [f"--join={address}" for address in self.network.joins(replica.name)]
-        founding = ["--new"] if replica is self.replicas[0] else []
-        replica.child.start([*ACTONCE, *self._arguments, *options, *joins, *founding])
+        is_founding = replica is self.replicas[0] and not replica.data.exists()
+        replica.child.start([*ACTONCE, *self._arguments, *options, *(["--new"] if is_founding else joins)])
 
     async def statuses(self) -> list[Any]:
         """What `/status` of each replica says. Raises Unreached."""

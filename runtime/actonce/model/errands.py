@@ -22,5 +22,5 @@ async def _no_handler(ctx: object, payload: object) -> None:
 
 def with_errands(agent: Agent) -> Agent:
     """The agent as a replica of a cell runs it."""
-    spec = TaskSpec(kind=ERRAND, handler=_no_handler, retries=3, timeout_s=30.0, on_doubt="skip", on_changed="keep")
+    spec = TaskSpec(kind=ERRAND, handler=_no_handler, retries=3, timeout_s=30.0)
     return replace(agent, tasks=agent.tasks | {ERRAND: spec})

@@ -40,6 +40,7 @@ from actonce.storage.sqlite.journal import open_journal
 from actonce_crdt import VOTERS_MAX
 from actonce_transports import HttpGuard, HttpHandler, Timings, Tls, TransportError
 from actonce_transports.address import parse_address
+from actonce_transports.nats_address import is_nats_url
 
 log = logging.getLogger("actonce")
 
@@ -113,6 +114,14 @@ class Setup:
                 raise ConfigError(f"advertise={self.advertise!r}: {error}") from None
         if self.follow and (self.new or self.witness or self.roster or not self.join):
             raise ConfigError("a replica that only follows needs join=, and knows no new=, witness= or roster=")
+        # The URL of a broker is also given as --join. It names no peer, and the first replica needs it too.
+        peers = [address for address in self.join if not is_nats_url(address)]
+        if self.new and peers:
+            raise ConfigError(
+                "--new cannot go with --join: after a loss of its disk, this replica would start a second mesh and "
+                "repeat the work of the first. If the mesh exists, leave out --new. For a first start, give every "
+                "replica --bootstrap-expect N, or start this one with --new alone and let the others join it"
+            )
         self._check_bootstrap()
         if self.witness and self.roster and self.name not in self.roster:
             raise ConfigError(

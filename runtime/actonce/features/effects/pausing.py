@@ -1,9 +1,12 @@
-"""The handler's side of `on_doubt="pause"`.
+"""The handler's side of the policies "pause" and "repeat" of `on_doubt`.
 
 **Invariant: no handler is told that an effect failed while it may have happened.** Otherwise a handler whose charge
 has timed out could go on to charge another card. So an unknown outcome suspends the handler, which is replayed when the
 service or an operator may know more (`pauses.py`). So does the program's own cancellation of such an effect, as by
 `asyncio.wait_for`, since the program would take that for a failure.
+
+"repeat" differs in one respect. Where "pause" waits for an operator, it acts as if the operator had said "resend". So
+its handler may get the refusal of a later request, although an earlier one has happened.
 
 A call that has left is not cancelled with its handler. It runs in an asyncio task of its own, and its caller waits for
 it, so the handler's clients stay open and the outcome is recorded.
@@ -89,7 +92,7 @@ async def guard_action(
 
 
 class PausingEffect(Post):
-    """A post of an agent with `on_doubt="pause"`. `functions.py` derives the same for `ctx.effect` from it."""
+    """A post that suspends its handler while it is in doubt. `functions.py` derives the same for `ctx.effect`."""
 
     _is_calling = False
     """A request has left, or a lookup has begun, and its outcome is not recorded yet."""
@@ -309,7 +312,13 @@ class PausingEffect(Post):
 
         if progress.is_absent:  # as this run has just found, or an earlier one
             progress.is_absent = False
-            self.services.tell(partial(self.services.pauses.absent, self.run, self.key))
+            self.services.tell(partial(self.services.pauses.allow_resend, self.run, self.key))
+            return True
+
+        if self.on_doubt == "repeat" and not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
+            if self._failure:
+                await self._wait(0.0)  # the pause backs off, so a service that is down is called ever less often
+            self.services.tell(partial(self.services.pauses.allow_resend, self.run, self.key))
             return True
 
         # What is left is a resend that the service will deduplicate.
@@ -329,11 +338,16 @@ class PausingEffect(Post):
             await self._wait(left_s)
 
     async def _is_found(self, doubt: Settle) -> bool:
-        """Look the effect up, and record its receipt if it is there. If the lookup fails, suspend the handler."""
+        """Look the effect up, and record its receipt if it is there. If the lookup fails, suspend the handler.
+
+        An effect that must happen at least once does not wait for its lookup to work again, so it counts as not found.
+        """
         self._is_calling = True
         try:
             return await self.find(doubt.body)
         except (SinkRefused, SinkUnknown) as error:
+            if self.on_doubt == "repeat":
+                return False
             self._failure = self._failure or f"its lookup failed: {storable(error.reason)}"
             if not self._progress.has_lookup_failed:  # lookups are repeated for as long as the effect is in doubt
                 self._progress.has_lookup_failed = True

@@ -18,9 +18,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from actonce.features.changes.encoding import Unstorable
-from actonce.features.changes.optional import public_content
 from actonce.features.changes.snapshots import Change, Snapshot
-from actonce.features.replay.identity import of_value
+from actonce.features.replay.identity import field_names, of_value
 
 
 def _state(target: Any, content: Any, key: Any) -> bytes | int:
@@ -80,3 +79,13 @@ def _find(before: Snapshot, path: str) -> Any:
         key, value = next(((key, one) for key, one in items if f"{rest}/".startswith(f"{key!a}/")), (None, None))
         rest = rest[len(ascii(key)) + 1 :]
     return value if before.holds(value) else None
+
+
+def public_content(value: Any) -> Any:
+    """A collection itself, the fields of a model that are not private, or the attributes of any other object."""
+    if isinstance(value, dict | list | tuple | set | deque):
+        return value
+    names = field_names(value)
+    if names is None:
+        return getattr(value, "__dict__", {})
+    return {name: getattr(value, name, None) for name in names if name[0] != "_"}

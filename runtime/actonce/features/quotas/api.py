@@ -225,6 +225,7 @@ class Spending:
             raise GateClosed(f"task {self._run.task!r} was taken over, or its handler has ended")
         wall, waits = self._services.world.wall, self._run.spec.retry_for_s is not None
         self._spend = Spend(self._pool, amounts, price, self._scope, wall, self._tell, waits_outages_out=waits)
+        self._run.quotas_in_use.append(self._pool.spec.name)
         return self._spend
 
     async def __aexit__(
@@ -240,6 +241,7 @@ class Spending:
     def end(self, error: BaseException | None) -> None:
         """Leave the block, on the handler loop."""
         assert self._spend is not None
+        self._run.quotas_in_use.remove(self._pool.spec.name)
         if error is not None and is_outage(error):
             self._spend._note_outage(is_unserved=is_unserved(error))
         spent = self._spend._end(error, self._unsent)

@@ -23,6 +23,8 @@ from actonce_crdt import NOBODY, Gift, QuotaState, Record, Share, stamp_wall_s
 
 CLOCKS_DIFFER_S = 120.0
 """The largest assumed difference between two replicas' wall clocks."""
+ENDING_LEASE_S = 1e10
+"""The lease of a holder whose program no longer has one. It drops the lease once a majority knows this value."""
 
 
 @dataclass(slots=True)
@@ -59,9 +61,11 @@ class Account:
     lease_s: float = 0.0
     """Lease length: a majority may reclaim these permits this long after our last contact with it; 0 for never.
 
-    It is recorded in our `Share`, so that a holder without a lease is never treated as leased. It never grows on one
-    journal, because peers may know only the shorter value.
+    It is recorded in our `Share`, so that a holder without a lease is never treated as leased.
     """
+    is_lease_known: bool = True
+    """Whether a majority has the lease of this process. Until then it may go by the shorter one of an earlier process,
+    so no permit is used."""
     away: int = 0
     """The announced upper bound on our total outgoing transfers."""
     asked: int = 0
@@ -118,10 +122,11 @@ class Account:
             if last >= earlier:
                 self.open = self.cold = min(share.open, max(0, self.held))
             self.away = self.state().given(self.holder)  # what was announced before may be known to nobody
-            if share.lease_ms:
-                self.lease_s = min(self.lease_s or math.inf, share.lease_ms / 1000)
-        if self.lease_s and (share is None or share.lease_ms != self._lease_ms):
-            self._write_share()
+            if share.lease_ms and not self.leased:
+                self.lease_s = ENDING_LEASE_S
+        if self.leased:
+            self.is_lease_known = False
+            self.asked = self._write_share()
         self.taken_known = self.state().taken(self.holder)
         self.cold_until = self.again_at(now)
         self.scan(now)
@@ -237,6 +242,14 @@ class Account:
         """So many more permits may be given away, once a majority knows (`Leases.is_kept`)."""
         self.away = self.state().given(self.holder) + count
         self.asked = self._write_share()
+
+    def share_is_kept(self) -> None:
+        """A majority has the share that we last announced, with its lease and its transfers."""
+        self.asked = 0
+        self.is_lease_known = True
+        if self.lease_s == ENDING_LEASE_S:
+            self.lease_s = 0.0
+            self._write_share()
 
     def forfeit(self, now: float) -> bool:
         """Whether a majority has reclaimed our permits since the last check.

@@ -31,17 +31,15 @@ from actonce.features.replay.records import Group, Record, bounded, numbered
 class Labels:
     """The labels and numbers that are taken in one run of a handler."""
 
-    def __init__(self, history: History, *, waived_epoch: float, keeps_results: bool) -> None:
+    def __init__(self, history: History, *, waived_epoch: float) -> None:
         """
         Args:
             history: what earlier runs of the task have stored.
             waived_epoch: if the run does not fit the outcomes of claims up to this epoch, its steps run again, and the
                 task does not fail. An operator's retry or the task's `on_changed` allows that.
-            keeps_results: the task has `on_changed="keep"`, so a step takes its label's outcome wherever it comes.
         """
         self._history = history
         self._waived_epoch = waived_epoch
-        self._keeps_results = keeps_results
         self._names = {label: record.group.target for label, record in history.records.items() if not record.has_key}
         """The labels that are taken, each with the name of its operation."""
         self._taken_up_to = Counter[str]()
@@ -161,7 +159,7 @@ class Labels:
         """
         recorded = self._history.recorded
         outcome = recorded.outcomes.get(label)
-        why = "" if self._keeps_results else misfit(recorded, label, before, self._positional)
+        why = misfit(recorded, label, before, self._positional)
         if why:
             epochs = (recorded.outcomes[unused].moment[0] for unused in self._positional)
             is_waived = all(epoch <= self._waived_epoch for epoch in epochs)

@@ -26,7 +26,7 @@ class GivenObject:
 
     def take_changes(self) -> Any:
         """Those since the last call, for `restore`; None if there are none."""
-        changes = self._watch.binding_changes(self._before)
+        changes = self._before.changes()
         if not changes:
             return None
         dumped = self._watch.dump(self._before, changes)

@@ -151,7 +151,7 @@ class WorkerPool(Workers):
         start = Start(
             name=name,
             listen=self.network.addresses[name],
-            join=self.network.joins(name),
+            join=[] if is_founder else self.network.joins(name),
             data=str(self.folder / name),
             new=is_founder,
             posts=str(self.posts),

@@ -39,6 +39,7 @@ from actonce.server.http.uploads import Upload, Uploads
 from actonce.server.http.visit import Visit
 from actonce.server.http.webhooks import may_be_ssl_check
 from actonce.server.large_values import LargeValues
+from actonce.tasks.intake.minority import CutOff
 from actonce_crdt import BlobRef
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 
@@ -193,7 +194,14 @@ class HttpApi:
             arguments["body"] = await call.work_on_body(partial(read_body, request, route))
         await enter_place(call, arguments)
         check_reach(call, arguments)
-        answer = await _run_handler(call, arguments)
+        try:
+            answer = await _run_handler(call, arguments)
+        except CutOff as error:
+            ways = call.queries.ways_to_a_majority()
+            is_end_user = call.caller.grant is not None  # who can repair nothing
+            if not ways or is_end_user:
+                raise
+            raise CutOff(f"{error}. It waits for a majority of the voters. {ways}") from None
         if not isinstance(answer, HttpResponse):
             return json_response(200, answer)
         return break_off_if_cut_off(answer, route.errors) if route.holds_drain else answer

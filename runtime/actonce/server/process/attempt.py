@@ -138,6 +138,7 @@ class ProcessAttempt:
                 epoch=run.epoch,
                 fence=run.fence,
                 turn=run.turn,
+                on_doubt=run.spec.on_doubt,
                 records_inputs=run.records_inputs,
                 packing=self._calls.steps.replay.packing,
                 is_watched=run.spec.report is not None,

@@ -18,6 +18,7 @@ import msgspec
 
 from actonce.core.errors import ConfigError, told
 from actonce.core.logs import LogScope
+from actonce.core.on_doubt import OnDoubt
 from actonce.core.trace_context import TraceContext
 from actonce.core.values.exact.classes import model_class
 from actonce.features.replay.identity import MAIN_BRANCH, Branch
@@ -88,6 +89,7 @@ class Begin:
     epoch: int
     fence: int
     turn: Turn | None
+    on_doubt: OnDoubt
     records_inputs: bool
     packing: Packing
     is_watched: bool

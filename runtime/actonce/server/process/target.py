@@ -103,7 +103,7 @@ def load(target: Target) -> tuple[TaskSpec, list[Hook]]:
     if isinstance(found, Agent) and target.kind in found.tasks:
         return found.tasks[target.kind], _find_hooks(found, target.hooks)
     if callable(found):
-        return TaskSpec(kind=target.kind, handler=found, retries=0, timeout_s=None, on_doubt="skip"), []
+        return TaskSpec(kind=target.kind, handler=found, retries=0, timeout_s=None), []
     raise ConfigError(
         f"importing {target.sources[-1].file} in a worker process does not declare {target.kind!r}: declare its "
         'handler at the top level, outside `if __name__ == "__main__":`'

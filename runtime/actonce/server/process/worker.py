@@ -133,6 +133,7 @@ class _Worker:
 
 
 async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Hook]) -> Any:
+    spec = replace(spec, on_doubt=begin.on_doubt)  # a handler that is imported without its agent has no options
     run = Run(
         task=begin.task,
         spec=replace(spec, report=warn_once) if begin.is_watched else spec,
