@@ -5,22 +5,21 @@ from unittest.mock import patch
 
 from actonce import Agent
 
-README_MODES = {"guard": "majority", "replay": "exact", "on_doubt": "pause"}
-OLDER_MODES = {"guard": "available", "replay": "lenient", "on_doubt": None}
+DEFAULT_MODES = {"guard": "majority", "on_doubt": "pause"}
 
 # `plugins/modes.py` sets these two for each test.
-current_modes = dict(README_MODES)
+current_modes = dict(DEFAULT_MODES)
 drawn_properties = {}
 
 
 def new_agent(name, *, guard=None, **options):
-    """Return an agent that is guarded, exact and pausing, unless the arguments or the running test name other modes."""
+    """Return an agent with the default options, unless the arguments or the running test name other modes."""
     options["guard"] = guard or current_modes["guard"]
     return Agent(name, **(current_modes | options))
 
 
 def in_modes(**modes):
-    """Decorate an async scenario whose subject is an older mode, so that each test which runs it gets that mode."""
+    """Decorate an async scenario whose subject is another mode, so that each test which runs it gets that mode."""
 
     def decorate(scenario):
         @wraps(scenario)

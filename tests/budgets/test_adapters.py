@@ -6,7 +6,7 @@ The frameworks walk their histories themselves, so the calls of the same loop wi
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.budgets.growth import SIZE, calls_of, calls_of_task, check_growth
 
 pytestmark = pytest.mark.slow
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 def check_adapter(name, *, alone, durably, size=SIZE):
     """Both functions run so many rounds, and return their number."""
-    agent = new_agent("worker", **OLDER_MODES)
+    agent = new_agent("worker", guard="available")
 
     @agent.task("run", conversation=lambda rounds: rounds)
     async def run(ctx, rounds: int) -> int:

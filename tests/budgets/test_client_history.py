@@ -6,14 +6,13 @@ from collections import Counter
 
 import pytest
 from benchmarks.turns.counts import count_requests
-from tests.agents import OLDER_MODES
 from tests.budgets.limits import check
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import content, start, store_payloads_whole
 
 from actonce import LAN
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 TURNS = 10
 MESSAGE_BYTES = 1_000

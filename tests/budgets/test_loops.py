@@ -4,14 +4,14 @@ import copy
 from functools import partial
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.budgets.growth import START, calls_of, calls_of_task, check_growth
 
 from actonce import Context
 from actonce.testing import Harness
 
 TOOL_LOOP = "tool loop: Python calls"
-agent = new_agent("worker", **OLDER_MODES)
+agent = new_agent("worker", guard="available")
 
 
 async def model(messages):

@@ -4,7 +4,7 @@ import threading
 from unittest.mock import Mock
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 from actonce.integrations.effects import effect
@@ -30,7 +30,7 @@ def hooks_around(tool, run_agent):
 
     builder = StateGraph(MessagesState).add_node("tools", ToolNode([tool])).add_edge(START, "tools")
     graph = durable(builder.compile())
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     hooks = []
 
     @agent.around

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 pytestmark = pytest.mark.slow
@@ -18,7 +18,7 @@ def outputs_of_both_attempts(run_agent, tool_name, **options):
 
     model = ScriptedModel([[function_call(tool_name, "{}", call_id="call")], [assistant_message("done")]])
     bot = agents.Agent(name="bot", model=model, **options)
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     outputs = []
 
     @agent.task("job", retries=1)

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN
@@ -13,7 +13,7 @@ SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1)
 
 
 def make_agent():
-    agent = new_agent("fuzz", **OLDER_MODES)
+    agent = new_agent("fuzz", guard="available")
 
     @agent.task("echo")
     async def echo(ctx, payload):

@@ -3,7 +3,7 @@
 import itertools
 from collections import Counter
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 import actonce
 from actonce.testing import Harness
@@ -23,7 +23,7 @@ def clock():
 
 
 def agent_of(handler, *, retries=0):
-    agent = new_agent("app", sinks={"room": actonce.CallableSink(print)}, **OLDER_MODES)
+    agent = new_agent("app", sinks={"room": actonce.CallableSink(print)}, guard="available")
     agent.task("turn", retries=retries)(handler)
     return agent
 

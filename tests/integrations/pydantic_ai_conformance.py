@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import pytest
 from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.model_server import WAIT_S
 
 import actonce
@@ -40,7 +40,7 @@ class Engine:
         self.jobs = {}
 
     async def start(self, name):
-        agent = new_agent("conformance", **OLDER_MODES)
+        agent = new_agent("conformance", guard="available")
 
         @agent.task("run", retries=0)
         async def run(ctx, key):

@@ -4,14 +4,14 @@ import asyncio
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.test_channel_approvals import openai_agents, pydantic_ai
 from tests.marks import require
 
 from actonce import Replica
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
-isolated = new_agent("isolated", **OLDER_MODES)
+isolated = new_agent("isolated", guard="available")
 isolated.chat("reply")
 
 
@@ -85,7 +85,7 @@ async def test_an_adapter_tells_its_model(framework, is_async, tmp_path):
         return str(HISTORIES[framework](await run(lambda request: ctx.wait_for(request.signal), True)))
 
     run = framework(pay)
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     agent.task("reply", retries=0)(reply_async if is_async else reply)
     agent.chat("reply")
     assert "too dear" in await answer_to_a_denial(agent, tmp_path)

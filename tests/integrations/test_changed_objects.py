@@ -7,7 +7,6 @@ from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.marks import require
 from tests.release.program import CURRENT
 from tests.simulation.replay.deploying import release
@@ -15,7 +14,7 @@ from tests.simulation.replay.deploying import release
 from actonce.features.steps.errors import pack_error
 from actonce.testing import Harness
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 
 COMPLETION = {
     "id": "1",

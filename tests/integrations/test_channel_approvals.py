@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 from tests.runtime.channels.bots import running
 from tests.runtime.channels.services import serving
@@ -66,7 +66,7 @@ def test_only_the_approved_call_runs(framework, is_async, tmp_path):
         await run(channel.approver(ctx, message), True)
 
     run = framework(pay)
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     with serving("telegram") as server:
         channel = server.declare(agent)
         channel.on_message(retries=0)(handle_async if is_async else handle)

@@ -4,7 +4,7 @@ import subprocess
 from functools import partial
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.node_pages import find_node, run_script
 from tests.integrations.test_reopened_chats import act
 from tests.simulation.chats.cafe import OPTIONS
@@ -32,7 +32,7 @@ async def reply(ctx, message):
 
 @pytest.fixture
 async def address(tmp_path):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
     agent.task("reply")(reply)
     agent.chat("reply", show_reasoning=True, **OPTIONS)
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:

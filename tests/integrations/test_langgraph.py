@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Annotated, TypedDict
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.local import outcome, running
 from tests.integrations.model_server import NO_TELEMETRY, ModelServer, call_tools, place_in_turn, say
@@ -51,7 +51,7 @@ def lg(monkeypatch):
 @pytest.fixture
 async def turn(tmp_path):
     """Runs a function as the next turn of one conversation, with retries if it raises `Crash`."""
-    agent = new_agent("graphs", **OLDER_MODES)
+    agent = new_agent("graphs", guard="available")
     agent.quota("llm", 1000, "1m", tokens=100_000)
     bodies = []
 

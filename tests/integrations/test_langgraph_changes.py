@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 pytest.importorskip("langchain")
 
@@ -298,7 +298,7 @@ def test_an_effect_returns_the_content_and_the_artifact_of_its_tool(crash):
         return "written", {"bytes": 5}
 
     graph = durable(chain(ToolNode([write])).compile())
-    agent = new_agent("files", **OLDER_MODES)
+    agent = new_agent("files", guard="available")
 
     @agent.task("write", conversation=lambda path: path)
     async def write_file(ctx, path: str) -> list:

@@ -7,7 +7,7 @@ import itertools
 from collections import Counter, defaultdict
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import others_soak
 
 pytest.importorskip("langgraph")
@@ -170,7 +170,7 @@ async def abatch(graph):
 
 
 def agent_for(way, graph):
-    agent = new_agent("ways", **OLDER_MODES)
+    agent = new_agent("ways", guard="available")
 
     async def run(ctx, _):
         return await way(graph)
@@ -236,7 +236,7 @@ def test_an_unsupported_way_raises(way, message):
 def test_a_log_stream_is_refused_in_the_first_run(way):
     builder = StateGraph(MessagesState).add_node("model", lambda _: {"messages": [("ai", "hello")]})
     graph = durable(builder.add_edge(START, "model").compile())
-    agent = new_agent("logs", **OLDER_MODES)
+    agent = new_agent("logs", guard="available")
 
     @agent.task("turn", retries=0)
     async def turn(ctx, _):

@@ -1,7 +1,7 @@
 """A turn whose tool results overflow the model does not fail the next turns, whatever client its node calls."""
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 from actonce.testing import Harness
@@ -65,7 +65,7 @@ def states_after(agent, *texts):
         return [bot.submit("reply", {"chat": "ada", "text": text}).state for text in texts]
 
 
-@pytest.mark.parametrize(("is_sync", "modes"), [(False, {}), (False, OLDER_MODES), (True, {})])
+@pytest.mark.parametrize(("is_sync", "modes"), [(False, {}), (False, {"guard": "available"}), (True, {})])
 def test_the_next_message_gets_its_answer(is_sync, modes):
     agent, read = handbook(is_sync=is_sync, modes=modes)
     assert states_after(agent, "Hello", "Search all", "Never mind", "Hello?") == ["done", "failed", "done", "done"]

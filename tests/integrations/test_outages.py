@@ -6,7 +6,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.model_server import NO_TELEMETRY, ModelServer, Reply, call_tools, place_in_turn, say
 from tests.marks import require
 
@@ -176,7 +176,7 @@ async def look_up() -> str:
 
 
 def agent_of(answer, **options):
-    agent = new_agent("assistant", **OLDER_MODES)
+    agent = new_agent("assistant", guard="available")
 
     @agent.task("chat", conversation=str, retries=0, **options)
     async def chat(ctx, text):

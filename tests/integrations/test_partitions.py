@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import others_soak, require
 from tests.runtime.harness import run
 from tests.simulation.guards.storm import Storm
@@ -11,7 +11,7 @@ from tests.simulation.guards.storm import Storm
 from actonce import current_context
 from actonce.lab.sim.feed import FeedSink
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 
 async def pay(number: int) -> str:

@@ -8,7 +8,7 @@ from functools import partial
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.node_pages import find_node, run_script
 from tests.simulation.chats.ui_pages import screen, without_metadata
 
@@ -55,7 +55,7 @@ class Shop:
 @asynccontextmanager
 async def open_shop(folder, history):
     shop = Shop()
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
     agent.task("reply", retries=0)(shop.reply)
     agent.chat("reply", history=history)
     async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as shop.replica:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.boundaries import Mesh
 from tests.integrations.local import outcome, running
 from tests.integrations.model_server import ModelServer, say
@@ -95,7 +95,7 @@ def test_misuse_of_the_marker_is_refused_where_it_is_declared():
 @pytest.mark.anyio
 @pytest.mark.parametrize("where", first_is_quick(["loop", "thread", "sync handler", "own loop"]))
 async def test_a_marked_function_runs_once_wherever_it_is_called(where, tmp_path):
-    agent = new_agent("tools", **OLDER_MODES)
+    agent = new_agent("tools", guard="available")
     keys = []
 
     @effect(name="send")
@@ -127,7 +127,7 @@ async def test_a_marked_function_runs_once_wherever_it_is_called(where, tmp_path
 
 @pytest.mark.anyio
 async def test_from_thread_refuses_to_block_the_event_loop(tmp_path):
-    agent = new_agent("tools", **OLDER_MODES)
+    agent = new_agent("tools", guard="available")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):
@@ -141,7 +141,7 @@ async def test_from_thread_refuses_to_block_the_event_loop(tmp_path):
 @pytest.mark.anyio
 @pytest.mark.parametrize("is_sync", [False, True])
 async def test_each_retry_is_charged_and_the_usage_corrects_the_estimate(is_sync, tmp_path, monkeypatch):
-    agent = new_agent("tools", **OLDER_MODES)
+    agent = new_agent("tools", guard="available")
     agent.quota("llm", 100, "1m", tokens=5000)
     statuses = iter([500, 500, 200, 200])
     transport = httpx.MockTransport(lambda request: httpx.Response(next(statuses)))
@@ -184,7 +184,7 @@ def test_a_kill_in_a_marked_function_does_not_repeat_it(tmp_path):
 
 @pytest.mark.anyio
 async def test_has_step_finds_the_results_of_earlier_attempts(tmp_path):
-    agent = new_agent("tools", **OLDER_MODES)
+    agent = new_agent("tools", guard="available")
     found = []
 
     @agent.task("work", retries=1)

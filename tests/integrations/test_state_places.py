@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.crashes import CALLS
 from tests.integrations.state_apps import OpenAI, Pydantic, check_replays, play, state
@@ -338,7 +338,7 @@ def test_the_guide_keeps_the_agent_and_the_context_across_turns(run_agent):
     booking = kit.agent(["", "book"], [kit.tool(book)], name="booking")
     triage = kit.agent(["transfer_to_booking"], [], name="triage", handoffs=[booking])
     trip = require("pydantic").create_model("Trip", seats=(int, 0))
-    agent = new_agent("app", **OLDER_MODES)
+    agent = new_agent("app", guard="available")
     [code] = [block[1] for block in blocks(DOCS / "howto" / "openai-agents.md") if "last_agent" in block[1]]
     exec(
         code,

@@ -5,7 +5,7 @@ import json
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.node_pages import find_node, run_script
 from tests.marks import require
 
@@ -24,7 +24,7 @@ async def test_each_client_begins_chats_of_its_own_and_finds_them_in_the_list(tm
     node = find_node()
     openai = require("openai")
     require("ag_ui")
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
     agent.task("reply")(reply)
     agent.chat("reply")
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", secret=b"s" * 64, new=True) as replica:

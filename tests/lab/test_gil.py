@@ -9,7 +9,7 @@ import threading
 import time
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.release.rig import Rig
 
 from actonce import Replica
@@ -79,7 +79,7 @@ async def await_new_baseline(monkeypatch):
 @pytest.mark.anyio
 @pytest.mark.parametrize("holder", HOLDERS)
 async def test_the_holder_is_told_from_handlers_that_sleep_or_wait_beside_it(holder, tmp_path, caplog, monkeypatch):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     over = threading.Event()
     begun = threading.Semaphore(0)
 

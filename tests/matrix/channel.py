@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from urllib.parse import quote
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Replica
 from actonce.channels import Message
@@ -14,7 +14,7 @@ WAIT_S = 90
 
 
 def make_agent(account, allow):
-    agent = new_agent("channel", **OLDER_MODES)
+    agent = new_agent("channel", guard="available")
     matrix = Matrix(agent, account.url, account.token, allow=allow)
 
     @matrix.on_message

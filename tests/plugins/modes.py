@@ -5,7 +5,7 @@ import random
 from unittest.mock import patch
 
 import pytest
-from tests.agents import OLDER_MODES, current_modes, drawn_properties
+from tests.agents import current_modes, drawn_properties
 
 GUARDS = ("majority", "available")
 SINK_PROPERTIES = (
@@ -18,7 +18,7 @@ SINK_PROPERTIES = (
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "modes(guard, replay, on_doubt): the modes of the agents that this test makes")
+    config.addinivalue_line("markers", "modes(guard, on_doubt): the modes of the agents that this test makes")
     config.addinivalue_line("markers", "draws_modes(but): the seed chooses the guard and the sink's properties")
 
 
@@ -27,7 +27,7 @@ def draw(seed, subject, choices):
     return random.Random(f"{seed}/{subject}").choice(choices)
 
 
-def keeps_older_modes(item):
+def stays_unguarded(item):
     """Whether a case is a seed that the argument `but` of `draws_modes` lists."""
     mark = item.get_closest_marker("draws_modes")
     return mark is not None and item.callspec.params["seed"] in mark.kwargs.get("but", ())
@@ -46,8 +46,8 @@ def agent_modes(request):
     item = request.node
     modes = {}
     properties = {}
-    if keeps_older_modes(item):
-        modes = OLDER_MODES
+    if stays_unguarded(item):
+        modes = {"guard": "available"}
     elif item.get_closest_marker("draws_modes"):
         seed = item.callspec.params["seed"]
         modes = {"guard": draw(seed, "guard", GUARDS)}

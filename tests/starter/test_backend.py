@@ -2,7 +2,7 @@
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Replica
 
@@ -13,7 +13,7 @@ SECRET = b"a-secret-that-is-only-for-this-test"
 
 @pytest.fixture
 async def replica(tmp_path):
-    agent = new_agent("assistant", **OLDER_MODES)
+    agent = new_agent("assistant", guard="available")
     agent.chat("reply")
     agent.task("reply")(lambda ctx, message: message["user"])
     async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True, secret=SECRET) as replica:

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.starter.chatting import Chat
 from tests.starter.provider import Refusal, Stream, call
@@ -13,7 +13,7 @@ from tests.starter.users import say_as_users
 from actonce import ConfigError, Context, QuotaError
 from actonce.testing import Harness
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 
 LIMIT = 12
 LOST_AFTER_S = 15

@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, langgraph, openai_agents, pydantic_ai, strict_agent
 from tests.marks import require
 from tests.runtime.harness import Lab, run
@@ -15,7 +14,7 @@ from actonce.integrations.effects import effect
 from actonce.lab.sim.loop import VirtualLoop
 from actonce.testing import Harness
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS)
 
 REPLIES = [

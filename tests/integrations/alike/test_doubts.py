@@ -5,7 +5,7 @@ import socket
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, run_turn, strict_agent
 from tests.integrations.alike.handlers import AGAIN, NAMED, TIMEOUTS, UNNAMED, Till, insisting
 
@@ -134,7 +134,7 @@ def test_a_charge_whose_request_has_timed_out_is_not_repeated(name):
 def test_a_lenient_agent_retries_a_request_that_has_timed_out():
     till = Till(time_out)
     answer = UNNAMED["ToolRetryMiddleware"](till)
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
 
     @agent.task("reply", conversation=lambda text: "ada")
     async def reply(ctx, text):

@@ -5,7 +5,7 @@ from typing import TypedDict
 from uuid import uuid4
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.alike.bank import PEOPLE, RECEIPTS, Bank, assert_stopped, result_of, running
 
 pytest.importorskip("langgraph")
@@ -325,7 +325,7 @@ def test_a_retry_policy_does_not_wait_for_a_stream_that_was_left(bank):
 
 
 def test_a_default_agent_may_go_on_with_other_threads_in_an_operators_retry(bank):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
 
     @agent.task("work", conversation=lambda _: "desk", retries=0)
     async def work(ctx, _):
@@ -406,7 +406,7 @@ def test_an_operators_retry_in_a_default_agent_does_not_pay_twice(bank, setting,
 
     tools = ToolNode([tool("pay", description="Pay.")(bank.pay)])
     graph = durable(StateGraph(MessagesState).add_sequence([model, tools, answer]).add_edge(START, "model").compile())
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
     if setting != "conversation":
         agent.chat("reply")
 

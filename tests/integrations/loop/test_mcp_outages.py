@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.loop.mcp_servers import SEARCH, SEND, Server, agent_with, offering, wait
 from tests.marks import require
 from tests.starter.test_tool_checks import agent_of, turn_of
@@ -65,7 +65,7 @@ def test_a_tools_own_500_is_no_outage(server):
     assert answer(agent_with([offering(server)], SEARCH)) == ["The tool has failed, and has changed nothing."]
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES], ids=["pausing", "older"])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}], ids=["pausing", "older"])
 @pytest.mark.parametrize("fault", [404, 429, "ConnectError"])
 def test_a_call_that_has_not_reached_its_tool_is_sent_again(server, fault, modes):
     if fault == "ConnectError":
@@ -116,7 +116,7 @@ def test_a_call_that_may_have_reached_its_tool_stays_in_doubt(server, fault):
 def test_a_lost_answer_is_a_doubt_in_an_agent_that_does_not_pause(server):
     server.faults["send_mail"] = [server.httpx.ReadError("reset")]
     with pytest.raises(TaskFailed, match="may or may not have happened"):
-        answer(agent_with([offering(server)], SEND, **OLDER_MODES))
+        answer(agent_with([offering(server)], SEND, guard="available"))
 
 
 def then(action):
@@ -262,7 +262,7 @@ async def directly(ctx, tools, *calls):
 
 
 @pytest.mark.parametrize("turn", [turn_of, directly])
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES], ids=["pausing", "older"])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}], ids=["pausing", "older"])
 @pytest.mark.parametrize("is_down_first", [False, True])
 def test_finished_calls_keep_their_outcomes_if_an_optional_server_comes_or_goes(is_down_first, modes, turn):
     require("mcp")
@@ -295,7 +295,7 @@ def test_a_call_in_doubt_keeps_its_outcome_between_two_outages_of_an_optional_se
     assert (DOWN in first, later, server.ran) == (True, ["Went.", "Found."], [])
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES], ids=["pausing", "older"])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}], ids=["pausing", "older"])
 @pytest.mark.parametrize("options", [{"on_doubt": "resend"}, {"dedupe_window": "1h"}], ids=["resend", "dedupe"])
 def test_only_a_new_call_of_an_effect_that_resends_is_reported_as_not_run(server, options, modes):
     agent = agent_with([offering(server, effects=[Effect("send_mail", **options)], optional=True)], SEND, **modes)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.local import outcome, running
 from tests.integrations.model_server import WAIT_S, call_tools, place_in_turn, report_async, say
@@ -64,7 +64,7 @@ def results(request):
 
 async def replayed(work, folder, **terms):
     """The value of `work(ctx)`, which must be equal in a first attempt and in its replay."""
-    agent = new_agent("tests", **OLDER_MODES)
+    agent = new_agent("tests", guard="available")
     values = []
 
     @agent.task("work", retries=1)
@@ -81,7 +81,7 @@ async def replayed(work, folder, **terms):
 
 
 async def once(work, folder, agent=None, **terms):
-    agent = agent or new_agent("tests", **OLDER_MODES)
+    agent = agent or new_agent("tests", guard="available")
 
     @agent.task("work", retries=0)
     async def handler(ctx, payload):
@@ -379,7 +379,7 @@ async def test_every_request_is_charged(retried_by, api, stream, sdk, durable, s
         server.client.max_retries = 0
         clerk.model_settings.retry = sdk.ModelRetrySettings(max_retries=2, policy=lambda context: True)
     server.refuse_next(2, status=500)
-    agent = new_agent("tests", **OLDER_MODES)
+    agent = new_agent("tests", guard="available")
     agent.quota("llm", 100, "1m", tokens=50_000)
 
     async def work(ctx):
@@ -418,7 +418,7 @@ async def test_a_key_in_the_url_of_a_tools_error_is_not_stored(sdk, durable, ser
 
 async def test_a_failed_model_call_is_made_again_by_the_next_attempt(sdk, durable, server, tmp_path):
     server.refuse_next(1, status=400)
-    agent = new_agent("tests", **OLDER_MODES)
+    agent = new_agent("tests", guard="available")
 
     @agent.task("work", retries=1)
     def work(ctx, payload):
@@ -439,7 +439,7 @@ async def test_a_cancelled_task_stops_its_run(during, stream, sdk, durable, serv
     server.script = calling(("slow", {}))
     hold = server.hold(during)
     ended = asyncio.get_running_loop().create_future()
-    agent = new_agent("tests", **OLDER_MODES)
+    agent = new_agent("tests", guard="available")
     agent.quota("llm", 100, "1m")
 
     @agent.task("work")
@@ -466,7 +466,7 @@ async def test_an_unrecorded_tool_waits_through_a_restart(sdk, durable, server, 
         return await wrapper.context.wait_for("answer")
 
     server.script = calling(("ask_user", {}))
-    agent = new_agent("tests", **OLDER_MODES)
+    agent = new_agent("tests", guard="available")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):
@@ -485,7 +485,7 @@ async def test_an_unrecorded_tool_waits_through_a_restart(sdk, durable, server, 
 async def test_a_long_answer_in_one_chunk_is_streamed(sdk, durable, server, tmp_path):
     answer = "\N{TEACUP WITHOUT HANDLE}" * 100_000
     server.script = lambda request: say(answer)
-    agent = new_agent("tests", **OLDER_MODES)
+    agent = new_agent("tests", guard="available")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):

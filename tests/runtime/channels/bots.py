@@ -7,7 +7,7 @@ import threading
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Replica, SyncClient
 from actonce.channels import Message
@@ -30,7 +30,7 @@ def only(*names):
 
 
 def echo(server, **options):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     channel = server.declare(agent, **options)
 
     @channel.on_message

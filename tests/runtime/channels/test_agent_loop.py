@@ -1,7 +1,6 @@
 """What a messenger's user gets from `actonce.loop`: questions, reminders and notices, each once."""
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.integrations.loop.providers import Client, Refusal
 from tests.runtime.channels.bots import only, running
 from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
@@ -28,7 +27,7 @@ def click(bot, turn, option):
     turn.signal(bot.posts("telegram")[-1]["signal"], option)
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
 def test_a_click_a_signal_and_a_timeout_each_end_one_question(modes):
     with Harness(make_bot(modes=modes)[0], strict=True) as bot:
         turn = say(bot, "refund refund refund refund")
@@ -41,7 +40,8 @@ def test_a_click_a_signal_and_a_timeout_each_end_one_question(modes):
 
 
 @pytest.mark.parametrize(
-    ("by", "modes"), [("click", {}), ("signal", {}), ("text", {}), ("click", OLDER_MODES), ("text", OLDER_MODES)]
+    ("by", "modes"),
+    [("click", {}), ("signal", {}), ("text", {}), ("click", {"guard": "available"}), ("text", {"guard": "available"})],
 )
 def test_a_yes_counts_only_for_the_question_that_was_shown(by, modes):
     declare = matrix if by == "text" else telegram

@@ -5,7 +5,7 @@ import contextlib
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.channels.bots import ask, only, running
 
 from actonce import TaskFailed, WaitTimeout
@@ -28,7 +28,7 @@ def patient_discord(server, monkeypatch):
 
 
 def desk(server, **options):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     channel = server.declare(agent, **options)
 
     @channel.on_message(interrupt="stop")

@@ -4,7 +4,7 @@ import logging
 import random
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.channels.bots import ask, only, running
 from tests.runtime.channels.services import serving
 
@@ -15,7 +15,7 @@ PHOTO = random.Random(1).randbytes(50_000)
 
 
 def mirror(server):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     channel = server.declare(agent)
 
     @channel.on_message
@@ -101,7 +101,7 @@ def test_discord_renews_an_expired_url(server, tmp_path):
 
 @pytest.mark.slow
 def test_markdown_is_converted_and_split_and_an_oversize_file_sends_nothing(server, tmp_path):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     channel = server.declare(agent)
     code = "print(1)\n" * 600
 

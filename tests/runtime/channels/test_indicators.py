@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.channels.bots import ask, only, running
 
 from actonce.channels import Message, indicators
@@ -17,7 +17,7 @@ def agent(server, monkeypatch):
     """It answers a number once its chat has seen as many indicators."""
     monkeypatch.setattr(indicators, "SCAN_S", 0.02)
     monkeypatch.setattr(indicators, "DELAY_S", 0.0)
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     channel = server.declare(agent)
     channel._typing = replace(channel._typing, refresh_s=0.0)
 

@@ -1,7 +1,6 @@
 """An approval that only an operator gives: what a messenger's user gets, and which answers count."""
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
 from tests.runtime.channels.test_agent_loop import say, texts
 
@@ -33,7 +32,7 @@ def test_the_user_gets_no_buttons_and_cannot_answer(declare):
         assert texts(bot, kind) == [STAFF_ASKED, "Refunded.", "Hello."]
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
 def test_an_answer_reaches_no_later_question(modes):
     with Harness(make_bot(by="operator", modes=modes)[0], strict=True) as bot:
         turn = say(bot, "refund refund refund refund")
@@ -48,7 +47,7 @@ def test_an_answer_reaches_no_later_question(modes):
         assert bot.posts("bank") == [40]
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
 def test_a_yes_does_not_count_for_a_question_that_a_deploy_has_changed(modes):
     with Harness(make_bot(by="operator", modes=modes)[0]) as bot:
         turn = say(bot, "refund")
@@ -61,7 +60,7 @@ def test_a_yes_does_not_count_for_a_question_that_a_deploy_has_changed(modes):
         assert (bot.posts("bank"), texts(bot)) == ([50], [STAFF_ASKED, "Refunded."])
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
 def test_a_users_open_question_ends_when_a_deploy_asks_an_operator_instead(modes):
     with Harness(make_bot(modes=modes)[0]) as bot:
         turn = say(bot, "refund")

@@ -1,7 +1,7 @@
 """Which updates become tasks: `allow=`, notices, new types of content, and Telegram's kinds of chat."""
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.docs.pages import DOCS
 from tests.runtime.channels.bots import ask, echo, only, running, said
 
@@ -50,7 +50,7 @@ async def always(message):
 def test_an_allow_that_cannot_work_is_refused(server):
     for allow in ("@ann", "8,9", [None], True, "", always):
         with pytest.raises(ConfigError, match="allow"):
-            server.declare(new_agent("bot", **OLDER_MODES), allow=allow)
+            server.declare(new_agent("bot", guard="available"), allow=allow)
 
 
 UPDATES = {
@@ -143,7 +143,7 @@ def test_discord_takes_its_own_role_as_a_mention_and_reads_forwards(server, tmp_
 
 
 def recorder(server, heard):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
 
     @server.declare(agent).on_message(interrupt=["stop", "/stop"])
     async def record(ctx, message: Message):

@@ -1,7 +1,7 @@
 """The text that a scheduled task returns goes to a messenger's user only if it is meant to."""
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.channels.bots import only, running
 from tests.runtime.channels.loop_bot import make_bot
 from tests.runtime.channels.test_agent_loop import say, texts
@@ -57,7 +57,7 @@ def warnings(caplog):
     return [message for message in caplog.messages if "send_result" in message]
 
 
-@pytest.mark.parametrize("modes", [{}, OLDER_MODES])
+@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
 @pytest.mark.parametrize("job", [posts, tells_staff, makes_an_effect, spawns])
 def test_a_job_that_has_acted_sends_nothing_and_the_log_says_so_once(job, modes, caplog):
     with Harness(reviewing(job, modes=modes)) as bot:

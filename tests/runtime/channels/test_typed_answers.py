@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.channels.bots import ask, only, running
 
 from actonce.channels import Message, typed_answers
@@ -21,7 +21,7 @@ def quick_readers(monkeypatch):
 
 
 def shop(server):
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     channel = server.declare(agent)
 
     @channel.on_message(interrupt="stop")

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.real_cells import SECRET, RealCells
 
 from actonce import NonRetryable, SyncClient, TaskFailed
@@ -16,7 +16,7 @@ COMMANDS = ("dead retry", "dead drop", "cancel")
 
 
 def make_agent(_):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
 
     @agent.task("ship")
     async def ship(ctx, payload):

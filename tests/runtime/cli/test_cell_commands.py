@@ -8,7 +8,7 @@ import anyio
 import pytest
 from click.testing import CliRunner
 from msgspec import msgpack
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.processes import Process
 from tests.real_cells import SECRET, RealCells, moving
 
@@ -31,7 +31,7 @@ STAYS = next(key for key in "abcdefgh" if slot_of(key) < 120)
 
 
 def make_agent(_):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
 
     @agent.task("ship")
     async def ship(ctx, payload):

@@ -8,7 +8,7 @@ import threading
 import pytest
 from anyio.from_thread import start_blocking_portal
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.processes import WAIT_S, Terminal
 
 from actonce import Replica, SyncClient
@@ -16,7 +16,7 @@ from actonce.cli.chat_screen import AnswerPrinter
 from actonce.cli.main import commands
 from actonce.lab.processes import free_port
 
-agent = new_agent("kevin", **OLDER_MODES)
+agent = new_agent("kevin", guard="available")
 agent.chat("reply")
 draft_seen = threading.Event()
 

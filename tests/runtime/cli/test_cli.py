@@ -14,7 +14,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 from rich.console import Console
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Agent, CallableSink, Context, Replica
 from actonce.cli.main import commands
@@ -128,7 +128,7 @@ class Asked:
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("echo")
     async def echo(ctx: Context, value: Any) -> Any:

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce.cli import run as run_module
 from actonce.cli.environment import IGNORE
@@ -23,7 +23,7 @@ def options_of(monkeypatch, tmp_path):
     """Runs the command up to the point at which it would make the replica, and returns its keywords."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "here")
-    monkeypatch.setattr(run_module, "load_agent", lambda target: new_agent(target, **OLDER_MODES))
+    monkeypatch.setattr(run_module, "load_agent", lambda target: new_agent(target, guard="available"))
     given = {}
 
     def record(agent, **options):

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.processes import WAIT_S
 
 from actonce import Replica
@@ -27,7 +27,7 @@ async def actonce(*arguments, stdin=None):
 
 @pytest.fixture
 def agent(tmp_path, monkeypatch):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("ask")
     async def ask(ctx, patience):

@@ -7,7 +7,7 @@ from functools import partial
 import anyio.to_thread
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Replica
 from actonce.cli import stream as stream_module
@@ -19,7 +19,7 @@ EVENTS = ["Hel", "lo\x1b[2J\x9b", {"tool": "a\nb"}]
 
 
 async def printed(handler, folder, *flags):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.task("talk", retries=1)(handler)
     with anyio.fail_after(WAIT_S):
         async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as replica:

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.sdk.trace import TracerProvider
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.processes import SOURCES, replica_of
 
 from actonce import Replica, SyncClient
@@ -150,7 +150,7 @@ def test_the_trace_of_a_client_survives_a_kill(receiver, tmp_path, monkeypatch):
 
 @pytest.mark.anyio
 async def test_an_embedded_replica_stores_the_current_span(tmp_path):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("reply")
     async def reply(ctx, payload):

@@ -16,7 +16,7 @@ from uuid import UUID
 
 import anyio.to_thread
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.processes import SOURCES
 
 import actonce
@@ -29,7 +29,7 @@ SECRET = b"0123456789abcdef\n"
 
 
 def make_agent():
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("echo")
     async def echo(ctx, value):

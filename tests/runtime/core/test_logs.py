@@ -6,7 +6,7 @@ import logging
 import math
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import JsonLogFormatter, Replica, TaskFailed
 
@@ -25,7 +25,7 @@ def lines():
 
 @pytest.mark.anyio
 async def test_records_name_their_task_and_replica(lines, tmp_path):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("async")
     async def in_loop(ctx, payload):

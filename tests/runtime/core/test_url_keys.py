@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import LAN, CallableSink, Replica, SinkRefused, TaskFailed
 from actonce.core.url_keys import mask_url_keys
@@ -56,7 +56,7 @@ def test_a_recorded_error_has_no_key_and_is_caught_as_before(error):
 
 @pytest.mark.anyio
 async def test_no_key_reaches_the_disk_or_the_log(tmp_path, caplog):
-    agent = new_agent("weather", **OLDER_MODES)
+    agent = new_agent("weather", guard="available")
 
     def fail(*args):
         raise status_error()

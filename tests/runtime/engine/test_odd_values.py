@@ -11,7 +11,7 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, Later, run
 
 from actonce.engine.context import Context
@@ -99,7 +99,7 @@ def cases() -> Iterator[tuple[str, Call, list[Any]]]:
 
 
 def make_agent(refused: list[str], went_well: set[str]) -> Agent:
-    agent = new_agent("clumsy", **OLDER_MODES)
+    agent = new_agent("clumsy", guard="available")
     agent.quota("llm", 1_000_000, "1m", tokens=1_000_000)
 
     @agent.task("next")

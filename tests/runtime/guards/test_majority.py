@@ -7,7 +7,7 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.engine import listed
 from tests.runtime.harness import Lab, run
 
@@ -21,7 +21,7 @@ from actonce.model.agent import Agent
 from actonce.server.replica import Replica
 from actonce_crdt import Claim
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 FIRST_OF_A = "k0"
 """Key of a task that a owns."""

@@ -5,7 +5,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.nats_cluster import WAIT_S, NatsCluster
 from tests.runtime.jetstream.streams import connected, stored
 
@@ -136,7 +136,7 @@ async def test_a_work_queue_gets_new_posts_but_none_in_doubt(bench, tmp_path):
         raise SinkUnknown("no answer")
 
     sink.publish = lose_the_answer
-    agent = new_agent("bot", **OLDER_MODES)
+    agent = new_agent("bot", guard="available")
     agent.sink("jobs", sink)
 
     @agent.task("send")

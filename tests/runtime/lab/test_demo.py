@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.processes import Process
 from tests.release.program import CURRENT
 
@@ -103,7 +103,7 @@ def test_takeover_counts_from_the_fall_to_the_next_claim_of_another() -> None:
 
 @pytest.mark.anyio
 async def test_the_story_of_a_real_replica_can_be_read(tmp_path: Path) -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("echo")
     async def echo(ctx: Context, value: Any) -> Any:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.locks.servers import Server, nats_server, running
 
 from actonce import LAN, Agent, Replica
@@ -57,14 +57,14 @@ def test_credentials_are_not_repeated(url: str) -> None:
 def test_reports_of_crashes_hold_no_secrets() -> None:
     """Those who collect them show the variables of each frame."""
     url = "nats://me:sesame@host"
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.lock(url)
     setup = Setup(agent, "a", Path("unused"), "127.0.0.1:0", (), None, b"sesame", new=False, settings=LAN)
     assert "sesame" not in f"{setup!r} {parse_lock_url(url)!r}"
 
 
 def fenced_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.task("pay", guard="fenced")(lambda ctx, payload: None)
     return agent
 

@@ -10,7 +10,7 @@ from typing import Any
 import anyio
 import anyio.to_thread
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Agent, Context, Replica
 from actonce.core.errors import ConfigError, NotAMember, ReplicaFailed
@@ -28,7 +28,7 @@ QUICK = dataclasses.replace(LAN, pulse_s=0.2)
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.quota("llm", 60, "1m")
 
     @agent.task("reply")

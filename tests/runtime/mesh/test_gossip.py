@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.ownership import View
@@ -24,7 +24,7 @@ from actonce_transports import ABOUT_BYTES_MAX, FRAME_BYTES_MAX, NAME_BYTES_MAX,
 
 
 def make_agent(name: str = "kevin") -> Agent:
-    agent = new_agent(name, **OLDER_MODES)
+    agent = new_agent(name, guard="available")
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.scraping import scrape
 from tests.simulation.cells.chatting import Chats
@@ -18,7 +17,7 @@ from tests.test_tidy import ROOT, headings
 
 from actonce import Replica
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 RULES = ROOT / "runtime/deploy/alerts.yml"
 RUNBOOK = "runtime/docs/operations/runbook.md"

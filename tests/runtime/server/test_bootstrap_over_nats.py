@@ -4,7 +4,7 @@ import asyncio
 from contextlib import AsyncExitStack
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.locks.servers import nats_server, running
 
 from actonce import Replica
@@ -21,7 +21,7 @@ def broker(tmp_path):
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_four_replicas_found_one_mesh_of_three_voters(broker, tmp_path):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("pay", guard="majority")
     async def pay(ctx, amount):

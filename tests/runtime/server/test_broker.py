@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.nats_cluster import WAIT_S, NatsCluster
 from tests.runtime.jetstream.streams import eventually
 
@@ -21,7 +21,7 @@ def anyio_backend():
 
 
 def echo_agent():
-    agent = new_agent("kevin.bot", **OLDER_MODES)
+    agent = new_agent("kevin.bot", guard="available")
     agent.task("echo")(lambda ctx, payload: payload)
     return agent
 

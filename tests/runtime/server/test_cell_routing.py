@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.nats_cluster import NatsCluster
 from tests.simulation.cells.chatting import MOVING, STAYING
 
@@ -26,7 +26,7 @@ class Reply:
 
 
 def make_agent(has_split, was_stopped):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("chat", conversation=lambda message: message["chat"])
     async def chat(ctx, message) -> Reply:

@@ -9,7 +9,7 @@ from dataclasses import replace
 import httpx
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.server.test_replica import sees
 from tests.transports.certificates import Authority
 from tests.transports.middle import Middle, Mode, claim_old_release, trusting_context
@@ -32,7 +32,7 @@ WAIT_S = 60
 
 
 def replica(folder, name="a", **options):
-    agent = new_agent("pond", **OLDER_MODES)
+    agent = new_agent("pond", guard="available")
 
     @agent.task("echo")
     async def echo(ctx, payload):

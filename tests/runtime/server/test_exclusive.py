@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.docs.pages import DOCS, blocks
 from tests.processes import WAIT_S, Process
 
@@ -143,7 +143,7 @@ async def serving(command="exec ./gateway.sh", declared=agent):
     ],
 )
 def test_a_declaration_that_cannot_be_exclusive_is_refused(options, cure):
-    declared = new_agent("ops", **OLDER_MODES)
+    declared = new_agent("ops", guard="available")
     for declare, first in ((declared.task, "serve"), (declared.cron, "@daily"), (declared.every, "1h")):
         with pytest.raises(ConfigError, match=cure):
             declare(first, **options)(serve)

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.storage.documents import fail
 
@@ -15,7 +15,7 @@ from actonce_crdt import Document, Json
 
 
 def agent_of() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.quota("model", requests=100)
 
     @agent.task("reply")

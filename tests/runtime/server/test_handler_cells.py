@@ -3,7 +3,7 @@
 import threading
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.nats_cluster import WAIT_S
 from tests.real_cells import SECRET, RealCells, moving
 
@@ -13,7 +13,7 @@ from actonce.server.dry_run import check_mesh
 
 pytestmark = pytest.mark.slow
 
-agent = new_agent("bot", **OLDER_MODES)
+agent = new_agent("bot", guard="available")
 spawned = threading.Event()
 
 

@@ -4,7 +4,7 @@ import json
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.http_protocol import http_token
@@ -48,7 +48,7 @@ class Api:
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:

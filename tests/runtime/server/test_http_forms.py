@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.server.test_replica import sees
 
 from actonce import Client, Replica
@@ -15,7 +15,7 @@ SECRET = b"a secret of the mesh"
 
 
 def replica(folder, name="a", **options):
-    agent = new_agent("pond", **OLDER_MODES)
+    agent = new_agent("pond", guard="available")
 
     @agent.task("echo")
     async def echo(ctx, payload):
@@ -61,7 +61,7 @@ async def test_a_replica_joins_by_url_but_never_in_clear_where_tls_was_asked_for
 
 
 async def test_a_ttl_beyond_all_time_keeps_the_value(tmp_path):
-    agent = new_agent("pond", **OLDER_MODES)
+    agent = new_agent("pond", guard="available")
 
     @agent.task("keep")
     async def keep(ctx, payload):

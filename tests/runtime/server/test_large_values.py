@@ -7,7 +7,7 @@ import subprocess
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.release.program import CURRENT
 from tests.release.rig import FORMATS, Rig
 
@@ -20,7 +20,7 @@ LARGEST = PAYLOAD_BYTES_MAX - 5
 
 @pytest.mark.anyio
 async def test_large_values_pass_through_the_api_http_and_webhooks(tmp_path):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.webhook("events", kind="echo")
 
     @agent.task("echo")

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.scraping import read, scrape
 
@@ -14,7 +14,7 @@ from actonce_transports import HttpRequest
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.quota("llm", limit=2, per="1m", tokens=100)
 
     @agent.task("call")

@@ -7,7 +7,7 @@ import sys
 import anyio
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 from actonce import CallableSink, Replica, SinkUnknown, TaskFailed
@@ -47,7 +47,7 @@ def test_every_reference_resolves_and_names_are_unique():
 
 def make_agent():
     """Its tasks give every listing a row. The names are the examples of the description."""
-    agent = new_agent("described", **OLDER_MODES)
+    agent = new_agent("described", guard="available")
     agent.quota("llm", 1000, "1m")
     agent.chat("reply", manage=True)
     agent.webhook("github", kind="reply", id_field="id")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.release.program import CURRENT
 from tests.release.rig import Rig
 from tests.runtime.harness import Lab, run
@@ -287,7 +287,7 @@ def test_a_script_that_embeds_a_replica(tmp_path, guard, expected):
 
 @pytest.mark.anyio
 async def test_a_handler_that_no_worker_could_import_is_refused_at_the_start(tmp_path):
-    local = new_agent("kevin", **OLDER_MODES)
+    local = new_agent("kevin", guard="available")
     local.every("1h", name="tidy", executor="process")(lambda ctx, payload: None)
     with pytest.raises(ConfigError, match="top level of a Python file"):
         await start(tmp_path, local).__aenter__()

@@ -5,7 +5,7 @@ import json
 import sys
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.http_protocol import http_token
@@ -66,7 +66,7 @@ def request(line, body=b"", token=None, content_type="application/json"):
 
 
 async def start(table):
-    lab = Lab(new_agent("greeter", **OLDER_MODES), "a")
+    lab = Lab(new_agent("greeter", guard="available"), "a")
     await lab.form()
     api = HttpApi(lab.engine("a"), SECRET, table=table)
 

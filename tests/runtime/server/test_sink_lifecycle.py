@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import LAN, Agent, CallableSink, Context, Replica
 from actonce.server import sink_lifecycle
@@ -52,7 +52,7 @@ class Stuck(Room):
 
 
 def agent_of(**sinks: Room) -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     for name, sink in sinks.items():
         agent.sink(name, sink)
 

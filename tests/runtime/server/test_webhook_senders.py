@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 import httpx
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.core.test_signatures import VECTORS
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, LOCAL, SECRET
@@ -28,7 +28,7 @@ SIGNING = "a signing secret"
 
 
 def make_agent(**hooks):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     for path, options in hooks.items():
         agent.webhook(path, kind="event", **options)
 
@@ -93,7 +93,7 @@ def test_the_conversation_of_a_signed_event_may_depend_on_its_headers():
 
     async def scenario():
         options = {"signature": "github", "secret": SIGNING, "headers": "X-GitHub-Event", "conversation": conversation}
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin", guard="available")
         agent.webhook("hub", kind="event", **options)
         keys = []
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, SECRET, Api
 
@@ -35,7 +35,7 @@ EVENTS, PLAIN = Webhook("orders", "order", None), Webhook("issues", "order", "x-
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.webhook("orders", kind="order")
     agent.webhook("hub/issues", kind="order", id_header="X-Delivery")
 

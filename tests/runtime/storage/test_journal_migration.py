@@ -9,7 +9,7 @@ from dataclasses import replace
 from queue import SimpleQueue
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.storage.archives import (
     archived,
     batch_of,
@@ -45,7 +45,7 @@ def finished_task(number, payload):
 
 
 def replica_on(folder):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("reply")
     async def reply(ctx, payload):

@@ -4,7 +4,7 @@ import random
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Replica
 from actonce.storage.sqlite import maintenance
@@ -13,7 +13,7 @@ from actonce.storage.sqlite import maintenance
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_every_turn_reads_whole_after_a_restore(tmp_path):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
     agent.chat("reply", history="client")
     payloads = {}
 

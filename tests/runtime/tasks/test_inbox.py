@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.errors import KeyReused, PayloadInvalid, PayloadTooLarge, UnknownKind
@@ -19,7 +19,7 @@ from actonce_crdt import Done, unpack_value
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:

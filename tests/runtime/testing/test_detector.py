@@ -30,7 +30,7 @@ from xml.etree import ElementTree
 from zoneinfo import ZoneInfo
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Agent, CallableSink
 from actonce.channels.merging import taking
@@ -182,7 +182,7 @@ def test_a_handler_that_a_channel_has_wrapped_is_watched(named):
     async def job(ctx, message):
         time.time()
 
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
     agent.task("job", conversation=lambda message: "ada")(taking(job, merge=1, interrupt=None))
     assert len(named(agent, {"id": "1", "chat": "ada"})) == 1
 

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import ConfigError, FileSink, NonRetryable, WaitTimeout
 from actonce.testing import explore
@@ -63,7 +63,7 @@ def fallback(agent, **options):
 
 
 def test_a_second_payment_after_a_repair_is_caught():
-    agent = shop(**OLDER_MODES)
+    agent = shop(guard="available")
     scenario = fallback(agent)
     explore_with_bank(agent, scenario, only="crash before return job")
     story = r'(?s)"repair after effect transfer".*: failed.*operator +retries.*effect card happens.*\[40, 40\]'

@@ -4,14 +4,14 @@ import asyncio
 import itertools
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import TaskFailed
 from actonce.testing import Harness
 
 
 def agent_of(handler, runs):
-    agent = new_agent("shop", **OLDER_MODES)
+    agent = new_agent("shop", guard="available")
 
     @agent.task("job", retries=0)
     async def job(ctx, payload):

@@ -16,7 +16,7 @@ from typing import Any
 import anyio
 import anyio.lowlevel
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import others_soak
 from tests.runtime.harness import SETTLE_S, Lab
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
@@ -113,7 +113,7 @@ class Pair(Lab):
         return dies
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin", guard="available")
         agent.sink("room", Sorted(feed, world, self.sort, self.store, self._dies))
 
         @agent.task("reply", on_doubt=self.rule, retries=0)

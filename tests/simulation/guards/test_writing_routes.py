@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from urllib.parse import parse_qsl
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce import NonRetryable
@@ -77,7 +77,7 @@ class Shop(Lab):
         agent.task("other")(pay)
         agent.chat("reply", manage=True)
         agent.webhook("orders", kind="pay", id_field="id")
-        agents = {"a": agent, "b": agent, "w": new_agent("shop", **OLDER_MODES)}
+        agents = {"a": agent, "b": agent, "w": new_agent("shop", guard="available")}
         super().__init__(lambda world, feed: agents[world.name], "abw", roster=tuple("abw"))
         self.one_host = False
         self.nodes["w"].witness = True

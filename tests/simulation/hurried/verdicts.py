@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from logging.handlers import BufferingHandler
 from typing import Literal
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.simulation.hurried import outside
 from tests.simulation.hurried.stories import Story
 
@@ -92,7 +92,7 @@ def live(story: Story, mode: Mode, *, replay: bool) -> Outcome:
 
 
 def agent_of(story: Story, mode: Mode) -> Agent:
-    agent = new_agent("hurried", replay="exact") if mode == "exact" else new_agent("hurried", **OLDER_MODES)
+    agent = new_agent("hurried", replay="exact") if mode == "exact" else new_agent("hurried", guard="available")
     agent.sink("chat", CallableSink(print))
     agent.task(story.name)(story.handler)
     return agent

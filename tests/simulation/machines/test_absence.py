@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.lab.machines import guide
 from tests.runtime.harness import Lab, run
 
@@ -39,7 +39,7 @@ class Home(Lab):
 
     def _agent(self, world, feed):
         if world.name == "witness":
-            return new_agent("kevin", **OLDER_MODES)
+            return new_agent("kevin", guard="available")
         agent = runpy.run_path(str(self._file))["agent"]
         agent.sinks["room"] = FeedSink(feed, world)
         return agent

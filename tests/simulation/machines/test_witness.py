@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.roster.replacing import LIMIT, Fleet
 
@@ -21,7 +21,7 @@ class WithWitness(Fleet):
 
     def start(self, name, *, new=False):
         self.nodes[name].witness = name == "w"
-        self._make_agent = (lambda world, feed: new_agent("kevin", **OLDER_MODES)) if name == "w" else self._agent
+        self._make_agent = (lambda world, feed: new_agent("kevin", guard="available")) if name == "w" else self._agent
         return super().start(name, new=new)
 
     def failover(self, name):
@@ -83,7 +83,7 @@ async def runs_after_a_month():
     lab = Lab(agent, "aw", replace(LAN, forget_after_s=4.0))
     lab.start("a", new=True)
     lab.nodes["w"].witness = True
-    lab._make_agent = lambda world, feed: new_agent("kevin", **OLDER_MODES)
+    lab._make_agent = lambda world, feed: new_agent("kevin", guard="available")
     lab.start("w")
     await lab.sure(lambda: lab.all_see(2))
     for kind in agent.tasks:

@@ -4,7 +4,7 @@ import asyncio
 from datetime import datetime, timedelta
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.mesh.clock_vote import ClockVote
@@ -21,7 +21,7 @@ class Home(Lab):
 
     def _agent(self, world, feed):
         if world.name == "witness":
-            return new_agent("kevin", **OLDER_MODES)
+            return new_agent("kevin", guard="available")
         agent = new_agent("kevin")
 
         @agent.task("note")

@@ -13,14 +13,13 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.agents import OLDER_MODES
 
 from actonce.engine.engine import Engine
 from actonce.lab.sim import batch
 from actonce.lab.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, SlowPeer, from_json
 from actonce.lab.sim.run import run_seed
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 REPLY = Path(__file__).resolve().parents[3] / "runtime" / "examples" / "reply_agent.py"
 SHOWS = 59

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.harness import run
 from tests.simulation import planted
 from tests.simulation.ownership import connected
@@ -31,7 +30,7 @@ def test_a_day_whose_only_post_is_in_doubt():
 @pytest.mark.parametrize(
     ("fault", "shows"), [("settled_at_once", 1), ("promise_not_needed", 13), ("doubt_not_asked", 12)]
 )
-@pytest.mark.modes(**OLDER_MODES)
+@pytest.mark.modes(guard="available")
 def test_a_fault_is_found(fault, shows, catch, bug_patch):
     getattr(planted, fault)(bug_patch)
     catch(shows, lambda seed: connected.violations(*run(connected.one_day, seed)))
@@ -108,6 +107,6 @@ FOUND: dict[str, tuple[int, Plan]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FOUND)
-@pytest.mark.modes(**OLDER_MODES)
+@pytest.mark.modes(guard="available")
 def test_what_seeds_found(name: str) -> None:
     assert connected.violations(*run(connected.one_day, *FOUND[name])) == []

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from functools import cache
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.harness import broken, run
 from tests.simulation import planted
 from tests.simulation.disks.planted_disks import lose_all
@@ -23,7 +22,7 @@ from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import Json
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 
 VICTIM = "b"
 DOWN_S = 0.05

@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, in_modes
+from tests.agents import in_modes
 from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.ownership.gate import paused_at_the_gate
@@ -136,7 +136,7 @@ async def hearsay(seed: int) -> Mesh:
     return mesh
 
 
-@in_modes(**OLDER_MODES)
+@in_modes(guard="available")
 async def heard_by_one(seed: int) -> Mesh:
     """a dies after only b has read what it was about to post: b must not send it before c has read that, too."""
     mesh = Mesh(seed, "abc", Plan(work_s=(0.0, 0.0), make_sink=HastySink))

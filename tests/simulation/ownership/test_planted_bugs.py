@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from functools import cache
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.harness import run
 from tests.simulation import planted
 from tests.simulation.mesh import Mesh
@@ -27,7 +26,7 @@ from actonce.core.settings import LAN, Settings
 from actonce.lab.sim.plan import Crash, DropLink, Mix, OneWay, Pause, Plan, SlowDisk, to_json
 from actonce.lab.sim.run import Scenario, run_seed
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 
 
 @dataclass(frozen=True, slots=True)

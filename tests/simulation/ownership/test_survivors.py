@@ -12,13 +12,12 @@ import random
 from collections.abc import Iterator
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.harness import dice, run
 from tests.simulation.mesh import Mesh
 
 from actonce.core.settings import LAN
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 
 WAITS_S = 3 * LAN.start_alone_after_s
 """Who cannot know what the others did last waits for them for a third of this; a restart meanwhile begins that anew."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.marks import first_is_quick
 from tests.simulation.quotas import limited, planted_leases, scarce
 from tests.simulation.quotas.limited import Patch
@@ -42,12 +41,12 @@ FAULTS = (
     (planted_leases.reclaimed_too_early, "leased", 5),
 )
 """Short runs miss the other planted bugs. `test_reclaim.py` and `test_limits.py` catch those."""
-SHOWN_IN_OLDER_MODES = pytest.param(
-    (limited.jumps_believed, "budget", 20), marks=[pytest.mark.slow, pytest.mark.modes(**OLDER_MODES)]
+SHOWN_WITHOUT_GUARD = pytest.param(
+    (limited.jumps_believed, "budget", 20), marks=[pytest.mark.slow, pytest.mark.modes(guard="available")]
 )
 
 
-@pytest.mark.parametrize("fault", [*first_is_quick(FAULTS), SHOWN_IN_OLDER_MODES], ids=lambda fault: fault[0].__name__)
+@pytest.mark.parametrize("fault", [*first_is_quick(FAULTS), SHOWN_WITHOUT_GUARD], ids=lambda fault: fault[0].__name__)
 def test_a_fault_is_found(fault, catch, bug_patch, monkeypatch):
     plant, limits, shows = fault
     plant(bug_patch)

@@ -5,7 +5,7 @@ import re
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
 
@@ -102,7 +102,7 @@ def doubts_resent(patch):
     ("plant", "seed", "says"),
     [
         (errors_forgotten, 1, "StepsChanged"),
-        pytest.param(numbered_by_arrival, 2, "another call's result", marks=pytest.mark.modes(**OLDER_MODES)),
+        pytest.param(numbered_by_arrival, 2, "another call's result", marks=pytest.mark.modes(guard="available")),
         (doubts_resent, 2, "called by"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),

@@ -4,7 +4,7 @@ from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, Failover
 from actonce.core.sink import SinkProperties
@@ -24,7 +24,7 @@ def declaring_sink():
 
 
 def test_the_simulator_keeps_every_property():
-    agent = new_agent("shop", sinks={"bank": declaring_sink()}, **OLDER_MODES)
+    agent = new_agent("shop", sinks={"bank": declaring_sink()}, guard="available")
     adopted = Adopted(agent)(SimpleNamespace(process=SimpleNamespace(pid=1)), None)
     assert SinkProperties.of(adopted.sinks["bank"]) == DECLARED
 

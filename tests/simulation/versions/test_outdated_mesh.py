@@ -7,7 +7,6 @@ The simulator cannot run an earlier release, so here each version talks only to 
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.versions.upgrading import LONG_S, OLD, OldMesh
 
@@ -15,7 +14,7 @@ from actonce.engine.queries import Queries
 from actonce.mesh.versions import Versions
 
 # A guard would hide a replica that acts too early.
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 NEW = OLD + 1
 
 

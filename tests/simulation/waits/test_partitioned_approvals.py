@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import LAN, Lab, run
 from tests.simulation.chats.chatting import User, content
 
@@ -13,7 +13,7 @@ from actonce import CallableSink
 from actonce.features.replay.approvals.partitions import OtherSide
 from actonce_crdt import pack_value, unpack_value
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 TASKS = [f"mail/{number}" for number in range(6)]
 """Enough that each side's steps and posts win for some."""

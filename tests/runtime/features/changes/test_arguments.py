@@ -21,14 +21,14 @@ from types import ModuleType
 
 import pytest
 from pydantic import SecretStr
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.simulation.replay.deploying import release
 
 from actonce import Step, TaskFailed
 from actonce.engine.status import reporting
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 
 class Status(Enum):

@@ -4,13 +4,12 @@ import io
 from dataclasses import dataclass
 
 import pytest
-from tests.agents import OLDER_MODES
 from tests.simulation.replay.deploying import release
 
 from actonce import TaskFailed
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 LONG = b"x" * 9_000_000
 

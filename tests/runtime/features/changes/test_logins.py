@@ -2,12 +2,11 @@
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES
 from tests.simulation.replay.deploying import release
 
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 
 class Service:

@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 
 import pytest
 from pydantic import SecretStr
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.simulation.replay.deploying import release
 
 from actonce import TaskFailed
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 CATALOGUES = {}
 ORDERS = {}

@@ -3,13 +3,13 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Client, PayloadInvalid, Replica, TaskFailed, evict_on_erasure
 from actonce.engine.status import memory as memory_report
 from actonce.testing import Harness
 
-agent = new_agent("kevin", **OLDER_MODES)
+agent = new_agent("kevin", guard="available")
 
 
 @agent.task("chat", retries=0)

@@ -6,7 +6,7 @@ from functools import partial
 import anyio.to_thread
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
 from tests.simulation.conversations.conversing import HOUR_S, Chat
@@ -16,7 +16,7 @@ from actonce.cli.main import commands
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.memory.scopes import scope_of
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 
 def test_turns_over_http():

@@ -5,7 +5,7 @@ from uuid import UUID
 
 import anyio
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.conversations.conversing import Chat
 
@@ -19,7 +19,7 @@ from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_conversation
 from actonce_crdt import unpack_value
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 
 def test_a_failing_turn_writes_nothing_and_keeps_the_head_only_for_its_retries():

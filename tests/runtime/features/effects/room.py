@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.errors import ActonceError
@@ -49,7 +49,7 @@ class Room:
 
 def make_lab(room: Room, names: str = "a", *, on_doubt: OnDoubt = "resend", retries: int = 0) -> Lab:
     """`post` posts its payload, once for each part of it; a part [key, body] has a key."""
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.sink("room", room)
 
     @agent.task("post", on_doubt=on_doubt, retries=retries)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run, turns
 
@@ -141,7 +141,7 @@ def test_no_intent_is_written_while_contact_is_stale() -> None:
     """Whoever has taken the task over meanwhile would find it, and have a doubt where there is none."""
 
     async def scenario() -> None:
-        room, agent, go = Room(), new_agent("kevin", **OLDER_MODES), asyncio.Event()
+        room, agent, go = Room(), new_agent("kevin", guard="available"), asyncio.Event()
         agent.sink("room", room)
 
         @agent.task("waits")
@@ -310,7 +310,7 @@ def test_what_one_sink_may_have_is_not_sent_to_another() -> None:
     async def scenario() -> None:
         one, other = Room(*[SinkUnknown("lost")] * 5), Room()
         one.dedupe_window_s, other.can_lookup = math.inf, True
-        agent, sinks = new_agent("kevin", **OLDER_MODES), iter(["one", "other"])
+        agent, sinks = new_agent("kevin", guard="available"), iter(["one", "other"])
         agent.sink("one", one)
         agent.sink("other", other)
 

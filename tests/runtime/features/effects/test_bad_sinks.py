@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.docs.pages import DOCS
 from tests.runtime.engine.listed import dead, posts
 from tests.runtime.features.effects.room import Room
@@ -59,7 +59,7 @@ def documented() -> dict[str, tuple[str, str]]:
 
 
 async def happened(folder: Path) -> dict[str, tuple[str, str]]:
-    agent, names = new_agent("kevin", **OLDER_MODES), {f"sink-{index}": what for index, what in enumerate(ANSWERS)}
+    agent, names = new_agent("kevin", guard="available"), {f"sink-{index}": what for index, what in enumerate(ANSWERS)}
     async with contextlib.AsyncExitStack() as stack:
         for name, what in names.items():
             hang_up = what.startswith(("closes", "answers"))
@@ -100,7 +100,7 @@ def test_a_handler_that_posts_after_it_was_cancelled(rule: OnDoubt) -> None:
     """However it tries: nothing leaves any more."""
 
     async def scenario() -> None:
-        room, raised, agent = Room(), list[str](), new_agent("kevin", **OLDER_MODES)
+        room, raised, agent = Room(), list[str](), new_agent("kevin", guard="available")
         room.answers = [SinkUnknown("lost")] if rule == "ask" else []
         agent.sink("room", room)
 

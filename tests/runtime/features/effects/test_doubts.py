@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.engine.listed import posts, tasks
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.features.effects.test_api import EFFECT, taken_over
@@ -369,7 +369,7 @@ def test_another_attempt_sends_the_body_that_was_recorded_first() -> None:
 
     async def scenario() -> None:
         room = Room(*[SinkRefused("busy")] * 5)
-        agent, bodies = new_agent("kevin", **OLDER_MODES), iter(["one", "two"])
+        agent, bodies = new_agent("kevin", guard="available"), iter(["one", "two"])
         agent.sink("room", room)
 
         @agent.task("odd", retries=1)

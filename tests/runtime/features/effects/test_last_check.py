@@ -1,6 +1,6 @@
 """The gate is checked after all else that precedes a send."""
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink
 from actonce.model.run import Gate
@@ -29,7 +29,7 @@ def test_a_post_waits_if_the_gate_closes_while_the_engine_is_told_of_it(monkeypa
     monkeypatch.setattr(Gate, "enter", enter_and_freeze)
     monkeypatch.setattr(Gate, "is_open", is_open_unless_just_frozen)
     sinks = {"room": CallableSink(send)}
-    agent = new_agent("bot", sinks=sinks, **OLDER_MODES)
+    agent = new_agent("bot", sinks=sinks, guard="available")
 
     @agent.task("reply")
     async def reply(ctx, payload):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab, run
 
@@ -33,7 +33,7 @@ class Mute(Room):
 @pytest.mark.parametrize("key", [None, "mine"])
 def test_what_took_the_handler_too_long_is_not_made_twice(key: str | None) -> None:
     async def scenario() -> None:
-        room, agent = Mute(), new_agent("kevin", **OLDER_MODES)
+        room, agent = Mute(), new_agent("kevin", guard="available")
         agent.sink("room", room)
 
         @agent.task("post", retries=0)
@@ -54,7 +54,7 @@ def test_what_was_refused_keeps_its_place() -> None:
     """Else the next attempt takes what followed it for something else, and makes it again."""
 
     async def scenario() -> None:
-        room, agent = Room(*[SinkRefused("busy")] * LAN.effect_attempts_max), new_agent("kevin", **OLDER_MODES)
+        room, agent = Room(*[SinkRefused("busy")] * LAN.effect_attempts_max), new_agent("kevin", guard="available")
         agent.sink("room", room)
 
         @agent.task("post", retries=1)
@@ -79,7 +79,7 @@ def test_what_was_refused_keeps_its_place() -> None:
 @pytest.mark.parametrize("key", [None, "sorry"])
 def test_an_apology_is_not_taken_for_the_answer(key: str | None) -> None:
     async def scenario() -> None:
-        room, agent = Room(), new_agent("kevin", **OLDER_MODES)
+        room, agent = Room(), new_agent("kevin", guard="available")
         agent.sink("room", room)
 
         @agent.task("post", retries=1)

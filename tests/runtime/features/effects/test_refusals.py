@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab, run
 
@@ -41,7 +41,7 @@ class Slow(Room):
 
 def test_a_refusal_that_comes_after_its_attempt_says_nothing_of_what_the_next_one_sends() -> None:
     async def scenario() -> None:
-        room, agent, early = Slow(), new_agent("kevin", **OLDER_MODES), list[asyncio.Task[Any]]()
+        room, agent, early = Slow(), new_agent("kevin", guard="available"), list[asyncio.Task[Any]]()
         agent.sink("room", room)
 
         @agent.task("post", retries=1)
@@ -69,7 +69,7 @@ def test_a_refusal_that_comes_after_the_last_attempt_leaves_nothing_to_ask() -> 
     """As to a plain function that had reached its time limit. Nobody sends it any more."""
 
     async def scenario() -> None:
-        room, agent, late = Slow(), new_agent("kevin", **OLDER_MODES), list[asyncio.Task[Any]]()
+        room, agent, late = Slow(), new_agent("kevin", guard="available"), list[asyncio.Task[Any]]()
         agent.sink("room", room)
 
         @agent.task("post", retries=0)
@@ -106,7 +106,7 @@ class Stuck(Room):
 
 def test_what_was_to_be_sent_again_before_the_lock_went_to_the_other_side_of_a_cut_is_a_doubt() -> None:
     async def scenario() -> None:
-        room, agent = Stuck(SinkRefused("busy")), new_agent("kevin", locks="etcd://simulated", **OLDER_MODES)
+        room, agent = Stuck(SinkRefused("busy")), new_agent("kevin", locks="etcd://simulated", guard="available")
         agent.sink("room", room)
 
         @agent.task("post", guard="fenced")

@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, Effect, Replica, SinkUnknown, Step, idempotency_key
 from actonce.integrations.effects import effect
@@ -165,7 +165,7 @@ async def test_a_task_that_was_open_in_a_backup_and_its_child_do_not_act_again(t
 
 
 async def test_a_lenient_agent_blocks_only_a_real_repeat_and_lists_it(tmp_path):
-    agent = new_agent("events", **OLDER_MODES)
+    agent = new_agent("events", guard="available")
     sent = []
 
     @effect

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from itertools import count
 from typing import Any
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.settings import EAGER_ARCHIVE, Settings
@@ -19,7 +19,7 @@ Body = Callable[[MemoryView], Any]
 
 class MemoryLab(Lab):
     def __init__(self, names: str = "a", settings: Settings = EAGER_ARCHIVE, agent: Agent | None = None) -> None:
-        self.agent = agent or new_agent("kevin", **OLDER_MODES)
+        self.agent = agent or new_agent("kevin", guard="available")
         self._bodies: list[Body] = []
         self._keys = count()
 

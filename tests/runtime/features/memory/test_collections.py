@@ -4,7 +4,7 @@ import random
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.engine.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import names, recall
@@ -215,7 +215,7 @@ def test_expired_values_free_their_space_and_uncover_nothing() -> None:
 @pytest.mark.parametrize("archived", ["one", "both"])
 def test_a_conflict_is_reported_and_merged_wherever_its_values_are(archived: str) -> None:
     def merging() -> Agent:
-        agent = new_agent("kevin", **OLDER_MODES)
+        agent = new_agent("kevin", guard="available")
 
         @agent.merge("mood")
         async def both(ctx: Context, conflict: Conflict) -> Any:

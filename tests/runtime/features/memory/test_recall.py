@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Context, Replica
 from actonce.core.errors import MemoryInvalid
@@ -14,7 +14,7 @@ WAIT_S = 20
 
 
 async def test_a_program_reads_what_its_handlers_remember(tmp_path: Path) -> None:
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
 
     @agent.task("note")
     async def note(ctx: Context, text: str) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
@@ -13,7 +13,7 @@ from actonce_crdt import TextDocument, Version
 from actonce_crdt.drafts import Draft
 from actonce_crdt.text_merge import merge
 
-pytestmark = pytest.mark.modes(**OLDER_MODES)
+pytestmark = pytest.mark.modes(guard="available")
 
 NOTES = "- Ann lives in Bern\n- The fee is 40\n- The rent is 700"
 EDITS = [{"Bern": "Oslo", "40": "50", "700": "800"}, {"40": "50", "700": "900"}]

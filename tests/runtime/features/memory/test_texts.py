@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.features.memory.test_memory import agent_of, outcomes
 from tests.runtime.harness import Lab, run, turns
 from tests.runtime.server.test_http_api import JSON, Api
@@ -71,7 +71,7 @@ def test_a_handler_that_fails_has_written_nothing() -> None:
 
 def test_two_handlers_at_once_both_count() -> None:
     async def scenario() -> None:
-        agent, looked, go_on = new_agent("kevin", **OLDER_MODES), asyncio.Event(), asyncio.Event()
+        agent, looked, go_on = new_agent("kevin", guard="available"), asyncio.Event(), asyncio.Event()
 
         @agent.task("edit")
         async def edit(ctx: Context, payload: Any) -> None:

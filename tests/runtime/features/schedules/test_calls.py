@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from itertools import count
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.marks import require
 
 from actonce import LAN, Concurrency, FileSink, ScheduleInvalid, Step, current_context
@@ -24,7 +24,7 @@ HI = Reminder("hi")
 
 
 def harness(chat, **settings):
-    agent = new_agent("assistant", **OLDER_MODES)
+    agent = new_agent("assistant", guard="available")
     agent.sink("room", FileSink("unused.jsonl"))
     agent.task("chat", conversation=lambda message: "ada")(chat)
 
@@ -127,7 +127,7 @@ def test_occurrences_behind_a_waiting_turn_are_no_messages(overlap, runs):
 
 
 def test_occurrences_obey_a_concurrency_limit():
-    agent = new_agent("reports", **OLDER_MODES)
+    agent = new_agent("reports", guard="available")
 
     @agent.task("remind", concurrency=Concurrency(1, key=lambda payload: payload["user"]))
     async def remind(ctx, payload):

@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import Context, Replica, SourceContext, follow_jsonl
 
@@ -25,7 +25,7 @@ class Sources:
     """What two replicas of one agent hear, poll and get, and what their handlers did."""
 
     def __init__(self, folder: Path) -> None:
-        self.agent = new_agent("kevin", **OLDER_MODES)
+        self.agent = new_agent("kevin", guard="available")
         self.heard, self.cancelled = Counter[str](), Counter[str]()
         self.done: list[str] = []
         self.came, self.deaf = asyncio.Event(), asyncio.Event()

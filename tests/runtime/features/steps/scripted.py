@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, Later, run
 
 from actonce.lab.sim.feed import FeedSink
@@ -29,7 +29,7 @@ class Script:
     """`await script.crash()` in the handler kills and restarts the replica, the first `times` that it is reached."""
 
     def __init__(self):
-        self.agent = new_agent("kevin", **OLDER_MODES)
+        self.agent = new_agent("kevin", guard="available")
         self.calls = Counter()
         self.crashes = 0
         self.lab = None

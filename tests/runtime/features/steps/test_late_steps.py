@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_replica import sees
 
@@ -25,7 +25,7 @@ def test_a_step_beside_one_that_failed_is_refused_and_harms_nobody() -> None:
     """The handler failed with one of two steps; the other one ends while the next attempt runs."""
 
     async def scenario() -> None:
-        agent, late, again, ended = new_agent("kevin", **OLDER_MODES), list[str](), asyncio.Event(), asyncio.Event()
+        agent, late, again, ended = new_agent("kevin", guard="available"), list[str](), asyncio.Event(), asyncio.Event()
 
         @agent.task("both", retries=1)
         async def both(ctx: Context, payload: Json) -> Json:
@@ -69,7 +69,12 @@ async def test_a_plain_handler_that_outlived_its_attempt_ends_its_step_in_vain(
     tmp_path: Path, limit_s: float | None
 ) -> None:
     """It was called off, or timed out. What its thread does then is nothing to the replica, nor to the next attempt."""
-    agent, begun, go, ended = new_agent("kevin", **OLDER_MODES), threading.Event(), threading.Event(), threading.Event()
+    agent, begun, go, ended = (
+        new_agent("kevin", guard="available"),
+        threading.Event(),
+        threading.Event(),
+        threading.Event(),
+    )
     errors: list[str] = []
 
     def paid() -> int:

@@ -4,7 +4,7 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 from tests.integrations.local import outcome, running
 
 pytestmark = pytest.mark.anyio
@@ -31,7 +31,7 @@ def sync_handler(ctx, payload):
 
 @pytest.mark.parametrize(("handler", "task_is_main"), [(async_handler, False), (sync_handler, True)])
 async def test_code_is_told_where_it_runs(handler, task_is_main, tmp_path):
-    agent = new_agent("looking", **OLDER_MODES)
+    agent = new_agent("looking", guard="available")
     agent.task("look", retries=0)(handler)
     async with running(agent, tmp_path) as replica:
         assert await outcome(replica, "look") == [

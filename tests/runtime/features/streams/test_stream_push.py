@@ -6,7 +6,7 @@ from contextlib import aclosing
 import anyio
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import ActonceError, Client, Replica, StreamReset
 from actonce.core.http_protocol import http_token
@@ -23,7 +23,7 @@ class Talk:
     def __init__(self):
         self.words = asyncio.Queue()
         self.pushed = []
-        self.agent = new_agent("kevin", **OLDER_MODES)
+        self.agent = new_agent("kevin", guard="available")
 
         @self.agent.task("talk", conversation=lambda payload: "ada")
         async def talk(ctx, payload):

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import anyio
 import httpx
 import pytest
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import NoSuchTask, PayloadInvalid, PayloadTooLarge, Replica, ReplicaFailed, Step, StreamReset
 from actonce.core.http_protocol import http_token
@@ -25,7 +25,7 @@ TEXTS = ["one\n\nevent: end\ndata: {}\n\n", "\r\x1b[2J\x85\u2028", {"größe": [
 
 @asynccontextmanager
 async def serving(handler, folder):
-    agent = new_agent("kevin", **OLDER_MODES)
+    agent = new_agent("kevin", guard="available")
     agent.task("talk")(handler)
     headers = {"authorization": f"Bearer {http_token(SECRET)}"}
     with anyio.fail_after(WAIT_S):

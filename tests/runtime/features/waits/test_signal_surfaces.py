@@ -8,7 +8,7 @@ from dataclasses import replace
 import httpx
 import pytest
 from click.testing import CliRunner
-from tests.agents import OLDER_MODES, new_agent
+from tests.agents import new_agent
 
 from actonce import LAN, NoSuchTask, Replica, WrongState
 from actonce.cli.main import commands
@@ -27,7 +27,7 @@ def unloaded():
 
 @pytest.fixture
 async def replica(tmp_path, unloaded):
-    agent = new_agent("desk", **OLDER_MODES)
+    agent = new_agent("desk", guard="available")
 
     @agent.task("approve")
     def approve(ctx, payload):
