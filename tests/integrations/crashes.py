@@ -23,7 +23,7 @@ def clock():
 
 
 def agent_of(handler, *, retries=0):
-    agent = new_agent("app", sinks={"room": actonce.CallableSink(print)}, guard="available")
+    agent = new_agent("app", sinks={"room": actonce.CallableSink(print)})
     agent.task("turn", retries=retries)(handler)
     return agent
 
