@@ -123,7 +123,11 @@ class Rig:
             del self.processes[name]
 
     def start(self, name, *flags, join=(), program=CURRENT, **variables):
-        """No replica advertises an address, so the journals hold none that a later run would dial."""
+        """No replica advertises an address, so the journals hold none that a later run would dial.
+
+        `--new` cannot go with `--join`, so the replica that gets it waits for the others to dial it.
+        """
+        peers = [] if "--new" in flags else [other for other in join if other != name]
         command = [
             *program.command,
             "run",
@@ -134,7 +138,7 @@ class Rig:
             f"--listen=127.0.0.1:{self.ports[name]}",
             "--advertise=",
             *flags,
-            *(f"--join=127.0.0.1:{self.ports[other]}" for other in join if other != name),
+            *(f"--join=127.0.0.1:{self.ports[other]}" for other in peers),
         ]
         self.spawn(name, command, program.environment(**self.variables | variables))
 
