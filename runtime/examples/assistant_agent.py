@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from actonce import Agent, Concurrency, Context, Failure, FileSink, ScheduleInvalid
 
-agent = Agent("assistant", replay="exact", on_doubt="pause")
+agent = Agent("assistant")
 agent.sink("chat", FileSink("replies.jsonl"))
 
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from actonce import Agent, Context, FileSink, WaitTimeout
 
-agent = Agent("companion", replay="exact", on_doubt="pause")
+agent = Agent("companion")
 agent.sink("chat", FileSink("replies.jsonl"))
 
 

@@ -23,7 +23,7 @@ FEED = os.environ.get("FEED_URL", "http://127.0.0.1:7430/posts")
 CRON = os.environ.get("DIGEST_CRON", "0 8 * * *")
 DAY_S = 86_400
 
-agent = Agent("digest", replay="exact", on_doubt="pause")
+agent = Agent("digest")
 agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 

@@ -34,7 +34,7 @@ LOOK_S = 2.0
 LATE = timedelta(days=1)
 """What is later than this is not posted any more: replicas do not remember for ever what they have posted."""
 
-agent = Agent("calendar", replay="exact", on_doubt="pause")
+agent = Agent("calendar")
 if TOKEN is None:
     agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 else:

@@ -30,7 +30,7 @@ HOMESERVER = os.environ.get("MATRIX_HOMESERVER", "http://127.0.0.1:8008")
 TOKEN = os.environ.get("MATRIX_TOKEN", "")
 SHARED = os.environ.get("MATRIX_DEVICES", "shared") == "shared"
 
-agent = Agent("matrix", replay="exact", on_doubt="pause")
+agent = Agent("matrix")
 agent.quota("matrix", int(os.environ.get("MATRIX_LIMIT", "10")), "50s")
 agent.sink("matrix", MatrixSink(HOMESERVER, TOKEN, shared_device=SHARED, timeout_s=5.0))
 rooms = MatrixRooms(HOMESERVER, TOKEN, accept_invites=True)

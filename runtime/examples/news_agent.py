@@ -37,7 +37,7 @@ SEEN_MAX = 900
 AT_FIRST = 3
 """Of the entries that are there at the first look at a feed so many are new."""
 
-agent = Agent("news", replay="exact", on_doubt="pause")
+agent = Agent("news")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 

@@ -21,7 +21,7 @@ STAGE_TIME = timedelta(seconds=float(os.environ.get("ORDER_STAGE_S", "5")))
 """A timer stands in for the warehouse's work."""
 COUNT_MAX = 10
 
-agent = Agent("orders", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("orders")
 agent.sink("shipping", HttpSink(SHIPPING, lookup_url=SHIPPING + "?key={key}", quote_key=False))
 
 

@@ -4,7 +4,7 @@ from actonce import Agent, Context, HttpSink
 
 FEED = "http://127.0.0.1:7430/posts"
 
-agent = Agent("kevin", replay="exact", on_doubt="pause")
+agent = Agent("kevin")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 

@@ -17,7 +17,7 @@ from actonce import Agent, Context, HttpSink
 FEED = "http://127.0.0.1:7430/posts"
 MODEL_S = 2.0
 
-agent = Agent("reports", replay="exact", on_doubt="pause")
+agent = Agent("reports")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 
 

@@ -31,7 +31,7 @@ TURNS_MAX = 10
 FACTS_MAX = 50
 """The newest are told to the model: a prompt that only grows is refused one day, and from then on always."""
 
-agent = Agent("tools", replay="exact", on_doubt="pause")
+agent = Agent("tools")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
 agent.quota("model", 60, "1m")
 

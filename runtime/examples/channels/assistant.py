@@ -20,7 +20,7 @@ from actonce.channels import AttachmentError, Channel, Message, escape_markdown
 
 ALLOW = os.environ["ALLOW"].split(",") if "ALLOW" in os.environ else None
 
-agent = Agent("assistant", replay="exact", on_doubt="pause")
+agent = Agent("assistant")
 
 
 async def ask_model(history: list[str]) -> str:

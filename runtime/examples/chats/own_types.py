@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from actonce import Agent, Context
 
-agent = Agent("helpdesk", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("helpdesk")
 
 
 @dataclass

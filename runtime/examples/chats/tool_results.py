@@ -19,7 +19,7 @@ from typing import Any
 
 from actonce import Agent, Context
 
-agent = Agent("travel", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("travel")
 agent.chat("trips", history="client", pass_turn_ids=True)
 
 

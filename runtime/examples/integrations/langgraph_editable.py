@@ -26,7 +26,7 @@ async def call_model(state: MessagesState) -> dict[str, object]:
 
 
 graph = durable(StateGraph(MessagesState).add_node(call_model).add_edge(START, "call_model").compile(), stream=True)
-agent = Agent("editable", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("editable")
 agent.chat("reply", history="client", pass_turn_ids=True)
 
 

@@ -49,7 +49,7 @@ builder.add_conditional_edges("model", tools_condition)
 builder.add_edge("tools", "model")
 graph = durable(builder.compile(), quota="llm")
 
-agent = Agent("langgraph", replay="exact", on_doubt="pause")
+agent = Agent("langgraph")
 agent.quota("llm", 500, "1m", tokens=200_000)
 
 

@@ -46,7 +46,7 @@ front_desk = agents.Agent(
     handoffs=[billing],
 )
 
-agent = actonce.Agent("support-desk", replay="exact", on_doubt="pause")
+agent = actonce.Agent("support-desk")
 agent.quota("llm", 500, "1m", tokens=200_000)
 
 

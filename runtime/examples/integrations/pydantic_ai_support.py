@@ -39,7 +39,7 @@ assistant = Agent(
     capabilities=[ActonceDurability(history=True, stream=True, quota="llm", approvals="2d")],
 )
 
-agent = actonce.Agent("support", replay="exact", on_doubt="pause")
+agent = actonce.Agent("support")
 agent.quota("llm", 60, "1m", tokens=90_000)
 
 

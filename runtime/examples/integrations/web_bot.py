@@ -10,7 +10,7 @@ from actonce.loop import approve, run_turn, sent_at
 
 MODEL = os.environ["MODEL"]
 
-agent = Agent("shop", replay="exact", on_doubt="pause")
+agent = Agent("shop")
 agent.chat("reply", history="client")
 agent.sink("orders", FileSink("orders.jsonl"))
 agent.task("remind")(lambda ctx, text: f"Reminder: {text}")

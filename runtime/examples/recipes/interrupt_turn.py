@@ -10,7 +10,7 @@ turn the messages of such turns.
 
 from actonce import Agent, Context
 
-agent = Agent("interrupt-turn", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("interrupt-turn")
 
 
 @agent.task("chat", conversation=lambda message: message["chat"], interrupt=lambda message: message["text"] == "stop")

@@ -22,7 +22,7 @@ from actonce.loop import ToolError, approve, run_turn, sent_at
 
 MODEL: dict[str, Any] = {"client": AsyncOpenAI(), "model": "gpt-5.4-mini"}
 
-agent = Agent("invoices", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("invoices")
 agent.sink("refunds", FileSink("refunds.jsonl"))
 agent.sink("tips", FileSink("tips.jsonl"))
 telegram = Telegram(agent, os.environ["TELEGRAM_TOKEN"], allow=[8123])

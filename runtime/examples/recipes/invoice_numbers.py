@@ -14,7 +14,7 @@ one. If another task has that number too, the log and `actonce report` say so, u
 
 from actonce import Agent, Context
 
-agent = Agent("invoice-numbers", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("invoice-numbers")
 
 
 @agent.task("draw", conversation=lambda name: name)

@@ -14,7 +14,7 @@ from email.message import EmailMessage
 
 from actonce import Agent, Context, Effect, idempotency_key
 
-agent = Agent("welcome", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("welcome")
 
 MAIL = Effect("mail", refusals=(smtplib.SMTPRecipientsRefused, smtplib.SMTPSenderRefused), short_key=True)
 

@@ -14,7 +14,7 @@ import asyncio
 
 from actonce import Agent, Context
 
-agent = Agent("markdown-notes", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("markdown-notes")
 
 
 async def revise(notes: str, old: str, new: str) -> str:

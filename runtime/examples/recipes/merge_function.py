@@ -12,7 +12,7 @@ import asyncio
 
 from actonce import Agent, Conflict, Context
 
-agent = Agent("merge-function", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("merge-function")
 
 
 @agent.merge("profile/*")

@@ -10,7 +10,7 @@ the turn that took them. In a group chat, also pass `same="sender"`, so that nob
 
 from actonce import Agent, Context
 
-agent = Agent("message-bursts", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("message-bursts")
 
 
 async def ask_model(messages: list[dict[str, str]]) -> str:

@@ -17,7 +17,7 @@ from actonce import Agent, Context
 
 MESSAGES_MAX = 500
 
-agent = Agent("queue-digest", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("queue-digest")
 
 
 async def sum_up(messages: list[str]) -> str:

@@ -28,7 +28,7 @@ from actonce.loop import run_turn
 
 MODEL: dict[str, Any] = {"client": AsyncOpenAI(), "model": "gpt-5.4-mini"}
 
-agent = Agent("team", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("team")
 agent.sink("refunds", FileSink("refunds.jsonl"))
 
 

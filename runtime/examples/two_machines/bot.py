@@ -26,7 +26,7 @@ from actonce import Agent, Context, HttpSink, Item, Polled, SourceContext
 RELAY = "http://relay.example:7430/posts"
 client = httpx.Client()
 
-agent = Agent("kevin", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("kevin")
 agent.sink("room", HttpSink(RELAY, lookup_url=RELAY + "?key={key}", quote_key=False))
 agent.quota("replies", 20, "10s", reclaim="15s")  # The others take a sleeping machine's permits.
 

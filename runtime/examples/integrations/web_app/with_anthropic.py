@@ -17,7 +17,7 @@ from app.mine import PROMPT, find_order, refund
 TOOLS = {tool.name: tool for tool in (find_order, refund)}
 WITH_SIDE_EFFECTS = {"refund"}
 
-agent = Agent("assistant", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("assistant")
 agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
 client = AsyncAnthropic()

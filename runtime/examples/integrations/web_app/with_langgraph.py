@@ -14,7 +14,7 @@ from actonce.integrations.langgraph import durable
 from app.limit import QUOTA, declare_limit
 from app.mine import graph  # your compiled graph
 
-agent = Agent("assistant", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("assistant")
 agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
 assistant = durable(graph, stream=True, approve=True, quota=QUOTA)

@@ -14,7 +14,7 @@ from actonce.integrations.openai_agents import ConversationSession, run
 from app.limit import QUOTA, declare_limit
 from app.mine import assistant  # your agents.Agent
 
-agent = Agent("assistant", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("assistant")
 agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
 

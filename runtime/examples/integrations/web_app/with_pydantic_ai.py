@@ -19,7 +19,7 @@ from actonce import Agent, Context
 from app.limit import declare_limit
 from app.mine import assistant  # your pydantic_ai.Agent
 
-agent = Agent("assistant", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("assistant")
 agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
 
