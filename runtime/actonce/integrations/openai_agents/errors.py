@@ -14,7 +14,10 @@ from actonce import (
 )
 
 _ORDINARY = (EffectFailed, QuotaError, SinkRefused, SinkUnknown, StepTimeout, TaskFailed, WaitTimeout)
-"""Outcomes of a tool's work, which a model can act on. `EffectInDoubt` is not one: a model would try again."""
+"""Outcomes of a tool's work, which a model can act on.
+
+`EffectInDoubt`, which only the replay of a stored task raises, is not one: a model would try again.
+"""
 
 
 def control_error(error: BaseException) -> ActonceError | None:
