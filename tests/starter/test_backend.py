@@ -13,7 +13,7 @@ SECRET = b"a-secret-that-is-only-for-this-test"
 
 @pytest.fixture
 async def replica(tmp_path):
-    agent = new_agent("assistant", guard="available")
+    agent = new_agent("assistant")
     agent.chat("reply")
     agent.task("reply")(lambda ctx, message: message["user"])
     async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True, secret=SECRET) as replica:

@@ -27,7 +27,7 @@ def make_agent(*tools, beside=None):
     require("openai")
     from actonce.loop import approve, run_turn
 
-    agent = new_agent("loop", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("loop")
     agent.chat("reply")
     agent.sink("out", FileSink("unused"))
     agent.task("child")(lambda ctx, payload: payload)

@@ -13,7 +13,7 @@ from tests.starter.users import say_as_users
 from actonce import ConfigError, Context, QuotaError
 from actonce.testing import Harness
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
+pytestmark = pytest.mark.slow
 
 LIMIT = 12
 LOST_AFTER_S = 15
@@ -67,7 +67,7 @@ class Site(Lab):
     """Three replicas with the project's limit. A task makes calls until one is refused."""
 
     def __init__(self, limit):
-        agent = new_agent("assistant", guard="majority", replay="lenient", on_doubt=None)
+        agent = new_agent("assistant")
         limit.declare_limit(agent)
         super().__init__(agent, "abc", roster=tuple("abc"))
         self.calls = 0

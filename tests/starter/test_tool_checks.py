@@ -28,9 +28,9 @@ def turn_of(ctx, tools, *calls):
     return require("actonce.loop").run_turn(ctx, "Go", client=model, model="m", prompt="", tools=tools)
 
 
-def agent_of(handler, **modes):
+def agent_of(handler):
     require("openai")
-    agent = new_agent("shop", **modes)
+    agent = new_agent("shop")
     agent.sink("out", FileSink("unused"))
     agent.task("reply", conversation=lambda _: "ada", retries=0, retry_for="1h")(handler)
     return agent
@@ -120,7 +120,7 @@ class Basket:
         self.items.append("tea")
 
 
-def shop_with(name, *, acts=True, **modes):
+def shop_with(name, *, acts=True):
     """Call the named tool, wait, and return the posts that follow."""
     seen_by_test = []
 
@@ -160,7 +160,7 @@ def shop_with(name, *, acts=True, **modes):
         if acts:
             await ctx.post("out", list(stored))
 
-    with Harness(agent_of(reply, **modes), strict=True) as bot:
+    with Harness(agent_of(reply), strict=True) as bot:
         bot.submit("reply").result(within="5m")
         return bot.posts()
 
@@ -178,5 +178,5 @@ def test_a_change_that_is_not_lost_passes(tool, cart):
     assert shop_with(tool) == [cart]
 
 
-def test_a_lost_change_passes_without_an_action_and_in_a_lenient_agent():
-    assert (shop_with("append", acts=False), shop_with("append", replay="lenient", on_doubt=None)) == ([], [[]])
+def test_a_lost_change_passes_without_an_action():
+    assert shop_with("append", acts=False) == []

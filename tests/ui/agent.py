@@ -6,7 +6,7 @@ from pathlib import Path
 
 import anyio
 
-from actonce import Agent, Effect, FileSink, NonRetryable, SinkUnknown
+from actonce import Agent, FileSink, NonRetryable, SinkUnknown
 
 FOLDER = Path(os.environ["UI_TEST_FOLDER"])
 
@@ -63,7 +63,7 @@ async def transfer(text):
 
 @agent.task("pay")
 async def pay(ctx, text):
-    return (await ctx.effect(Effect("bank", on_doubt="ask"), transfer, text)).lower()
+    return (await ctx.effect("bank", transfer, text)).lower()
 
 
 @agent.task("ship")

@@ -8,7 +8,7 @@ from actonce import Agent, NonRetryable
 
 FOLDER = Path(os.environ["UI_TEST_FOLDER"])
 
-agent = Agent("billing", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("billing")
 
 
 async def transfer(order):
