@@ -10,7 +10,7 @@ from tests.docs.examples import start
 from actonce import Agent, CallRefused, Client, Context, WrongState
 from actonce.cli.main import commands
 
-agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("shop")
 
 
 @agent.task("cart")

@@ -26,7 +26,7 @@ from openai import AsyncOpenAI
 
 from actonce import Agent
 
-agent = Agent("chat", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("chat")
 agent.chat("reply")
 client = AsyncOpenAI()
 
@@ -246,7 +246,7 @@ def test_an_attachment_is_sent_back(channels, run_agent, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("options", "state"), [({}, "done"), ({"on_doubt": "ask"}, "running")])
+@pytest.mark.parametrize(("options", "state"), [({}, "done"), ({"on_doubt": "pause"}, "running")])
 def test_a_reply_in_doubt_is_skipped_unless_the_chat_asks(channels, run_agent, options, state):
     channels["staff"].on_message(**options)(channels["answer"])
     bot = run_agent(channels["agent"])

@@ -2,7 +2,7 @@
 
 from actonce import Agent, Context, FileSink
 
-agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("shop")
 
 
 @agent.task("cart", conversation=lambda order: order["customer"], conversation_idle="30d")

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 from tests.docs.examples import command, load, start
 from tests.docs.pages import DOCS, blocks, commands, page
-from tests.docs.transcripts import MODES, Example, run
+from tests.docs.transcripts import Example, run
 from tests.release.program import CURRENT
 
 from actonce import CallRefused, StepsChanged, TaskFailed
@@ -106,6 +106,13 @@ def test_only_the_mail_needs_an_operator(run_agent, capsys):
     task.resolve("posted", result="mail-1")
     assert (task.state, bot.posts("bank")) == ("done", [{"euros": 40}])
     assert capsys.readouterr().out.count("mail to ada") == 1
+
+
+def test_a_page_in_doubt_is_sent_again_without_an_operator(run_agent):
+    bot = run_agent(load("guide/effects")["agent"], strict=True)
+    bot.lose_answer("post pager")
+    bot.submit("page", "The shop is down").result(within="5m")
+    assert bot.posts("pager") == [{"text": "The shop is down"}] * 2
 
 
 def test_a_declared_effect_needs_no_operator_and_a_refusal_reaches_the_handler(run_agent):
@@ -288,10 +295,10 @@ waiting (refund/2)
 
 def test_only_new_tasks_get_the_patched_step(tmp_path):
     (diff,) = code("guide/changes", "diff")
-    assert run(Example("patched", "diff", diff, PATCHED, MODES), tmp_path) == PATCHED
+    assert run(Example("patched", "diff", diff, PATCHED), tmp_path) == PATCHED
 
     unpatched = diff.replace('ctx.patched("fraud-check")', "True")
-    assert "failed: StepsChanged" in run(Example("unpatched", "diff", unpatched, PATCHED, MODES), tmp_path)
+    assert "failed: StepsChanged" in run(Example("unpatched", "diff", unpatched, PATCHED), tmp_path)
 
 
 @pytest.mark.parametrize("is_renamed", [False, True])

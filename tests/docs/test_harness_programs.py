@@ -9,7 +9,7 @@ from actonce.testing import explore
 
 FEED = "http://127.0.0.1:7430/posts"
 
-agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("shop")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "?key={key}", quote_key=False))
 
 
@@ -84,7 +84,7 @@ def test_a_throttled_post_is_sent_later(run_agent):
 
 
 def test_a_deploy_keeps_the_question_that_was_asked(run_agent):
-    new = Agent("shop", replay="exact", on_doubt="pause", sinks=agent.sinks)
+    new = Agent("shop", sinks=agent.sinks)
 
     @new.task("refund")
     async def refund(ctx, order):
@@ -115,7 +115,7 @@ def test_no_crash_loses_or_repeats_a_post(run_agent):
 
 
 def test_a_lost_answer_charges_once(run_agent):
-    till = Agent("till", replay="exact", on_doubt="pause")
+    till = Agent("till")
     charge = AsyncMock(return_value="payment-1")
 
     @till.task("pay")

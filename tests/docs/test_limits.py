@@ -81,7 +81,7 @@ def test_each_figure_is_the_constant_of_the_source():
 
 @pytest.mark.slow
 def test_a_key_lives_for_its_retention_and_about_two_days_more(run_agent):
-    agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+    agent = Agent("shop")
     runs = []
 
     @agent.task("ship")

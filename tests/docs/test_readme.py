@@ -121,6 +121,55 @@ def test_replicas_answer_once_through_a_kill_and_one_can_be_embedded(tmp_path):
         assert answers() == expected
 
 
+@pytest.mark.slow
+def test_one_replica_survives_a_restart_and_two_survive_all_but_a_crash_of_the_voter(tmp_path):
+    localized = partial(on_ports, defaultdict(free_port))
+    (tmp_path / "bot.py").write_text(localized("@agent.poll"))
+    feed, *_ = arguments(localized("actonce feed"))
+    (url, _, _), status = arguments(localized("curl"))
+    run_a, run_b = arguments(localized("--new"))
+
+    def answers():
+        return [post["body"]["text"] for post in http.get(url).json() if "from" not in post["body"]]
+
+    def ask_for(item):
+        http.post(url, json={"from": item, "text": item}).raise_for_status()
+        room.until(f"an answer about {item}", lambda: f"You need {item}" in answers(), WAIT_S)
+
+    def start(run):
+        replica = stack.enter_context(Process(tmp_path, *run, "--json"))
+        replica.settled()
+        return replica
+
+    def status_at(run):
+        return CliRunner().invoke(command_line, [*status[:-1], run[run.index("--listen") + 1]]).output
+
+    with httpx.Client(timeout=WAIT_S) as http, ExitStack() as stack:
+        room = stack.enter_context(Process(tmp_path, *feed))
+        room.line("http://")
+        a = start(run_a)
+        ask_for("milk")
+        a.kill()
+        a = start(run_a)
+        ask_for("tea")
+
+        start(run_b).kill()
+        ask_for("jam")
+
+        b = start(run_b)
+        a.kill()
+        room.until("a backup that waits", lambda: "minority side" in status_at(run_b), WAIT_S)
+        a = start(run_a)
+        ask_for("rice")
+
+        a.stop(WAIT_S)
+        ask_for("salt")
+        start(run_a)
+        b.stop(WAIT_S)
+        ask_for("oil")
+        assert answers() == [f"You need {item}" for item in ("milk", "tea", "jam", "rice", "salt", "oil")]
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("are_others_frozen", [False, True], ids=["at once", "alone"])
 def test_a_founder_that_has_lost_its_data_repeats_its_command_and_no_reply(tmp_path, are_others_frozen):

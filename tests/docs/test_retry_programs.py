@@ -2,7 +2,7 @@
 
 from actonce import Agent, Context, Failure, FileSink, NonRetryable, Step, mask_url_keys
 
-agent = Agent("flaky", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("flaky")
 
 
 @agent.task("fetch", retries=5, timeout="30s")
@@ -100,7 +100,7 @@ def test_a_key_in_a_url_is_masked():
 
 def test_the_retries_of_a_step_and_its_task_multiply(run_agent):
     calls = []
-    other = Agent("down", guard="majority", replay="exact", on_doubt="pause")
+    other = Agent("down")
 
     async def call():
         calls.append(None)

@@ -88,7 +88,7 @@ def test_the_functions_in_the_docstring_of_the_http_sink_read_their_service():
 @pytest.fixture
 def writer():
     """An agent that streams as "Stream from your own step" of `howto/models.md` says."""
-    agent = new_agent("writer", guard="majority", replay="exact", on_doubt="pause")
+    agent = new_agent("writer")
 
     async def ask_model(ctx, prompt):
         tokens = ["All ", "about ", prompt]

@@ -4,7 +4,7 @@ import asyncio
 
 from actonce import Agent, Child, Context, SyncContext
 
-agent = Agent("reports", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("reports")
 
 
 @agent.task("report", timeout="10m")

@@ -21,7 +21,7 @@ BOT = """
 import os
 from actonce import Agent
 
-agent = Agent("helper", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("helper")
 
 def note(line):
     with open(os.environ["NOTES"], "a") as notes:

@@ -40,11 +40,9 @@ from uuid import uuid4
 import actonce
 from actonce import *
 
-agent = Agent("shop", {modes})
+agent = Agent("shop")
 agent.sink("desk", FileSink("desk.jsonl"))
 """
-MODES = 'guard="majority", replay="exact", on_doubt="pause"'
-"""The options of every page's agent, except on the page of the default options."""
 STAND_IN = "async def {0}(*args, **kwargs):\n    return outside({0!r}, args, kwargs)\n"
 CALL = re.compile(r"(\w+)\(.*\)(?: -> (.+)| raises (\w+))?")
 AT_POINT = re.compile(r"> (?:crash|deploy) (.+)")
@@ -60,7 +58,6 @@ class Example:
     language: str
     program: str
     transcript: str
-    modes: str
 
     def source(self, *, deployed: bool) -> str:
         if self.language != "diff":
@@ -76,9 +73,8 @@ def examples(page: Path) -> list[Example]:
         if language in ("python", "diff"):
             program = (language, content)
         elif language == "text" and content.startswith("> "):
-            modes = "" if page.stem == "default-options" else MODES
             name = f"{page.stem}-{len(found) + 1}-{content.split()[2]}"
-            found.append(Example(name, *program, content, modes))
+            found.append(Example(name, *program, content))
     return found
 
 
@@ -179,9 +175,8 @@ class Session:
         self.forget_modules()
         first, *named = re.split(r"^# (\w+)\.py\n", self.example.source(deployed=self.is_deployed), flags=re.MULTILINE)
         files = {"bot": first, **dict(zip(named[::2], named[1::2], strict=True))}
-        prelude = PRELUDE.format(modes=self.example.modes)
-        stand_ins = [STAND_IN.format(name) for name in undefined_names(prelude + files["bot"])]
-        files["bot"] = "\n".join([prelude, *stand_ins, files["bot"]])
+        stand_ins = [STAND_IN.format(name) for name in undefined_names(PRELUDE + files["bot"])]
+        files["bot"] = "\n".join([PRELUDE, *stand_ins, files["bot"]])
         folder = self.folder / str(len(list(self.folder.iterdir())))
         folder.mkdir()
         for name, source in files.items():

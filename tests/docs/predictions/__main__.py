@@ -1,9 +1,9 @@
 """Without an argument, prints the questions. With a JSON file of a reader's answers, counts the right ones.
 
-The questions are 20 small programs, each under a crash or a deploy. Give them to a reader who has only `guide/`,
-`reference/replay-rules.md` and `reference/default-options.md`. An answer is right if it predicts the state, result,
-calls and posts. At least 18 should be right. One language model as the reader got 20 (model-labelled; the programs are
-model-written). Let the reader also name the sentences that left it unsure, since those show more than the count.
+The questions are 20 small programs, each under a crash or a deploy. Give them to a reader who has only `guide/` and
+`reference/replay-rules.md`. An answer is right if it predicts the state, result, calls and posts. At least 18 should be
+right. One language model as the reader of 0.9.0's manual got 20 (model-labelled; the programs are model-written). Let
+the reader also name the sentences that left it unsure, since those show more than the count.
 """
 
 import json

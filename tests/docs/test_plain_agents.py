@@ -1,21 +1,19 @@
-"""The README and the manual teach the recommended options. The examples and `actonce init` may lack only the guard."""
+"""The README, the manual, the examples and the generated projects use the plain agent, with no safety option."""
 
 import re
 
 import pytest
 from tests.docs.pages import DOCS, blocks
-from tests.docs.transcripts import MODES
 
 RUNTIME = DOCS.parent
 TEMPLATES = [RUNTIME / "actonce/cli/init.py", RUNTIME / "actonce/cli/starter/app/bot.py"]
 FILES = {
     "init": TEMPLATES,
     "readme": [RUNTIME.parent / "README.md"],
-    "examples": list(RUNTIME.glob("examples/**/*.py")),
+    "examples": [*RUNTIME.glob("examples/**/*.py"), RUNTIME / "deploy/bot.py"],
     "guides": [page for folder in ("guide", "howto", "operations") for page in (DOCS / folder).glob("*.md")],
 }
-MAY_LACK_THE_GUARD = ("init", "examples")
-"""Released programs start these on two replicas, of which one would be no majority."""
+SAFETY_OPTION = re.compile(r"\b(guard|replay|on_doubt)=")
 CALL = re.compile(r"(\w+) = (actonce\.)?Agent\(((?:[^()]|\([^()]*\))*)\)")
 FRAMEWORK_IMPORT = re.compile(r"^ *from (?:agents|pydantic_ai) import .*\bAgent\b", re.MULTILINE)
 
@@ -30,8 +28,7 @@ def agent_arguments(file):
 
 
 @pytest.mark.parametrize("group", FILES)
-def test_every_agent_has_the_recommended_options(group):
-    modes = [mode for mode in MODES.split(", ") if not (group in MAY_LACK_THE_GUARD and mode.startswith("guard="))]
+def test_no_agent_names_a_safety_option(group):
     agents = [(file.name, arguments) for file in FILES[group] for arguments in agent_arguments(file)]
     assert agents
-    assert [(name, mode) for name, arguments in agents for mode in modes if mode not in arguments] == []
+    assert [(name, arguments) for name, arguments in agents if SAFETY_OPTION.search(arguments)] == []
