@@ -205,7 +205,8 @@ def test_a_flipped_bit_is_damage_or_changes_nothing(engine: Engine, tmp_path: Pa
     seed = random.randrange(2**32)
     rng = random.Random(seed)
     bits = (tmp_path / "whole" / "journal.db").stat().st_size * 8
-    sample = rng.sample(range(100 * 8), 100) + [rng.randrange(bits) for _ in range(250)]
+    count_of_free_pages = 39 * 8  # only a check of the whole file notices this bit
+    sample = [count_of_free_pages, *rng.sample(range(100 * 8), 100), *(rng.randrange(bits) for _ in range(250))]
     refused = 0
     for bit in sample:
         shutil.copytree(tmp_path / "whole", tmp_path / "copy")
