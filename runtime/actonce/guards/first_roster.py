@@ -13,9 +13,11 @@ then go on acting as they did, and the earlier roster counts once they meet.
 
 from __future__ import annotations
 
+from actonce.guards.roster import Voter
 from actonce.mesh.departed import retired_names
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
+from actonce_crdt import VOTERS_MAX
 
 
 class FirstRoster:
@@ -31,11 +33,21 @@ class FirstRoster:
     def is_ours(self, now: float) -> bool:
         """Whether this replica founds it now. Fresh contact implies having read a roster that a member has founded."""
         membership = self._membership
-        if not membership.kinds or membership.leaving or membership.act_until() <= now:
+        is_working = bool(membership.kinds) and membership.settled is not None and not membership.leaving
+        if not is_working or membership.act_until() <= now:
             return False
         guarded = (peer for peer in membership.member_peers() if peer.metadata and peer.metadata.has_guarded_kind)
         is_first = all(membership.me.name < peer.member.name for peer in guarded)
         return is_first and self._is_larger_side()
+
+    def voters(self, me: Voter) -> tuple[Voter, ...]:
+        """Return the first voters: all members, as far as a roster has room.
+
+        If the founder voted alone, it could act even if it were cut off before the others have read the roster.
+        """
+        peers = self._membership.member_peers()
+        others = sorted((peer.member.name, peer.metadata.journal) for peer in peers if peer.metadata is not None)
+        return tuple(sorted([me, *others[: VOTERS_MAX - 1]]))
 
     def missing(self) -> list[str]:
         """Return the names of the replicas that count and are not in our view, sorted."""

@@ -34,7 +34,7 @@ class Fleet(Lab):
         super().__init__(self._agent, (), replace(LAN, **settings), seed, roster=tuple(roster))
         self.guard = guard
         self.reclaim = reclaim
-        self.on_doubt = "resend"
+        self.on_doubt = "pause"
         self.sink = FeedSink
         self.one_host = False
         self.paid = 0

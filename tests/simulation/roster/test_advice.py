@@ -264,10 +264,9 @@ def test_a_task_arrived_late(operator, choice):
 
 @pytest.mark.parametrize(("settled", "fact"), [("open", "is in doubt"), ("skipped", "skipped in doubt")])
 @pytest.mark.parametrize("answer", ["--posted", "--resend", "--skip"])
-@pytest.mark.modes(on_doubt=None)
 def test_an_effect_is_in_doubt(operator, settled, fact, answer):
     fleet = operator.fleet = operator.call(Fleet, guard="available", reclaim=None)
-    fleet.on_doubt = "ask" if settled == "open" else "skip"
+    fleet.on_doubt = "pause" if settled == "open" else "skip"
     fleet.sink = LosingSink
     operator.do(fleet.form("a"))
     operator.call(fleet.submit, "a", "pay", 1, "a key")
