@@ -19,6 +19,8 @@ from actonce.core.times import ZONE_ADVICE, find_zone
 from actonce_crdt import NAME_BYTES_MAX
 
 CALENDAR = ("day", "week", "month")
+RECLAIM_S_MIN = 60.0
+"""The shortest default lease. It outlasts a restart, after which no permit needs to move."""
 REQUESTS = "requests"
 BURST = ".burst"
 """Ends the name of the second resource that a burst limit stands for."""
@@ -115,6 +117,15 @@ class QuotaSpec:
     """The lease on permits: a majority reclaims those of a replica that is silent for this long. None: never."""
     limit_per_user: int = 0
     """The most requests of one user in a day, or 0 for no such limit."""
+
+    @property
+    def default_reclaim_s(self) -> float:
+        """The lease under the guard "majority", unless the program declares one.
+
+        Reclaimed permits count as used for a whole window or period. So a replica that is away for two minutes must
+        not lose its share of a monthly budget.
+        """
+        return max(RECLAIM_S_MIN, max(one.window_s for one in self.resources) / 10)
 
     @property
     def requests(self) -> Resource:

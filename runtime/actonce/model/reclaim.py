@@ -13,8 +13,6 @@ import anyio
 
 RECLAIM = "actonce.reclaim"
 """Kind of task. Its key is quota/replica/journal/session."""
-RECLAIM_AFTER_S = 60.0
-"""The default of `reclaim` under the guard "majority". It outlasts a restart, after which nothing needs to move."""
 POLL_INTERVAL_S = 0.2
 
 

@@ -51,7 +51,7 @@ def quick(limit: int = 5, per: str | float = 2.0, **rest: Any) -> Work:
 
 def spending(services: HandlerServices, timeout_s: float | None = None, **units: int) -> Spending:
     """`ctx.quota` of no task in particular."""
-    run = Run("test", TaskSpec("test", print, retries=0, timeout_s=None, on_doubt="skip"), b"", 1, 1, 0.0)
+    run = Run("test", TaskSpec("test", print, retries=0, timeout_s=None), b"", 1, 1, 0.0)
     who = (services.for_quotas, run, AttemptDeadline(), services.quotas.pools["llm"])
     return Spending(*who, units, timeout_s=timeout_s, nowait=False, priority=0, scope="", unsent=())
 

@@ -197,8 +197,8 @@ def test_who_leaves_gives_everything_back_under_a_lease_too() -> None:
     run(scenario)
 
 
-def test_who_runs_older_declarations_is_left_alone_and_a_lease_stays() -> None:
-    bare = new_agent("kevin")
+def test_who_runs_older_declarations_is_left_alone() -> None:
+    bare = new_agent("kevin", guard="available")
     bare.quota("llm", LIMIT, WINDOW_S, flight=FLIGHT_S)
     agents = {"a": leased_agent(), "b": leased_agent(), "c": bare}
 
@@ -215,10 +215,6 @@ def test_who_runs_older_declarations_is_left_alone_and_a_lease_stays() -> None:
         assert used(lab, lab.loop.time() - 2 * WINDOW_S, lab.loop.time())["c"] >= 10
         lab.network.heal()
         await lab.sure(lab.converged)
-        agents["a"] = bare
-        lab.kill("a")
-        lab.start("a")
-        await lab.sure(lambda: math.isfinite(lab.engine("a").quotas.pools["llm"].until))
         assert lab.engine("a").quotas.lease_s("llm") == RECLAIM_S
         assert lab.engine("c").quotas.lease_s("llm") is None
 
@@ -226,7 +222,7 @@ def test_who_runs_older_declarations_is_left_alone_and_a_lease_stays() -> None:
 
 
 def test_rights_move_on_when_the_lease_is_not_declared_any_more() -> None:
-    bare = new_agent("kevin")
+    bare = new_agent("kevin", guard="available")
     bare.quota("llm", LIMIT, WINDOW_S, flight=FLIGHT_S)
 
     async def scenario() -> None:
