@@ -13,13 +13,14 @@ import anyio
 from tests.agents import new_agent
 from tests.runtime.harness import SETTLE_S, Lab, dice
 
+from actonce.core.on_doubt import OnDoubt
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
 from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
-from actonce.model.agent import Agent, OnDoubt
+from actonce.model.agent import Agent
 from actonce.tasks.poison.deaths import DEATHS_MAX
 
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
@@ -44,7 +45,7 @@ class Plan:
     work_s: tuple[float, float] = (0.0, 0.1)
     """Before the one post of a task."""
     posts: int = 1
-    on_doubt: OnDoubt = "resend"
+    on_doubt: OnDoubt = "pause"
     make_sink: Callable[[Feed, SimWorld], FeedSink] = FeedSink
 
 

@@ -30,7 +30,7 @@ class Voters(Lab):
         return "sent"
 
     def _agent(self, world, feed):
-        agent = new_agent("shop", guard=self._guard, replay="exact", on_doubt="pause")
+        agent = new_agent("shop", guard=self._guard)
         agent.sink("out", CallableSink(self.publish, publish_timeout_s=1))
 
         @agent.task("job", retries=5)

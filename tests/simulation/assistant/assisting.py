@@ -248,7 +248,7 @@ async def stop_crosses_the_claim_of_the_next_turn():
     assert [chat.ending(0), chat.ending(1)] == ["done", "interrupted"]
 
 
-@in_modes(on_doubt=None)  # a pausing agent waits for the payment's outcome, and has no doubt
+@in_modes(on_doubt="skip")  # with any other policy, the call outlasts its handler, and has no doubt
 async def stop_during_a_payment():
     chat = Assistant()
     await chat.form()

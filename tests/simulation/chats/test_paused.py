@@ -20,7 +20,7 @@ class Shop:
         self.is_down = False
 
     async def open(self, names="a"):
-        agent = new_agent("cafe", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("cafe", guard="majority")
         agent.task("reply", retry_for="2h")(self.reply)
         agent.chat("reply", history="client")
         self.lab = Lab(agent, names, SETTINGS, roster=tuple(names))

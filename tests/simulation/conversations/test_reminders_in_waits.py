@@ -132,7 +132,6 @@ def test_the_turn_removes_only_what_it_has_seen(begin, remove, left):
 
 @pytest.mark.parametrize("reads_in_step", [False, True])
 @pytest.mark.parametrize("memory", [lambda ctx: ctx.conversation, lambda ctx: ctx.conversation.map("m")])
-@pytest.mark.modes(replay="lenient")
 def test_both_change_one_value(begin, memory, reads_in_step):
     calls = []
 

@@ -19,8 +19,6 @@ from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
 
-pytestmark = pytest.mark.modes(on_doubt=None)
-
 STUCK_S = RETENTION_S + 8 * FORGET_AFTER_S
 SLEEPING = "stuck/m"
 
@@ -42,7 +40,7 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
     agent = new_agent("kevin")
     agent.sink("room", Slow(feed, world, can_lookup=False))
 
-    @agent.task("stuck", on_doubt="ask")
+    @agent.task("stuck")
     async def stuck(ctx: Context, payload: Json) -> None:
         work = asyncio.ensure_future(anyio.sleep(STUCK_S + 5.0) if payload is None else ctx.post("room", payload))
         while not work.done():  # as a plain function in its thread, which nobody can stop

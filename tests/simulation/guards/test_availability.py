@@ -33,7 +33,7 @@ class Shop(Lab):
             await anyio.sleep(WORK_S)
             await ctx.post("out", number)
 
-        agent = new_agent("shop", guard="available", replay="exact", on_doubt="pause")
+        agent = new_agent("shop", guard="available")
         agent.sink("out", FeedSink(feed, world))
         for guard in () if world.name == "w" else self.guards:
             agent.task(guard, guard=guard)(order)

@@ -51,7 +51,7 @@ class Room(Channel):
 
 def shop(guard, messages):
     def make(world, feed):
-        agent = new_agent("shop", guard=guard, replay="exact")
+        agent = new_agent("shop", guard=guard)
         agent.sink("out", FeedSink(feed, world))
         room = Room(agent, FeedSink(feed, world), messages)
 
@@ -140,7 +140,7 @@ def test_it_is_the_guard_of_every_declaration_that_names_none():
     Room(agent, FeedSink(None, None), []).on_message(nothing)
     assert len(agent.tasks) == 9
     assert [kind for kind, spec in agent.tasks.items() if spec.guard != "majority"] == ["free"]
-    assert Agent("shop").guard == "available"
+    assert Agent("shop").guard == "majority"
 
 
 def test_an_unknown_guard_is_refused_at_once():

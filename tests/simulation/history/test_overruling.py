@@ -21,16 +21,15 @@ TASK = "blog/monday"
 
 
 class Blog(Lab):
-    def __init__(self, state, replay="exact"):
+    def __init__(self, state):
         super().__init__(self.agent_on, ["server", "laptop"], replace(SETTINGS[state], start_alone_after_s=2.0))
         self.one_host = False
-        self.replay = replay
         self.drafts, self.hooks = [], []
         self.is_broken = False
         self.effect = "charge"
 
     def agent_on(self, world, feed):
-        agent = new_agent("blog", guard="available", replay=self.replay)
+        agent = new_agent("blog", guard="available")
         agent.sink("feed", FeedSink(feed, world))
 
         async def topic():
@@ -108,7 +107,7 @@ def test_a_failure_that_wins_is_caught(bug_patch):
 
 def test_it_is_no_operators_consent_to_changed_code():
     async def scenario():
-        blog = Blog("unloaded", "lenient")
+        blog = Blog("unloaded")
         await blog.fail_offline("laptop")
         blog.effect = "renamed"
         await blog.approve()

@@ -25,7 +25,7 @@ def test_a_deduplicated_resend_is_explained_and_needs_no_operator():
         async def order(ctx, payload):
             await ctx.post("bank", 40)
 
-        agent = new_agent("shop", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("shop", guard="majority")
         agent.sink("bank", CallableSink(pay, dedupe_window_s="24h", dedupe_concurrent=True))
         agent.task("order")(order)
         return agent

@@ -55,7 +55,7 @@ def test_every_replica_warns_until_the_occurrence_ends(case, monkeypatch):
     ],
 )
 def test_a_declared_schedule_logs_its_standstill_once(caplog, options, takes, lines):
-    agent = new_agent("assistant", replay="exact")
+    agent = new_agent("assistant")
 
     @agent.cron("0 9 * * *", **options)
     async def digest(ctx, occurrence):

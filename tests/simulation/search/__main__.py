@@ -4,8 +4,8 @@
     python -m tests.simulation.search 7 1 --show 3      # repeat one trial: its source, faults, log and findings
 
 Generated programs combine posts, effects, hooks, children, parallel branches, waits, conversations and shared memory.
-They are guarded, exact and pausing; with `--older-modes`, only guarded. The seed draws the mesh, and each service's
-lookup, deduplication and timeout. Services act late, fail before or after they act, and never give one answer twice.
+The seed draws the mesh, and each service's lookup, deduplication and timeout. Services act late, fail before or after
+they act, and never give one answer twice.
 
 A trial aims a cut, a crash, a sleep or a graceful stop at a journal append, an outside call or a statement. Users
 approve and cancel, and a truthful operator settles and retries, on any member, also on a witness. All work must end.
@@ -43,8 +43,9 @@ def parse_arguments():
     parser.add_argument("count", type=int, help="the number of programs")
     parser.add_argument("--trials", type=int, default=TRIALS, help="trials with faults for each program")
     parser.add_argument("--every", action="store_true", help="try every point instead of a sample")
-    parser.add_argument("--members", choices=("a", "abc", "abw", "abcde"), help="the mesh, in which w is a witness")
-    parser.add_argument("--older-modes", action="store_true", help="use a lenient agent that does not pause")
+    parser.add_argument(
+        "--members", choices=("a", "ab", "abc", "abw", "abcde"), help="the mesh, in which w is a witness"
+    )
     parser.add_argument("--uneven", action="store_true", help="add far members, blobs, roster changes and deploys")
     parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
@@ -53,9 +54,7 @@ def parse_arguments():
 
 
 def subject_of(arguments, seed):
-    return Subject.draw(
-        seed, members=arguments.members, older_modes=arguments.older_modes, uneven=arguments.uneven, cart=arguments.cart
-    )
+    return Subject.draw(seed, members=arguments.members, uneven=arguments.uneven, cart=arguments.cart)
 
 
 def command_for(arguments, seed, number):
@@ -64,8 +63,6 @@ def command_for(arguments, seed, number):
         words.append("--every")
     if arguments.members:
         words.append(f"--members {arguments.members}")
-    if arguments.older_modes:
-        words.append("--older-modes")
     if arguments.uneven:
         words.append("--uneven")
     if arguments.cart:

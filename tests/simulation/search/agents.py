@@ -12,7 +12,7 @@ from tests.simulation.search.programs import UNLOADING_SLEEP_S
 from tests.simulation.search.services import ServiceSink
 from tests.simulation.search.setups import SERVICES, WITNESS
 
-from actonce import Agent, EffectInDoubt, WaitTimeout, idempotency_key
+from actonce import Agent, WaitTimeout, idempotency_key
 
 CONVERSATION = "ada"
 ROUND_TRIPS_MAX = 4
@@ -60,7 +60,7 @@ def load(mesh, world):
     def report_failure(request, error):
         mesh.services.report_failure(world, request, error)
 
-    given = (ask, write_letter, declared, request_signal, report_failure, caught, EffectInDoubt, WaitTimeout)
+    given = (ask, write_letter, declared, request_signal, report_failure, caught, WaitTimeout)
     namespace = {"__name__": "generated"} | {value.__name__: value for value in given}
     namespace |= {service: client_of(service) for service in SERVICES}
     namespace |= {"gather": asyncio.gather, "wait_for": wait_for} | mesh.chore_tasks.names(world)
@@ -77,13 +77,7 @@ def make_agent(mesh, world):
         return Agent("shop")  # as `actonce witness` makes it
     program, setup = mesh.program, mesh.setup
     handlers = load(mesh, world)
-    task_policy = {"on_doubt": "ask"} if setup.on_doubt == "ask" else {}
-    agent = new_agent(
-        "shop",
-        guard=mesh.changes.guard_of(world.name),
-        replay=setup.replay,
-        on_doubt=None if task_policy else setup.on_doubt,
-    )
+    agent = new_agent("shop", guard=mesh.changes.guard_of(world.name))
     for service in SERVICES:
         agent.sink(service, ServiceSink(mesh.services, world, service))
     if program.chore:
@@ -101,7 +95,7 @@ def make_agent(mesh, world):
         await ctx.sleep(UNLOADING_SLEEP_S)
         return result if result == first else {"first": first, "replayed": result}
 
-    @agent.task("turn", retries=program.retries, conversation=conversation, **task_policy)
+    @agent.task("turn", retries=program.retries, conversation=conversation)
     async def turn(ctx, key):
         await world.alive()
         number = int(key.removeprefix("turn"))
@@ -112,7 +106,7 @@ def make_agent(mesh, world):
         mesh.has_returned[number].set()
         return result
 
-    @agent.task("child", **task_policy)
+    @agent.task("child")
     async def child(ctx, word):
         await world.alive()
         mesh.evidence.children.add(word)

@@ -128,5 +128,5 @@ def reason(error):
     """Reduce the text of an error to the part that does not depend on the runtime's wording."""
     if error.startswith("StepsChanged"):
         return error
-    found = re.search(r"EffectInDoubt|WaitTimeout|cancelled|(?<=<)\S+(?=>)", error)
+    found = re.search(r"WaitTimeout|cancelled|(?<=<)\S+(?=>)", error)
     return found[0] if found else error

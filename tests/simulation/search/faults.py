@@ -1,6 +1,6 @@
 """Counts the points of a run, and injects a plan's faults there. It knows no types of entries.
 
-At most one fault is in force at a time, so a majority can always go on.
+At most one fault is in force at a time, so a majority can go on, unless it strikes the voter of a pair.
 """
 
 import contextvars
@@ -58,7 +58,11 @@ class Faults:
 
     def cut_around(self, name):
         """Return the outage, if by now it lets nothing pass between this member and the majority."""
-        links = self.links_across(self.outage) if name in self.minority else []
+        mesh = self.mesh
+        is_minority = name in self.minority
+        if mesh.setup.is_pair:  # the member that has the vote is the majority, whichever the fault has struck
+            is_minority = self.outage is not None and mesh.is_up(name) and not mesh.engine(name).electorate.votes
+        links = self.links_across(self.outage) if is_minority else []
         return self.outage if links and self.mesh.network.cuts.issuperset(links) else None
 
     def watch(self, engine):

@@ -62,7 +62,8 @@ class Mesh(Lab):
             settings = replace(settings, unload_after_s=LIMIT_S)
         if setup.has_blobs:
             settings = replace(settings, inline_bytes_max=INLINE_BYTES_MAX)
-        super().__init__(lambda world, feed: make_agent(self, world), names, settings, seed, roster=tuple(names))
+        roster = () if setup.is_pair else tuple(names)
+        super().__init__(lambda world, feed: make_agent(self, world), names, settings, seed, roster=roster)
         self.one_host = False
         self.traces_entries = False
         self.rng = dice(seed, "users")
@@ -156,6 +157,8 @@ class Mesh(Lab):
         return has_finished
 
     def has_full_roster(self, engine):
+        if self.setup.is_pair:
+            return engine.electorate.is_stable
         return engine.electorate.votes and len(engine.electorate.version.voters) == len(self.names)
 
     async def wait(self, condition):

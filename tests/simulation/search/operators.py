@@ -22,7 +22,7 @@ class Operator:
         """
         mesh = self.mesh
         earlier = set()
-        while mesh.setup.on_doubt:
+        while True:
             await asyncio.sleep(LOOK_S)
             engines = [mesh.engine(name) for name in mesh.reachable()]
             listed = set.intersection(*map(self.doubts_for_a_person, engines)) if engines else set()

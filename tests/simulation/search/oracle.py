@@ -25,17 +25,13 @@ class Stopped(BaseException):
     """A cancelled turn, or one of its branches, got no further."""
 
 
-class EffectInDoubt(Exception):
-    pass
-
-
 class WaitTimeout(Exception):
     pass
 
 
 @lru_cache(maxsize=1)
 def load(source):
-    namespace = {"EffectInDoubt": EffectInDoubt, "WaitTimeout": WaitTimeout}
+    namespace = {"WaitTimeout": WaitTimeout}
     namespace["caught"] = lambda error: reason(repr(error))
     namespace |= dict.fromkeys(("ask", *SERVICES), "never called")
     namespace["declared"] = lambda service, name, key: service
@@ -119,7 +115,7 @@ class PlainRun:
     def call_turn(self, key):
         try:
             return (True, finish(self.handlers[key](self)))
-        except (OSError, ValueError, EffectInDoubt, Stopped) as error:
+        except (OSError, ValueError, Stopped) as error:
             return (False, reason(repr(error)))
 
     def call_turn_again(self, key, work_before):
@@ -161,11 +157,11 @@ class PlainRun:
             raise OSError(f"<{chosen.text}>")
         return chosen.text
 
-    def act(self, actions, request, other_error=None):
+    def act(self, actions, request):
         word = request.partition("~")[0]
         if word in self.happened:  # otherwise no call has succeeded, and only errors are left to choose
             actions.append(word)
-        return self.answer(word, other_error)
+        return self.answer(word)
 
     async def announce(self, ctx, word):
         self.posts.append(word)
@@ -186,8 +182,7 @@ class PlainRun:
         return await function() if word is None else self.answer(word)
 
     async def effect(self, service, function, request):
-        may_doubt = self.evidence.victims and not self.setup.on_doubt and not self.setup.services[service].can_lookup
-        return self.act(self.effects, request, EffectInDoubt() if may_doubt else None)
+        return self.act(self.effects, request)
 
     async def wait_for(self, name, **options):
         return self.answer(name, WaitTimeout() if options["timeout"] else None)

@@ -184,10 +184,8 @@ def indented(lines):
 class Generator:
     """Draws one program. A method for a statement returns its lines."""
 
-    def __init__(self, seed, *, pauses):
-        """Unless the agent `pauses`, its actions are bare, since a loop or a timer would rightly repeat them."""
+    def __init__(self, seed):
         self.seed = seed
-        self.pauses = pauses
         self.rng = random.Random(f"program/{seed}")
         self.numbers = itertools.count(1)
         self.bills = self.rng.random() < 0.2
@@ -195,7 +193,7 @@ class Generator:
         self.is_queued = self.is_conversation and self.rng.random() < 0.3
         self.retries = self.rng.choice((0, 0, 1, 2))
         self.is_retried = self.bills or (not self.is_queued and self.rng.random() < 0.7)
-        self.gives_up = pauses and not self.retries and self.rng.random() < 0.4
+        self.gives_up = not self.retries and self.rng.random() < 0.4
         self.memories = ["ctx.memory", "ctx.conversation"] if self.is_conversation else ["ctx.memory"]
         self.targets = []
         self.depth = 0
@@ -312,18 +310,18 @@ class Generator:
 
     def action(self, template, word, key):
         """Make an action bare, or in a loop that tries again after any error or a timeout. Either may be in a step."""
-        if self.gives_up or (self.pauses and self.rng.random() < 0.3):
+        if self.gives_up or self.rng.random() < 0.3:
             limit_s = self.rng.choice((None, None, 0.08, 0.3))
             call = f"insist(lambda request: {template.format(word='request', key=None)}, {word}, {limit_s})"
         else:
             call = template.format(word=word, key=key or self.key())
-        if self.pauses and self.rng.random() < 0.25:
+        if self.rng.random() < 0.25:
             call = f'in_step(ctx, "outer{next(self.numbers)}", lambda: {call})'
         return f"last = await {call}"
 
     def sure_action(self):
         """Make a post or an effect that raises no error."""
-        return [self.effect_call(may_decline=False)] if self.pauses and self.rng.random() < 0.5 else self.post()
+        return [self.effect_call(may_decline=False)] if self.rng.random() < 0.5 else self.post()
 
     def parallel(self):
         """Gather branches that cannot fail. The handler goes on with their results, often as they end."""
@@ -347,7 +345,7 @@ class Generator:
         return self.caught(self.step_call(), "OSError")
 
     def caught_effect(self):
-        return self.caught(self.effect_call(), "(OSError, EffectInDoubt)")
+        return self.caught(self.effect_call(), "OSError")
 
     def tolerated_step(self, name=None):
         self.has_caught = True
@@ -355,10 +353,10 @@ class Generator:
 
     def tolerated_effect(self, key):
         self.has_caught = True
-        return ["try:", f"    {self.effect_call(key)}", "except (OSError, EffectInDoubt) as error:", NOTE_ERROR]
+        return ["try:", f"    {self.effect_call(key)}", "except OSError as error:", NOTE_ERROR]
 
     def post(self, key=None):
-        service = self.rng.choice(SERVICES) if self.pauses and not key else "feed"
+        service = self.rng.choice(SERVICES) if not key else "feed"
         return [self.action(f'ctx.post("{service}", {{word}}, key={{key!r}})', self.word(), key)]
 
     def child(self, key=None):

@@ -6,14 +6,14 @@ from itertools import combinations
 from tests.simulation.search.evidence import CANCELLED, Difference
 
 
-def broken_promises(program, setup, evidence):
+def broken_promises(program, evidence):
     return [
         *(Difference("false failure", text) for text in evidence.false_failures),
         *(Difference("minority's answer", text) for text in evidence.minority_answers),
         *check_cancellation(evidence),
         *check_retries(evidence),
         *(count_hooks(program, evidence) if program.has_hook else ()),
-        *check_undoing(evidence, pauses=setup.on_doubt == "pause"),
+        *check_undoing(evidence),
         *check_invoices(evidence),
         *compare_replicas(evidence),
     ]
@@ -39,7 +39,7 @@ def check_cancellation(evidence):
 def check_retries(evidence):
     """Before its retry, a turn has had one result: an error of the program, or a user's cancellation."""
     for key, retry in evidence.retries.items():
-        causes = ("error", "raised", "EffectInDoubt")
+        causes = ("error", "raised")
         if evidence.cancellation and evidence.cancellation.key == key:
             causes += ("cancelled",)
         if len(retry.results) > 1 or not retry.results[0][1].startswith(causes):
@@ -57,11 +57,8 @@ def count_hooks(program, evidence):
         yield Difference("needless hook", word)
 
 
-def check_undoing(evidence, *, pauses=True):
-    """A hook begins after its task's last action, and is told of each. Only a retry may act again.
-
-    Only the hook of an agent that `pauses` waits for an action that is under way.
-    """
+def check_undoing(evidence):
+    """A hook begins after its task's last action, and is told of each. Only a retry may act again."""
     for hook in evidence.hooks.values():
         retry = evidence.retries.get(hook.task.partition("/")[2])
         for action in evidence.actions:
@@ -71,7 +68,7 @@ def check_undoing(evidence, *, pauses=True):
                 yield Difference("hidden action", f"the hook of {hook.task} was not told of {action.key}")
             elif action.sent_at > hook.at:
                 yield Difference("action after the hook", f"{action.key} was sent after its task's hook began")
-            elif pauses and action.at > hook.at:
+            elif action.at > hook.at:
                 yield Difference("early hook", f"{action.key} was under way when its task's hook began")
 
 

@@ -137,9 +137,8 @@ class Services:
         word = request.partition("~")[0]
         unsent, lost = (SinkRefused, SinkUnknown) if is_post else (ConnectionRefusedError, ConnectionResetError)
         is_declined = word.startswith("declined")
-        may_fail_as = None if is_post or self.setup.on_doubt else word
         place = Place.ACTION if key.startswith("turn/") else Place.CALL
-        async with self.request(world, unsent, may_fail_as, place):
+        async with self.request(world, unsent, place=place):
             acts, ends = self.behaviour(word)
             self.mesh.note(f"{world.name} sends {request} as {key}: {name} {acts} and {ends}")
             if acts is not Acts.NEVER and not is_declined:
@@ -149,7 +148,7 @@ class Services:
             raise unsent(ends.value)
         if acts is Acts.SLOWLY or ends is Ends.HANGS:
             await asyncio.sleep(HANG_S if ends is Ends.HANGS else SLOW_S)
-        await self.fail_if_offline(world, lost, may_fail_as)
+        await self.fail_if_offline(world, lost)
         if ends is not Ends.WELL:
             raise (KeyError if ends is Ends.GARBLED else lost)(ends.value)
         if is_declined:

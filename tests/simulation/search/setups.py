@@ -1,4 +1,4 @@
-"""Draws the surroundings of a program: its mesh, the agent's modes, and the properties of its services."""
+"""Draws the surroundings of a program: its mesh, its guards, and the properties of its services."""
 
 import random
 from dataclasses import dataclass, field, replace
@@ -23,8 +23,6 @@ class Service:
 class Setup:
     members: str
     services: dict[str, Service]
-    replay: str = "exact"
-    on_doubt: str | None = "pause"
     chore_guard: str = "majority"
     is_flaky: bool = False
     """Whether the services also fail without a fault."""
@@ -43,6 +41,11 @@ class Setup:
     deployed_guard: str | None = None
     """The guard that a rolling deploy brings during the turns. Before it, the agent has the other one."""
 
+    @property
+    def is_pair(self):
+        """Whether the mesh has two members, of which the autopilot lets one vote."""
+        return len(self.members) == 2
+
 
 def draw_service(rng, *, can_lookup):
     dedupes = rng.random() < 0.4
@@ -55,18 +58,16 @@ def draw_service(rng, *, can_lookup):
     )
 
 
-def draw_setup(seed, *, members=None, older_modes=False):
-    """Draw a setup. The feed always has a lookup, since an agent that does not pause could lose its posts otherwise."""
+def draw_setup(seed, *, members=None):
+    """Draw a setup. The feed always has a lookup."""
     rng = random.Random(f"setup/{seed}")
     drawn_members = rng.choices(("abc", f"ab{WITNESS}", "abcde", "a"), (4, 4, 1, 1))[0]
     members = members or drawn_members
     return Setup(
         members=members,
         services={name: draw_service(rng, can_lookup=name == "feed" or rng.random() < 0.3) for name in SERVICES},
-        replay="lenient" if older_modes else "exact",
-        on_doubt=None if older_modes else "pause",
         chore_guard="available" if rng.random() < 0.5 and len(members) == 1 else "majority",
-        is_flaky=rng.random() < 0.4 and not older_modes,
+        is_flaky=rng.random() < 0.4,
         archives_early=rng.random() < 0.3,
         unloads=rng.random() < 0.9,
     )

@@ -63,9 +63,9 @@ def test_crashes_of_a_lone_replica_break_no_promise(seed):
     assert search(seed, 4, members="a") == []
 
 
-@pytest.mark.seeds(slow=[5, 573053701], soak=range(6, 100))
-def test_a_lenient_agent_that_does_not_pause_has_one_history(seed):
-    assert search(seed, 2, older_modes=True) == []
+@pytest.mark.seeds(slow=[5], soak=range(6, 100))
+def test_faults_of_either_member_of_a_pair_break_no_promise(seed):
+    assert search(seed, 4, members="ab") == []
 
 
 @pytest.mark.slow

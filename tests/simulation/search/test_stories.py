@@ -12,7 +12,6 @@ from actonce.features.effects.pauses import Pauses
 
 SERVICES = {"feed": Service(can_lookup=True), "bank": Service(dedupes=True), "mail": Service()}
 CRASH = Fault(Kind.CRASH, reach=0, has_companion=False, seed=0)
-OLDER_MODES = {"replay": "lenient", "on_doubt": None, "chore_guard": "available"}
 
 MODEL = "x = await ctx.step('model', model, x)"
 EACH = "x = await asyncio.gather(*(ctx.step('model', model, item) for item in x))"
@@ -73,7 +72,7 @@ RETRIES_IN_A_HANDLER = {
 """An action is cancelled unsent, and its repeat has the same key."""
 
 
-def verdict_of(story, modes):
+def verdict_of(story, guard):
     statements, writes, faults = [], [], {}
     for line in story:
         if line in ("add", "swap"):
@@ -83,18 +82,18 @@ def verdict_of(story, modes):
         else:
             statements.append(line)
     chore = Chore(tuple(statements), tuple(writes), error_at=faults.get("error"))
-    subject = Subject(Program(chore=chore), Setup("a", SERVICES, unloads=False, **modes))
+    subject = Subject(Program(chore=chore), Setup("a", SERVICES, unloads=False, chore_guard=guard))
     points = [number for number, point in enumerate(subject.without_faults.points) if point.place is Place.STATEMENT]
     trial = subject.trial(Plan(points[faults["crash"]], CRASH, Heal.EARLY))
     assert (trial.faults, trial.breakdowns) == (1, [])
     return subject.chore_verdict(trial)
 
 
-def kinds_of(call, script, numbers_attempts=True, **modes):
+def kinds_of(call, script, numbers_attempts=True):
     """Run a turn that makes one call, and return the kinds of its findings."""
     source = f"async def turn0(ctx):\n    return await {call}\n"
     program = Program((source,), numbers_attempts=numbers_attempts, gives_up=True)
-    subject = Subject(program, Setup("a", SERVICES, script=script, **modes))
+    subject = Subject(program, Setup("a", SERVICES, script=script))
     return {finding.kind for finding in subject.findings(subject.without_faults)}
 
 
@@ -102,10 +101,10 @@ def kinds_in_a_step(call, script):
     return kinds_of(f"in_step(ctx, 'outer', lambda: {call})", script)
 
 
-@pytest.mark.parametrize("modes", [OLDER_MODES, pytest.param({}, marks=pytest.mark.soak)], ids=["older", "readme"])
+@pytest.mark.parametrize("guard", ["majority", pytest.param("available", marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", CHORES)
-def test_a_rerun_of_a_chore_keeps_each_item_once(name, modes):
-    verdict = verdict_of(CHORES[name], modes)
+def test_a_rerun_of_a_chore_keeps_each_item_once(name, guard):
+    verdict = verdict_of(CHORES[name], guard)
     assert verdict.kind == "right", verdict
 
 
@@ -130,8 +129,13 @@ def test_a_task_ends_although_a_deduplicating_service_loses_its_refusal():
     assert kinds_of(call, (LOST, REFUSED, ANSWERED)) == set()
 
 
+@pytest.mark.parametrize("action", [POSTING, CALLING], ids=["post", "effect"])
+def test_a_timer_does_not_repeat_an_action_whose_answer_was_lost(action):
+    assert kinds_of(f"insist({action}, 'hi', 0.08)", (LOST, ANSWERED)) == set()
+
+
 @pytest.mark.parametrize(("action", "kind"), [(POSTING, "posts"), (CALLING, "effects")], ids=["post", "effect"])
-def test_without_a_pause_an_action_is_repeated_and_misreported(action, kind):
-    story = (f"insist({action}, 'hi', 0.08)", (LOST, ANSWERED))
-    assert kinds_of(*story) == set()
-    assert kinds_of(*story, on_doubt="ask") >= {kind, "false failure"}
+def test_a_timer_that_passes_for_a_failure_is_caught(action, kind, bug_patch):
+    bug_patch.setattr(Pauses, "unload", lambda *_: None)
+    bug_patch.setattr(Pauses, "pause", lambda *_, **__: None)
+    assert kinds_of(f"insist({action}, 'hi', 0.08)", (LOST, ANSWERED)) >= {kind, "false failure"}

@@ -53,9 +53,9 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, older_modes=False, uneven=False, cart=False):
-        program = Program(cart=draw_cart(seed)) if cart else Generator(seed, pauses=not older_modes).program()
-        setup = draw_setup(seed, members=members, older_modes=older_modes)
+    def draw(cls, seed, *, members=None, uneven=False, cart=False):
+        program = Program(cart=draw_cart(seed)) if cart else Generator(seed).program()
+        setup = draw_setup(seed, members=members)
         return cls(program, make_uneven(setup, seed) if uneven else setup, seed)
 
     @cached_property
@@ -136,8 +136,7 @@ class Subject:
             return [*repeated_actions(trial.evidence), *compare_replicas(trial.evidence)]
         if self.program.cart:
             return list(judge_cart(trial.evidence))
-        given = (self.program, self.setup, trial.evidence)
-        found = judge_history(*given) + broken_promises(*given)
+        found = judge_history(self.program, self.setup, trial.evidence) + broken_promises(self.program, trial.evidence)
         verdict = self.chore_verdict(trial)
         return [*found, verdict] if verdict and verdict.kind in items.WRONG else found
 

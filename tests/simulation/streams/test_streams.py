@@ -193,12 +193,12 @@ def test_a_retry_resets_the_reader_and_repeats_the_events_of_finished_steps():
         ctx.emit("begin")
         ctx.step("model", lambda: [ctx.emit(token) for token in ("a", "b")] and None)
         ctx.emit(f"attempt {ctx.attempt}")
-        ctx.step(f"pause {ctx.attempt}", partial(anyio.sleep, 1))
+        ctx.step(Step("pause", key=ctx.attempt), partial(anyio.sleep, 1))
         if ctx.attempt == 1:
             raise ValueError("once")
 
     async def scenario():
-        lab = await start(talk, on_changed="keep")
+        lab = await start(talk)
         lab.put("talk")
         reader = Reader(lab, TASK, "b")
         await ended(lab, reader)

@@ -7,7 +7,7 @@ from tests.runtime.harness import Lab, run
 from tests.runtime.server.scraping import scrape
 from tests.simulation.telemetry.metered import make_agent
 
-from actonce import SinkRefused, SinkUnknown
+from actonce import Effect, SinkRefused, SinkUnknown
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.status import counts
 from actonce.features.telemetry.meters import Histogram
@@ -73,9 +73,8 @@ def test_a_dead_letter_counts_in_the_archive_and_until_it_is_dropped():
 
 
 @pytest.mark.parametrize(
-    ("on_doubt", "gauge", "outcome"), [("skip", "mesh_skipped_posts", "skipped"), ("ask", "mesh_doubts", "resolved")]
+    ("on_doubt", "gauge", "outcome"), [("skip", "mesh_skipped_posts", "skipped"), ("pause", "mesh_doubts", "resolved")]
 )
-@pytest.mark.modes(on_doubt=None)
 def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_doubt, gauge, outcome):
     async def scenario():
         lab = Lab(make_agent(SinkUnknown("no answer"), on_doubt=on_doubt), "ab")
@@ -92,7 +91,6 @@ def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_
     run(scenario)
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_effects_of_any_name_share_one_label():
     agent = new_agent("kevin")
 
@@ -102,7 +100,7 @@ def test_effects_of_any_name_share_one_label():
     @agent.task("pay", retries=0)
     async def pay(ctx, payload):
         await ctx.effect("charge 17", anyio.sleep, 0)
-        await ctx.effect("charge 18", refuse)
+        await ctx.effect(Effect("charge 18", refusals=ValueError), refuse)
 
     async def scenario():
         lab = Lab(agent)
