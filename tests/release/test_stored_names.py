@@ -136,9 +136,9 @@ def test_a_child_in_an_argument_is_stored_and_replayed_under_its_first_name(monk
     replayed = []
     restore = Arguments.restore
 
-    def noting_restore(arguments, packed, *, has_moved):
+    def noting_restore(arguments, packed):
         replayed.append(unpack_value(packed))
-        return restore(arguments, packed, has_moved=has_moved)
+        return restore(arguments, packed)
 
     @agent.task("ship")
     async def ship(ctx, payload):

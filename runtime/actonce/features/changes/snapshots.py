@@ -144,10 +144,9 @@ class Snapshot:
         return any(self._shared.is_registered(node.value) for node in self.layers.node(change.target).way())
 
     def is_optional(self, change: Change) -> bool:
-        """Whether a program may well do without it: it concerns a client, a mail or a registered object."""
+        """Whether a program may well do without it: it concerns a mail or a registered object."""
         classes = [type(node.value) for node in self.layers.node(change.target).way()]
-        is_in_client = not self._is_state and any(map(is_client_by_name, (*classes, type(change.value))))
-        return change.action != "buffer" and (is_in_client or any(map(is_mail, classes)) or self.is_registered(change))
+        return change.action != "buffer" and (any(map(is_mail, classes)) or self.is_registered(change))
 
     def note_write(self, change: Change, is_made: Callable[[], bool]) -> None:
         """Note how to undo a loaded change, in case its object turns out to be shared."""

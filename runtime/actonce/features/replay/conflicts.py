@@ -1,9 +1,9 @@
 """The question that a diverged task puts to its operator, and the operator's answer. Pure.
 
 Suppose that a task has paid with the effect "pay" and then failed, and that a fix has renamed the effect to "charge".
-In an agent with `replay="exact"`, the retry does not send "charge", since that may be the same payment. It fails with a
-`Conflict` that names both. The operator answers with `actonce dead retry --same` or `--unrelated`, which is stored as a
-`Ruling`. `repairs.py` and `exact.py` find the conflicts, and `features/steps/stops.py` stores and words them.
+The retry does not send "charge", since that may be the same payment. It fails with a `Conflict` that names both. The
+operator answers with `actonce dead retry --same` or `--unrelated`, which is stored as a `Ruling`.
+`repairs.py` and `exact.py` find the conflicts, and `features/steps/stops.py` stores and words them.
 
 An *action* is a post, an effect or a child. It is *finished* if it has happened or may have, and *refused* if it is
 known not to have happened.

@@ -36,7 +36,7 @@ class Labels:
         Args:
             history: what earlier runs of the task have stored.
             waived_epoch: if the run does not fit the outcomes of claims up to this epoch, its steps run again, and the
-                task does not fail. An operator's retry or the task's `on_changed` allows that.
+                task does not fail. An operator's retry allows that.
         """
         self._history = history
         self._waived_epoch = waived_epoch

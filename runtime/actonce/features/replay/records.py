@@ -176,10 +176,7 @@ class Record:
     surrounding_words: bytes = b""
     """The hashes of the words in its surroundings, in the form of `words`."""
     item: bytes = b""
-    """The digest of the variables of the `for` loops around it, which name the item that it serves; empty for none.
-
-    Unless the agent is exact, it counts only after an edit.
-    """
+    """The digest of the variables of the `for` loops around it, which name the item that it serves; empty for none."""
     debt: Debt | None = None
 
     # The fields below are not stored. `History` derives them.

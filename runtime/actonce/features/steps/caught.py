@@ -125,7 +125,7 @@ class CaughtErrors:
     async def _park(self, operation: Operation, label: str) -> None:
         """Wait for the handler to cancel a call again, as it has in an earlier run. The call's function is not called.
 
-        If no cancellation comes in time, this returns and the call runs again, provided that the policy or an operator
+        If no cancellation comes in time, this returns and the call runs again, provided that an operator's retry
         allows that. Otherwise it raises `StepsChanged`.
         """
         replay = self._replay

@@ -31,7 +31,7 @@ class DivergenceLatch:
         """
         Args:
             reads: knows whether memory has changed since an earlier run read it.
-            repairs: knows which finished actions the run has not come to. Only a replay of an exact agent has it.
+            repairs: knows which finished actions the run has not come to. Only a replay has it.
         """
         self._reads = reads
         self._repairs = repairs

@@ -117,6 +117,6 @@ class Pacing:
         """Whether a correct replay may never come to the record, so that no outcome should wait long for it.
 
         That holds for a further round of a loop that only lasts as long as other work (`is_spare`), for a call with a
-        key, and for a record from which the task's `on_changed` or an operator's retry lets the run depart.
+        key, and for a record from which an operator's retry lets the run depart.
         """
         return self._matcher.is_spare(record) or record.has_key or self._matcher.is_waived(record)

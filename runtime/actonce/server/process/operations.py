@@ -112,11 +112,11 @@ class Operations:
         operation = self.made_by(request)
         return operation is not None and self._calls.steps.cancellations.may_be_noted(operation)
 
-    def recorded_changes(self, request: int) -> tuple[str, bytes, bool]:
+    def recorded_changes(self, request: int) -> tuple[str, bytes]:
         operation = self.made_by(request)
         if operation is None:
-            return "", b"", False
-        return operation.id, self._calls.steps.recorded_changes(operation), operation.has_moved()
+            return "", b""
+        return operation.id, self._calls.steps.recorded_changes(operation)
 
     def changes_lost(self, label: str, reason: str) -> None:
         self._calls.steps.changes_lost(label, reason)
