@@ -13,7 +13,7 @@ import argparse
 from collections import Counter
 
 from tests.simulation.hurried.stories import STORIES
-from tests.simulation.hurried.verdicts import CLASSES, MODES, judge
+from tests.simulation.hurried.verdicts import CLASSES, judge
 
 
 def main() -> None:
@@ -22,23 +22,21 @@ def main() -> None:
     names = parser.parse_args().names
     if unknown := set(names) - {story.name for story in STORIES}:
         parser.error(f"no such handler: {', '.join(sorted(unknown))}")
-    counts = {mode: Counter[str]() for mode in MODES}
-    row("", *MODES)
+    counts = Counter[str]()
     for story in STORIES:
         if names and story.name not in names:
             continue
-        verdicts = {mode: judge(story, mode) for mode in MODES}
-        row(story.name, *(verdict.label for verdict in verdicts.values()))
-        for mode, verdict in verdicts.items():
-            counts[mode][verdict.kind] += 1
-            counts[mode]["told needlessly"] += verdict.told_needlessly
-            if names:
-                print(f"  {mode}, first test: {verdict.told}")
-                print(f"  {mode}, uninterrupted: {verdict.uninterrupted}")
-                print(f"  {mode}, replayed: {verdict.replayed}")
+        verdict = judge(story)
+        row(story.name, verdict.label)
+        counts[verdict.kind] += 1
+        counts["told needlessly"] += verdict.told_needlessly
+        if names:
+            print(f"  first test: {verdict.told}")
+            print(f"  uninterrupted: {verdict.uninterrupted}")
+            print(f"  replayed: {verdict.replayed}")
     print()
     for kind in (*CLASSES, "told needlessly"):
-        row(kind, *(counts[mode][kind] for mode in MODES))
+        row(kind, counts[kind])
 
 
 def row(*cells: object) -> None:

@@ -15,8 +15,6 @@ from tests.simulation.hurried.stories import Story
 from actonce import Agent, CallableSink, Settings, TaskFailed
 from actonce.testing import Harness, Task
 
-Mode = Literal["default", "exact"]
-MODES: tuple[Mode, ...] = ("default", "exact")
 CLASSES = ("right", "stopped", "wrong, told", "wrong, untold")
 NEVER_UNLOAD = Settings(unload_after_s=1e7)
 
@@ -52,29 +50,29 @@ class Verdict:
         return f"{self.kind}, told" if self.told and self.kind in ("right", "stopped") else self.kind
 
 
-def judge(story: Story, mode: Mode) -> Verdict:
+def judge(story: Story) -> Verdict:
     with complaints():  # Nobody reads the log in production.
-        uninterrupted, replayed = live(story, mode, replay=False), live(story, mode, replay=True)
-    return Verdict(first_test(story, mode), uninterrupted, replayed)
+        uninterrupted, replayed = live(story, replay=False), live(story, replay=True)
+    return Verdict(first_test(story), uninterrupted, replayed)
 
 
-def first_test(story: Story, mode: Mode) -> list[str]:
+def first_test(story: Story) -> list[str]:
     """Submit, answer and ask for the result in a strict test, while the world stands still.
 
     The test asserts nothing of its own, so all that it returns was said by Actonce.
     """
     with outside.fresh(), complaints() as told:
         try:
-            with Harness(agent_of(story, mode), strict=True) as bot:
+            with Harness(agent_of(story), strict=True) as bot:
                 finish(story, bot, bot.submit(story.name, story.payload)).result()
         except (AssertionError, TaskFailed, TimeoutError) as error:
             told.append(f"{type(error).__name__}: {error}")
     return told
 
 
-def live(story: Story, mode: Mode, *, replay: bool) -> Outcome:
+def live(story: Story, *, replay: bool) -> Outcome:
     """Run without `strict` while the world moves on, and ask the oracle."""
-    with outside.fresh(), Harness(agent_of(story, mode), settings=Settings() if replay else NEVER_UNLOAD) as bot:
+    with outside.fresh(), Harness(agent_of(story), settings=Settings() if replay else NEVER_UNLOAD) as bot:
         if story.crash_at and replay:
             bot.crash(at=story.crash_at)
         if story.crash_at:
@@ -91,8 +89,8 @@ def live(story: Story, mode: Mode, *, replay: bool) -> Outcome:
         return Outcome("right" if story.oracle(result, chat) else "wrong", f"{result!r}, chat {chat}")
 
 
-def agent_of(story: Story, mode: Mode) -> Agent:
-    agent = new_agent("hurried", replay="exact") if mode == "exact" else new_agent("hurried", guard="available")
+def agent_of(story: Story) -> Agent:
+    agent = new_agent("hurried")
     agent.sink("chat", CallableSink(print))
     agent.task(story.name)(story.handler)
     return agent

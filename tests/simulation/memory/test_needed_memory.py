@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 from tests.agents import new_agent
-from tests.marks import others_soak, require
+from tests.marks import require
 
 from actonce import CallableSink, Step
 from actonce.cli.report import _lines
@@ -45,9 +45,8 @@ def now():
 class Desk:
     """Ann's task fails at its step `service`, memory changes, and an operator retries her."""
 
-    def __init__(self, run_agent, replay):
+    def __init__(self, run_agent):
         self.run_agent = run_agent
-        self.replay = replay
         self.is_down = True
 
     async def service(self, ctx, who):
@@ -58,7 +57,7 @@ class Desk:
         await ctx.step("service", call)
 
     def start(self, job, setup="", **options):
-        agent = new_agent("desk", replay=self.replay)
+        agent = new_agent("desk")
         agent.sink("out", CallableSink(lambda body, key: "sent"))
         agent.task("job", **options)(job)
         agent.task("do")(do)
@@ -83,9 +82,9 @@ class Desk:
         return [row["name"] for row in self.report().get("reused", ())]
 
 
-@pytest.fixture(params=others_soak(["exact", "lenient"], but=["exact"]))
-def desk(request, run_agent):
-    return Desk(run_agent, request.param)
+@pytest.fixture
+def desk(run_agent):
+    return Desk(run_agent)
 
 
 def captured(ctx, value):
@@ -226,9 +225,8 @@ def test_memory_that_changes_during_a_trial_is_no_noise(desk):
     assert (failed.result(within="1m"), len(runs)) == (1, 5)
 
 
-def test_a_rerun_keeps_what_a_child_was_given_with_the_time(run_agent):
-    child = lambda ctx, value: ctx.spawn("do", f"{value}, {now()!r}")  # noqa: E731
-    assert clears_what_it_has_handled(Desk(run_agent, "lenient"), child, "a", "b")
+def test_a_rerun_keeps_what_a_child_was_given(desk):
+    assert clears_what_it_has_handled(desk, lambda ctx, value: ctx.spawn("do", f"{value}"), "a", "b")
 
 
 def invoice(desk, step, is_given=False):

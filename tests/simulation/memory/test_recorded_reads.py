@@ -54,7 +54,7 @@ async def read(ctx, order):
 
 class Readers(Assistant):
     def _agent(self, world, feed):
-        agent = new_agent("readers", replay="exact")
+        agent = new_agent("readers")
         agent.task("write")(write)
         agent.task("read")(read)
 

@@ -7,7 +7,7 @@ import asyncio
 
 import pytest
 from tests.agents import new_agent
-from tests.marks import others_soak, require
+from tests.marks import require
 
 from actonce import CallableSink, Step
 from actonce.testing import Harness
@@ -22,10 +22,10 @@ async def do(ctx, code):
     exec(code, {"m": m, "l": m.list("l"), "t": m.text("t"), "c": m.counter("c"), "d": m.map("d"), "s": m.set("s")})
 
 
-@pytest.fixture(params=others_soak(["exact", "lenient"], but=["exact"]))
-def start(request, run_agent):
+@pytest.fixture
+def start(run_agent):
     def start(job, setup="", merge=None, strict=False, **options):
-        agent = new_agent("probe", replay=request.param)
+        agent = new_agent("probe")
         agent.sink("out", CallableSink(lambda body, key: 1))
         agent.task("job", **options)(job)
         agent.task("do")(do)
@@ -369,7 +369,7 @@ def test_a_resumed_tidy_up_keeps_newer_notes(start, reads_in_a_step):
 
 
 def test_a_strict_test_names_the_line_that_clears_what_a_retry_has_read_anew():
-    agent = new_agent("probe", replay="exact")
+    agent = new_agent("probe")
 
     @agent.task("add")
     async def add(ctx, part):

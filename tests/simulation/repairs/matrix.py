@@ -27,7 +27,7 @@ SOURCE = """
 import asyncio
 from actonce import Agent, CallableSink, Context, Effect, EffectFailed, NonRetryable, idempotency_key
 #IMPORT
-agent = Agent("payables", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("payables")
 for name in ("bank", "bank2"):
     agent.sink(name, CallableSink(lambda order, key: BANK.transfer(order, key)))
 agent.sink("spare", CallableSink(lambda order, key: BANK.paid.append(order)))

@@ -13,7 +13,7 @@ from actonce.testing import Harness
 SOURCE = """
 from actonce import *
 
-agent = Agent("payables", guard="majority", replay={replay!r}, on_doubt="pause")
+agent = Agent("payables")
 
 async def pay(order, key=None):
     if order in BOOKS.blocked:
@@ -47,13 +47,13 @@ async def invoice(ctx, _):
 class Books:
     """A task that has failed at "book" after the first body, and the bank that it pays through."""
 
-    def __init__(self, folder, *, blocked=(), bugs=("book",), replay="exact", policy="fail"):
+    def __init__(self, folder, *, blocked=(), bugs=("book",), policy="fail"):
         self.paid, self.blocked, self.bugs = [], list(blocked), list(bugs)
         self._folder = folder
-        self._options = {"replay": replay, "policy": policy}
+        self._policy = policy
 
     def agent(self, body):
-        module = load_module(self._folder, SOURCE.format(body=indent(body, "    "), **self._options))
+        module = load_module(self._folder, SOURCE.format(body=indent(body, "    "), policy=self._policy))
         module.BOOKS = self
         return module.agent
 
@@ -198,7 +198,7 @@ def test_a_fallback_outside_the_except_block_is_not_paid_again_unasked(answer, p
     assert books.paid == paid
 
 
-@pytest.mark.parametrize("policy", ["keep", "restart", "adapt", "hold"])
+@pytest.mark.parametrize("policy", ["adapt", "hold"])
 def test_no_policy_lets_a_renamed_step_pay_again(policy, tmp_path):
     books = Books(tmp_path, bugs=[], policy=policy)
     with books.after(IN_STEP) as task:
@@ -324,5 +324,3 @@ def test_a_wrong_answer_is_refused_and_changes_nothing(tmp_path):
         assert commands_in(error_of(task)) == [{"unrelated": ["invoice/1/#1"]}]
         with pytest.raises(WrongState, match="cannot stand for a new child"):
             task.retry(same="bank")
-    with Books(tmp_path, replay="lenient").after(POST) as task, pytest.raises(WrongState, match="exact"):
-        task.retry(same="bank")

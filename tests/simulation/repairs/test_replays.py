@@ -14,10 +14,9 @@ async def echo(value):
     return value
 
 
-@pytest.mark.parametrize("replay", ["exact", "lenient"])
 @pytest.mark.parametrize("call", ["spawn", "post", "effect"])
-def test_a_replay_raises_a_caught_key_reused_again(call, replay):
-    agent = new_agent("mailer", replay=replay)
+def test_a_replay_raises_a_caught_key_reused_again(call):
+    agent = new_agent("mailer")
     agent.sink("mail", FileSink("unused.jsonl"))
 
     @agent.task("greet")
@@ -47,7 +46,7 @@ def test_a_replay_raises_a_caught_key_reused_again(call, replay):
 APPROVAL = """
 from actonce import Agent, FileSink
 
-agent = Agent("shop", guard="majority", replay={replay!r}, on_doubt="pause")
+agent = Agent("shop")
 agent.sink("desk", FileSink("unused.jsonl"))
 TEAM = {team!r}
 
@@ -58,20 +57,18 @@ async def refund(ctx, euros):
 """
 
 
-@pytest.mark.parametrize("replay", ["exact", "lenient"])
-def test_an_approval_with_an_edited_constant_is_asked_again(replay, tmp_path):
-    with Harness(load_module(tmp_path, APPROVAL.format(replay=replay, team="sales")).agent) as bot:
+def test_an_approval_with_an_edited_constant_is_asked_again(tmp_path):
+    with Harness(load_module(tmp_path, APPROVAL.format(team="sales")).agent) as bot:
         task = bot.submit("refund", 40)
-        bot.deploy(load_module(tmp_path, APPROVAL.format(replay=replay, team="finance")).agent)
+        bot.deploy(load_module(tmp_path, APPROVAL.format(team="finance")).agent)
         task.signal("approval", True, key=1)
         assert [question["team"] for question in bot.posts("desk")] == ["sales", "finance"]
         task.signal("approval", True, key=2)
         assert task.result() == "finance"
 
 
-@pytest.mark.parametrize("replay", ["exact", "lenient"])
-def test_a_retry_does_not_wait_again_after_a_timeout_that_has_led_to_a_child(replay):
-    agent = new_agent("shop", replay=replay)
+def test_a_retry_does_not_wait_again_after_a_timeout_that_has_led_to_a_child():
+    agent = new_agent("shop")
     bugs = ["a bug"]
 
     @agent.task("refund")

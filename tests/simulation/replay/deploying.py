@@ -6,8 +6,8 @@ from actonce import CallableSink
 from actonce.testing import Harness
 
 
-def release(handler, *, replay="lenient", **options):
-    agent = new_agent("shop", replay=replay)
+def release(handler, **options):
+    agent = new_agent("shop")
     for name in ("out", "other"):
         agent.sink(name, CallableSink(print, lookup=print))
     agent.task("job", **options)(handler)

@@ -1,4 +1,4 @@
-"""Runs many generated programs: `python -m tests.simulation.replay.search [--exact] FIRST COUNT [POINTS_MAX]`.
+"""Runs many generated programs: `python -m tests.simulation.replay.search [--may-differ] FIRST COUNT [POINTS_MAX]`.
 
 The cost of a program grows with the square of its points, so larger ones can be left uninterrupted.
 """
@@ -13,10 +13,10 @@ from multiprocessing import Pool
 from tests.simulation.replay.trials import check
 
 
-def findings_of(seed, points_max, replay):
+def findings_of(seed, points_max, may_differ):
     totals = Counter()
     try:
-        return list(check(seed, totals, points_max, replay)), totals
+        return list(check(seed, totals, points_max, may_differ=may_differ)), totals
     except Exception as error:
         return [f"seed {seed}: {error!r}"], totals
 
@@ -27,11 +27,11 @@ def prepare_worker():
     gc.set_threshold(50_000)
 
 
-def main(first, count, points_max=sys.maxsize, *, replay):
+def main(first, count, points_max=sys.maxsize, *, may_differ):
     totals = Counter()
     with Pool(initializer=prepare_worker, maxtasksperchild=100) as pool:
         for findings, counted in pool.imap_unordered(
-            partial(findings_of, points_max=points_max, replay=replay), range(first, first + count)
+            partial(findings_of, points_max=points_max, may_differ=may_differ), range(first, first + count)
         ):
             totals += counted
             findings.sort(key=lambda finding: "after a retry" in finding)
@@ -44,5 +44,5 @@ def main(first, count, points_max=sys.maxsize, *, replay):
 
 
 if __name__ == "__main__":
-    numbers = [int(one) for one in sys.argv[1:] if one != "--exact"]
-    sys.exit(main(*numbers, replay="exact" if "--exact" in sys.argv else "lenient"))
+    numbers = [int(one) for one in sys.argv[1:] if one != "--may-differ"]
+    sys.exit(main(*numbers, may_differ="--may-differ" in sys.argv))

@@ -1,10 +1,15 @@
 """`on_changed="adapt"` lets new steps run, and stops rather than act twice."""
 
+import asyncio
+import itertools
+import re
 import runpy
 
 import pytest
 from tests.simulation.replay.deploying import release
+from tests.simulation.replay.outside import World
 
+from actonce import Step, TaskFailed
 from actonce.testing import Harness
 
 HANDLER = """
@@ -23,6 +28,11 @@ calls = []
 def note(what):
     calls.append(what)
     return what.upper()
+
+
+@pytest.fixture
+def world(monkeypatch):
+    return World(monkeypatch)
 
 
 @pytest.fixture
@@ -85,4 +95,110 @@ def test_a_renamed_step_runs_once_and_its_new_draft_is_asked_for(deploy):
 )
 def test_an_action_before_a_recorded_one_stops_the_task(deploy, old, new, caplog):
     assert deploy(old, new) == ("failed", [], [])
-    assert "comes before" in caplog.text or "was recorded with other input" in caplog.text
+    assert re.search("comes before|was made with other input|and this one does not", caplog.text)
+
+
+# Steps that make a side effect
+
+
+def pay_in_a_step(ctx, world, name, euros):
+    async def checkout():
+        await ctx.effect("pay", world.act, euros)
+
+    return ctx.step(name, checkout)
+
+
+@pytest.mark.parametrize("policy", ["fail", "adapt"])
+@pytest.mark.parametrize("at", ["after effect pay", "during step book"])
+@pytest.mark.parametrize("is_parallel", [False, True], ids=["alone", "in a branch"])
+def test_a_step_that_a_setting_renames_does_not_pay_again(world, is_parallel, at, policy):
+    """Neither the handler's file nor the version of the app shows this deploy."""
+
+    def version(name, fee):
+        async def pay(ctx):
+            await pay_in_a_step(ctx, world, name, 300 + fee)
+
+        async def job(ctx, payload):
+            await (asyncio.gather(pay(ctx), ctx.step("look", int)) if is_parallel else pay(ctx))
+            await ctx.step("book", int)
+
+        return release(job, on_changed=policy)
+
+    with Harness(version("buy", fee=0)) as bot:
+        bot.deploy(version("checkout", fee=1), at=at)
+        with pytest.raises(TaskFailed, match=r"StepsChanged: .*'buy'"):
+            bot.submit("job").result(within="5m")
+    assert world.done == ["300"]
+
+
+async def in_parallel_branches(ctx, world, order):
+    async def branch(user):
+        await asyncio.sleep(order.index(user))
+        await ctx.step("look", str, user)
+        await pay_in_a_step(ctx, world, "buy", user)
+
+    await asyncio.gather(branch("ann"), branch("bob"))
+
+
+async def beside_the_main_flow(ctx, world, order):
+    async def background():
+        await asyncio.sleep(order.index("bob"))
+        await pay_in_a_step(ctx, world, "renew", "bob")
+
+    renewing = asyncio.create_task(background())
+    await asyncio.sleep(order.index("ann"))
+    await pay_in_a_step(ctx, world, "buy", "ann")
+    await renewing
+
+
+async def with_keys(ctx, world, order):
+    for user in order:
+        await pay_in_a_step(ctx, world, Step("buy", key=user), user)
+
+
+async def with_a_retry_of_the_task(ctx, world, order):
+    await pay_in_a_step(ctx, world, "buy", "ann")
+    await ctx.step("check", lambda: 1 / (ctx.attempt - 1))
+    await pay_in_a_step(ctx, world, "buy", "bob")
+
+
+async def with_a_retry_of_the_step(ctx, world, order):
+    async def checkout():
+        await ctx.effect("pay", world.act, "ann")
+        if world.fresh() == "code-1":
+            raise ConnectionError
+        await ctx.effect("pay", world.act, "bob")
+
+    await ctx.step(Step("buy", retries=1), checkout)
+
+
+async def with_a_step_that_only_a_replay_makes(ctx, world, order):
+    if order[0] == "bob":
+        await ctx.step("moderate", int)
+    await pay_in_a_step(ctx, world, "buy", "ann")
+    await pay_in_a_step(ctx, world, "renew", "bob")
+
+
+@pytest.mark.parametrize("at", ["after effect pay", "after step buy", "before return job"])
+@pytest.mark.parametrize(
+    "work",
+    [
+        in_parallel_branches,
+        beside_the_main_flow,
+        with_keys,
+        with_a_retry_of_the_task,
+        with_a_retry_of_the_step,
+        with_a_step_that_only_a_replay_makes,
+    ],
+)
+def test_a_correct_program_that_pays_inside_steps_goes_on(world, work, at):
+    """A replay serves the two users in the other order, if the program lets it."""
+    orders = itertools.chain([["ann", "bob"]], itertools.repeat(["bob", "ann"]))
+
+    async def job(ctx, payload):
+        await work(ctx, world, next(orders))
+
+    with Harness(release(job, on_changed="adapt")) as bot:
+        bot.crash(at=at)
+        bot.submit("job").result(within="5m")
+    assert sorted(world.done) == ["ann", "bob"]

@@ -28,7 +28,7 @@ def mailer(drafts, mailed, *, step="model", moderates=False, is_broken=False):
     return mail
 
 
-@pytest.mark.parametrize("policy", ["fail", "restart", "keep"])
+@pytest.mark.parametrize("policy", ["fail", "adapt"])
 def test_the_approved_draft_is_the_one_that_is_sent(policy):
     drafts, mailed = itertools.count(1), []
     bot, task = deployed(mailer(drafts, mailed), mailer(drafts, mailed, moderates=True), on_changed=policy)
@@ -39,11 +39,10 @@ def test_the_approved_draft_is_the_one_that_is_sent(policy):
         assert (task.state, bot.posts(), mailed) == ("done", ["draft 1", "send it?"], ["draft 1"])
 
 
-@pytest.mark.parametrize("policy", ["restart", "keep"])
 @pytest.mark.parametrize("at", ["after post out#2", "during wait_for approval"])
-def test_a_draft_that_a_renamed_step_writes_anew_is_not_approved_by_the_old_answer(policy, at):
+def test_a_draft_that_a_renamed_step_writes_anew_is_not_approved_by_the_old_answer(at):
     drafts, mailed = itertools.count(1), []
-    bot, task = deployed(mailer(drafts, mailed), mailer(drafts, mailed, step="write"), at, on_changed=policy)
+    bot, task = deployed(mailer(drafts, mailed), mailer(drafts, mailed, step="write"), at, on_changed="adapt")
     with bot:
         with pytest.raises(TaskFailed, match="would take an answer to 'job/1/#1' as it was sent"):
             task.result()
@@ -107,7 +106,7 @@ def test_a_retry_from_a_step_repeats_only_what_is_named(repeat, again):
         task = bot.submit("job", key="1")
         before = bot.posts()
         bot.deploy(billing(calls, rate=1))
-        task.retry(from_step="price", repeat=repeat)
+        task.retry(from_step="price", repeat=repeat, accept_differences=True)
         assert (task.result(), bot.posts(), calls) == (40, before + again, ["load", "mail -40"])
 
 
@@ -139,7 +138,7 @@ def booking(*questions, policy="fail"):
     return release(book, conversation=lambda text: "ada", on_changed=policy)
 
 
-@pytest.mark.parametrize("policy", ["fail", "restart", "keep"])
+@pytest.mark.parametrize("policy", ["fail", "adapt"])
 @pytest.mark.parametrize("questions", [("to",), ("when", "from", "to"), ("to", "from")], ids="-".join)
 def test_a_message_never_lands_under_another_question(questions, policy):
     with Harness(booking("from", "to", policy=policy)) as bot:
@@ -190,12 +189,13 @@ def test_an_answer_to_a_post_whose_content_a_rerun_changes_is_reported(caplog):
     drafts = itertools.count(1)
 
     async def job(ctx, payload):
-        await ctx.post("out", f"draft {next(drafts)}")
-        await ctx.wait_for("approval")
+        with ctx.may_differ():
+            await ctx.post("out", f"draft {next(drafts)}")
+        await ctx.wait_for("rating")
 
-    bot, task = deployed(job, job)
+    bot, task = deployed(job, job, "during wait_for rating")
     with bot:
-        task.signal("approval")
+        task.signal("rating")
         assert "it took an answer to job/1/#1 as that was sent" in caplog.text
 
 

@@ -57,7 +57,7 @@ def waiting(bot):
     return task
 
 
-@pytest.mark.parametrize("policy", ["fail", "adapt", "keep", "restart"])
+@pytest.mark.parametrize("policy", ["fail", "adapt"])
 def test_another_price_is_asked_for_again_and_no_step_runs_again(shop, policy):
     with Harness(release(shop.book, on_changed=policy)) as bot:
         task = waiting(bot)
@@ -69,15 +69,14 @@ def test_another_price_is_asked_for_again_and_no_step_runs_again(shop, policy):
         assert len(bot.posts()) == 2
 
 
-def test_without_the_version_of_the_app_the_other_price_is_charged(shop, bug_patch):
-    """A planted bug, with a price that is too short for the check of the action's values."""
+def test_without_the_version_of_the_app_a_second_new_price_stops_the_task(shop, bug_patch):
     bug_patch.setattr(Matcher, "is_deployed", lambda *args: False)
-    shop.set_price(58)
     with Harness(release(shop.book)) as bot:
         task = waiting(bot)
-        shop.deploy(bot, 59)
-        task.signal("approval", True)
-        assert (bot.posts(), shop.charged) == (["Book for 58?"], [59])
+        for price in (595, 605):
+            shop.deploy(bot, price)
+            task.signal("approval", True)
+        assert (task.state, shop.charged) == ("failed", [])
 
 
 def test_a_deploy_that_leaves_the_question_alone_asks_nobody_again(shop, monkeypatch):
@@ -185,7 +184,7 @@ def test_versions_that_take_turns_compare_with_the_question_that_was_sent_last(s
         assert (bot.posts(), shop.charged) == (["Book for 585?", "Book for 595?", "Book for 585?"], [585])
 
 
-def test_a_number_that_differs_in_every_run_is_asked_for_once_for_each_deploy(shop):
+def test_a_number_that_differs_in_every_run_is_asked_for_once_after_a_deploy_and_then_stops(shop):
     runs = itertools.count(1)
 
     async def job(ctx, payload):
@@ -198,7 +197,7 @@ def test_a_number_that_differs_in_every_run_is_asked_for_once_for_each_deploy(sh
         for _ in range(2):
             task.signal("approval", True)
             bot.skip("1m")
-        assert (task.result(), len(bot.posts())) == (True, 2)
+        assert (task.state, len(bot.posts())) == ("failed", 2)
 
 
 @pytest.mark.parametrize("between", ["a post", "a step"])
@@ -214,7 +213,7 @@ def test_it_stops_where_no_single_post_is_the_question(shop, between):
         posts = bot.posts()
         shop.deploy(bot, 595)
         task.signal("approval", True)
-        with pytest.raises(TaskFailed, match="would show other numbers"):
+        with pytest.raises(TaskFailed, match="would ask something else"):
             task.result()
         assert (bot.posts(), shop.charged) == (posts, [])
 
@@ -237,7 +236,11 @@ def test_it_stops_if_a_further_question_has_followed_the_answer(shop):
 
 
 def test_a_task_that_has_done_what_was_approved_goes_on(shop):
-    with Harness(release(shop.book)) as bot:
+    async def job(ctx, payload):
+        with ctx.may_differ():  # the replay gives the finished charge the new price
+            return await shop.book(ctx, payload)
+
+    with Harness(release(job)) as bot:
         task = waiting(bot)
         task.signal("approval", True)
         shop.deploy(bot, 595)
@@ -254,8 +257,8 @@ def test_the_policy_hold_waits_for_a_rollback(shop):
         assert (task.result(within="2h"), len(bot.posts()), shop.charged) == (True, 1, [585])
 
 
-@pytest.mark.parametrize(("later", "posts"), [("Ring bob?", 2), ("Call ada?", 1)])
-def test_other_words_are_asked_for_again_only_if_the_action_holds_them(shop, later, posts):
+@pytest.mark.parametrize("later", ["Ring bob?", "Call ada?"])
+def test_other_words_are_asked_for_again_whether_or_not_the_action_holds_them(shop, later):
     texts = ["Ring ada?"]
 
     async def job(ctx, payload):
@@ -267,15 +270,16 @@ def test_other_words_are_asked_for_again_only_if_the_action_holds_them(shop, lat
         task = waiting(bot)
         texts.append(later)
         shop.deploy(bot, 595)
-        for _ in range(posts):
+        for _ in range(2):
             assert shop.charged == []
             task.signal("approval", True)
-        assert (bot.posts(), shop.charged) == (texts[:posts], [later[5:8]])
+        assert (bot.posts(), shop.charged) == (texts, [later[5:8]])
 
 
 def test_a_callback_is_not_asked_for_again(shop):
     async def job(ctx, payload):
-        await ctx.post("out", f"Render with {shop.price} samples")
+        with ctx.may_differ():
+            await ctx.post("out", f"Render with {shop.price} samples")
         return await ctx.wait_for("rendered")
 
     with Harness(release(job)) as bot:

@@ -39,8 +39,9 @@ def test_a_post_before_a_recorded_one_stops_the_task_and_a_retry_sends_only_that
     with bot:
         with pytest.raises(TaskFailed, match="StepsChanged: a new post to 'out' comes before 'job/1/#1'"):
             task.result()
-        assert bot.posts() == ["pay 40"]
         task.retry()
+        assert (task.state, bot.posts()) == ("failed", ["pay 40"])
+        task.retry(unrelated="job/1/#1")
         task.signal("approval")
         assert [(post.body, post.key) for post in bot.sent] == [
             ("pay 40", "job/1/#1"),
@@ -67,15 +68,21 @@ def test_a_removed_post_takes_no_other_ones_place(at):
         assert (task.state, bot.posts()) == ("done", ["about to pay", "pay 40", "done"])
 
 
-def test_a_reworded_post_is_not_sent_again_and_is_reported():
-    async def reworded(ctx, payload):
-        await ctx.post("out", "please pay 40")
-        await ctx.wait_for("approval")
+def test_a_reworded_post_that_may_differ_is_not_sent_again_and_is_reported():
+    async def old(ctx, payload):
+        await ctx.post("out", "pay 40")
+        await ctx.sleep("1h")
         await ctx.post("out", "done")
 
-    bot, task = deployed(pays, reworded)
+    async def reworded(ctx, payload):
+        with ctx.may_differ():
+            await ctx.post("out", "please pay 40")
+        await ctx.sleep("1h")
+        await ctx.post("out", "done")
+
+    bot, task = deployed(old, reworded, "during sleep")
     with bot:
-        task.signal("approval")
+        bot.skip("2h")
         assert (task.state, bot.posts()) == ("done", ["pay 40", "done"])
         said = "job/1/#1 was made by other code"
         assert any(said in line for line in explain(bot, task)["story"])
@@ -109,7 +116,7 @@ def pays_in_a_thread(ctx, payload):
     ctx.post("out", "done")
 
 
-@pytest.mark.parametrize("new", [pays_with_key, pays_elsewhere, pays_by_a_helper, pays_in_a_thread])
+@pytest.mark.parametrize("new", [pays_with_key, pays_by_a_helper, pays_in_a_thread])
 def test_a_refactored_post_is_found(new):
     bot, task = deployed(pays, new)
     with bot:
@@ -117,15 +124,25 @@ def test_a_refactored_post_is_found(new):
         assert (task.state, bot.posts()) == ("done", ["pay 40", "done"])
 
 
+def test_a_question_that_a_deploy_moves_to_another_sink_is_asked_again_there():
+    bot, task = deployed(pays, pays_elsewhere)
+    with bot:
+        task.signal("approval")
+        assert (task.state, bot.posts("other")) == ("held", ["pay 40"])
+        task.signal("approval")
+        assert (task.state, bot.posts("out")) == ("done", ["pay 40", "done"])
+
+
 def test_a_model_call_outside_a_step_is_posted_once_whatever_it_says_the_next_time():
     answers = itertools.count()
 
     async def chat(ctx, payload):
         answer = next(answers)
-        if answer % 2:
-            await ctx.post("out", f"odd {answer}")
-        else:
-            await ctx.post("out", f"even {answer}")
+        with ctx.may_differ():
+            if answer % 2:
+                await ctx.post("out", f"odd {answer}")
+            else:
+                await ctx.post("out", f"even {answer}")
 
     with Harness(release(chat)) as bot:
         bot.crash(at="after post out")
@@ -147,17 +164,29 @@ def test_a_conditional_post_that_a_rerun_leaves_out_does_not_swallow_the_next():
         assert bot.posts() == ["welcome", "answer"]
 
 
-def test_a_list_that_has_gained_an_item_is_completed():
+async def greets_in_a_for_loop(ctx, names):
+    for name in names:
+        await ctx.post("out", name)
+
+
+async def greets_in_a_while_loop(ctx, names):
+    while names:
+        await ctx.post("out", names.pop(0))
+
+
+@pytest.mark.parametrize(
+    ("greet", "state", "late"), [(greets_in_a_for_loop, "failed", []), (greets_in_a_while_loop, "done", ["zoe"])]
+)
+def test_a_list_that_has_gained_an_item_is_completed_or_stops_the_task(greet, state, late):
     lists = itertools.chain([["ann", "bob"]], itertools.repeat(["zoe", "ann", "bob"]))
 
-    async def greets(ctx, payload):
-        for name in next(lists):
-            await ctx.post("out", name)
+    async def job(ctx, payload):
+        await greet(ctx, list(next(lists)))
 
-    with Harness(release(greets)) as bot:
+    with Harness(release(job)) as bot:
         bot.crash(at="after post out#2")
         task = bot.submit("job")
-        assert (task.state, bot.posts()) == ("done", ["ann", "bob", "zoe"])
+        assert (task.state, bot.posts()) == (state, ["ann", "bob", *late])
 
 
 def test_a_fallback_that_was_posted_is_what_a_rerun_returns():
@@ -228,7 +257,7 @@ def test_a_new_child_of_another_kind_doubles_no_child():
     bot, task = deployed(ships, audits_and_ships)
     with bot:
         assert (task.state, bot.posts()) == ("failed", ["ship 7"])
-        task.retry()
+        task.retry(unrelated="ship")
         task.signal("approval")
         assert (task.state, bot.posts()) == ("done", ["ship 7", "audit 7"])
 
@@ -312,6 +341,8 @@ def test_an_operator_releases_or_cancels_a_held_task():
     bot, task = deployed(pays, announces_and_pays, on_changed="hold")
     with bot:
         task.retry()
+        assert task.state == "held"
+        task.retry(unrelated="job/1/#1")
         task.signal("approval")
         assert (task.state, bot.posts()) == ("done", ["pay 40", "about to pay", "done"])
     bot, task = deployed(pays, announces_and_pays, on_changed="hold")
@@ -372,6 +403,7 @@ def test_post_and_spawn_still_look_like_coroutine_functions():
 async def pays_on_time(ctx, payload):
     await ctx.post("out", f"pay 40 at {time.perf_counter()}")
     await ctx.spawn("ship", time.perf_counter())
+    await ctx.post("out", "agreed?")
     await ctx.wait_for("approval")
     await ctx.post("out", "done")
 
@@ -382,7 +414,7 @@ async def pays_on_time(ctx, payload):
         (pays, announces_and_pays, "failed", ["pay"]),
         (announces_and_pays, pays, "done", ["about", "done", "pay"]),
         (ships, audits_and_ships, "failed", ["ship"]),
-        (pays_on_time, pays_on_time, "done", ["done", "pay", "ship"]),
+        (pays_on_time, pays_on_time, "done", ["agreed?", "done", "pay", "ship"]),
     ],
 )
 def test_records_of_earlier_releases_are_found_by_their_keys(old, new, state, words, monkeypatch):
@@ -394,6 +426,24 @@ def test_records_of_earlier_releases_are_found_by_their_keys(old, new, state, wo
         bot.deploy(release(new))
         task.signal("approval")
         assert (task.state, sorted(post.split()[0] for post in bot.posts())) == (state, words)
+
+
+def test_a_question_of_an_earlier_release_that_holds_the_time_needs_an_operator(monkeypatch):
+    async def job(ctx, payload):
+        await ctx.post("out", f"pay 40 at {time.perf_counter()}")
+        await ctx.step("save", int)
+        return await ctx.wait_for("approval")
+
+    with Harness(release(job)) as bot:
+        with monkeypatch.context() as patch:
+            patch.setattr(Steps, "write_note", lambda *args: None)
+            task = bot.submit("job")
+            bot.skip("1m")
+        task.signal("approval", True)
+        with pytest.raises(TaskFailed, match="would take an answer"):
+            task.result()
+        task.retry(accept_differences=True)
+        assert (task.result(), len(bot.posts())) == (True, 1)
 
 
 def model(prompt):

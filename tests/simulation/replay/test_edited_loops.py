@@ -10,6 +10,7 @@ import pytest
 from tests.simulation.replay.deploying import release
 
 from actonce import Effect, Step, TaskFailed
+from actonce.features.replay.exact import Exactness
 from actonce.features.replay.matching import Matcher
 from actonce.testing import Harness
 
@@ -147,22 +148,22 @@ def test_each_item_gets_its_own_outcome_or_the_task_stops(loop, edit):
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_match_by_order_is_caught(loop, bug_patch):
     bug_patch.setattr(Matcher, "check_confirmed", lambda self: None)
+    if loop not in ("position as key", "offset as a step's key", "batches"):  # the others have a second check
+        bug_patch.setattr(Exactness, "compare", lambda *args: None)
     assert any(faults(loop, "filtered"))
 
 
-@pytest.mark.parametrize(
-    ("head", "policy"),
-    [("for row in rows", "keep"), ("for _ in rows", "fail"), ("while len(sent) < len(rows)", "fail")],
-)
-def test_varying_text_outlasts_an_edit_by_a_policy_or_where_a_loop_only_counts(head, policy):
+@pytest.mark.parametrize("head", ["for row in rows", "for _ in rows", "while len(sent) < len(rows)"])
+def test_text_that_may_differ_outlasts_an_edit_in_any_loop(head):
     item = 'row["id"]' if "row in" in head else "len(sent) + 1"
     body = f"""
     sent = []
     {head}:
-        sent.append(await ctx.post("out", [{item}, 0, tick()]))
+        with ctx.may_differ():
+            sent.append(await ctx.post("out", [{item}, 0, tick()]))
         await ctx.sleep(1)
 """
-    old, new = agent_of(body, on_changed=policy), agent_of(f"{body}    return 1\n", on_changed=policy)
+    old, new = agent_of(body), agent_of(f"{body}    return 1\n")
     assert outcome(old, new, "during sleep#2")[:2] == ("done", [(row["id"], 0) for row in ROWS])
 
 
@@ -239,10 +240,10 @@ def test_an_edit_that_contradicts_what_was_done_stops_the_task_and_a_comment_doe
 
 
 @pytest.mark.parametrize(("fee", "state"), [(10, "done"), (5, "held")])
-def test_an_answer_counts_after_an_edit_only_if_the_question_has_its_numbers(fee, state):
+def test_an_answer_counts_after_an_edit_only_if_the_question_is_the_same(fee, state):
     body = """
     euros = 100 - FEE
-    await ctx.post("out", f"Refund {euros} euros? It is 9:{tick()} on 2027-01-{tick()}.")
+    await ctx.post("out", f"Refund {euros} euros?")
     await ctx.wait_for("approval")
     await ctx.effect("refund", echo, euros * 100)
 """
@@ -263,7 +264,7 @@ def test_the_number_of_a_choice_does_not_count_for_a_menu_in_another_order():
     with Harness(agent_of(body)) as bot:
         task = bot.submit("job", ["Thursday", "Monday"])
         bot.deploy(agent_of(body, "sorted(rows)"))
-        with pytest.raises(TaskFailed, match="would show other data"):
+        with pytest.raises(TaskFailed, match="was made with other input"):
             task.result()
 
 
@@ -329,12 +330,14 @@ def test_what_an_edit_leaves_out_of_parallel_work_is_not_taken_for_a_heartbeat(s
 
 
 @pytest.mark.parametrize("loop", ["while True", "for _ in range(100)"])
-@pytest.mark.parametrize("beat", ['ctx.post("other", tick())', 'ctx.effect("typing", echo, 0)'])
+@pytest.mark.parametrize(
+    "beat", ['with ctx.may_differ(): await ctx.post("other", tick())', 'await ctx.effect("typing", echo, 0)']
+)
 def test_a_heartbeat_survives_an_edit(loop, beat):
     body = f"""
     async def beat():
         {loop}:
-            await {beat}
+            {beat}
             await asyncio.sleep(1)
     beating = asyncio.create_task(beat())
     await ctx.step("slow", asyncio.sleep, 3.5)

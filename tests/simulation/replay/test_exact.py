@@ -1,12 +1,13 @@
-"""`Agent(replay="exact")`: a rerun makes each recorded action with the same input, or the task stops."""
+"""A rerun makes each recorded action with the same input, or the task stops."""
 
 import asyncio
+from uuid import uuid4
 
 import pytest
 from tests.simulation.replay.deploying import release
 from tests.simulation.replay.outside import World, say_yes
 
-from actonce import Effect, Step, TaskFailed, WaitTimeout
+from actonce import Agent, Effect, Step, TaskFailed, WaitTimeout
 from actonce.features.replay.exact import Exactness
 from actonce.testing import Harness
 
@@ -16,8 +17,8 @@ def world(monkeypatch):
     return World(monkeypatch)
 
 
-def exact(handler, **options):
-    return Harness(release(handler, replay="exact", **options))
+def harness(handler, **options):
+    return Harness(release(handler, **options))
 
 
 def failure_of(task):
@@ -52,22 +53,37 @@ def voucher_job(world, action, key=None):
 @pytest.mark.parametrize("key", [None, "voucher"])
 @pytest.mark.parametrize("action", ACTIONS)
 def test_an_action_with_other_input_stops_the_task(world, action, key):
-    with exact(voucher_job(world, action, key)) as bot:
+    with harness(voucher_job(world, action, key)) as bot:
         assert "was made with other input" in failure_of(bot.submit("job"))
     assert not any(one.startswith("activate") for one in world.done)
 
 
+def test_a_plain_agent_closes_no_ticket_that_it_never_opened(world):
+    agent = Agent("shop")
+
+    @agent.task("ticket")
+    async def ticket(ctx, text):
+        ticket_id = str(uuid4())
+        await ctx.effect("open", world.act, "open", ticket_id)
+        await ctx.sleep("1h")
+        await ctx.effect("close", world.act, "close", ticket_id)
+
+    with Harness(agent) as bot:
+        assert "was made with other input" in failure_of(bot.submit("ticket", "No coffee"))
+    assert [done.split()[0] for done in world.done] == ["open"]
+
+
 def test_without_the_comparison_another_voucher_is_activated(world, bug_patch):
     bug_patch.setattr(Exactness, "compare", lambda *args: None)
-    with exact(voucher_job(world, "effect")) as bot:
+    with harness(voucher_job(world, "effect")) as bot:
         task = bot.submit("job")
         bot.skip("2h")
         assert (task.state, world.done) == ("done", ["code-1", "activate code-2"])
 
 
-@pytest.mark.parametrize("policy", ["adapt", "keep", "restart"])
+@pytest.mark.parametrize("policy", ["fail", "adapt"])
 def test_no_policy_waives_the_input_of_an_action(world, policy):
-    with exact(voucher_job(world, "effect"), on_changed=policy) as bot:
+    with harness(voucher_job(world, "effect"), on_changed=policy) as bot:
         failure_of(bot.submit("job"))
     assert world.done == ["code-1"]
 
@@ -81,7 +97,7 @@ def test_may_differ_waives_the_input_only_in_its_block(world, action):
             await ctx.post("other", world.fresh())
         await ctx.sleep("1h")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.submit("job", False).result(within="2h")
         assert len([*bot.posts(), *world.done]) == 1
         assert "post to 'other'" in failure_of(bot.submit("job", True))
@@ -99,9 +115,9 @@ def test_may_differ_holds_after_an_edit_of_the_handlers_file(world):
         await ctx.sleep("1h")
         return "new"
 
-    with exact(old) as bot:
+    with harness(old) as bot:
         task = bot.submit("job")
-        bot.deploy(release(new, replay="exact"))
+        bot.deploy(release(new))
         assert (task.result(within="2h"), world.done) == ("new", ["code-1".upper()])
 
 
@@ -111,7 +127,7 @@ def test_the_input_of_a_step_is_not_compared(world):
         await ctx.sleep("1h")
         return notes
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         assert bot.submit("job", ["a", "b"]).result(within="2h") == ["Today is code-1: a", "Today is code-2: b"]
 
 
@@ -131,7 +147,7 @@ def test_a_step_does_not_take_the_result_of_another_item(world, shape):
         await ctx.sleep("1h")
         return drafts
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         bot.skip("1m")
         world.settings["users"] = ["ann", "cem"]
@@ -151,7 +167,7 @@ def test_a_step_that_runs_again_must_give_its_effect_the_same_input(world, inter
 
         return await ctx.step(Step("reply", retries=1), write_and_send)
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         if interruption == "crash":
             bot.crash(at="during step reply")
         task = bot.submit("job")
@@ -173,7 +189,7 @@ def test_an_apology_may_quote_another_error(world):
             raise
         await ctx.post("out", "Done")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.submit("job").result()
         assert bot.posts() == ["Sorry: code-1", "Done"]
 
@@ -185,7 +201,7 @@ def test_a_read_of_memory_before_a_wait_gets_its_first_value(world):
             await ctx.effect("number", world.act, ctx.memory.counter("orders").value)
             await ctx.sleep("1h")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job", "wait")
         bot.submit("job", "count").result()
         task.result(within="2h")
@@ -195,7 +211,7 @@ def test_a_read_of_memory_before_a_wait_gets_its_first_value(world):
 @pytest.mark.parametrize(
     ("old", "new", "state"),
     [
-        ("Ready in 5 days", "It takes 5 days", "done"),
+        ("Ready in 5 days", "It takes 5 days", "failed"),
         ("Ready in 5 days", "Ready in 3 days", "failed"),
         ("Paid $5", "Paid £5", "failed"),
         ("Ready at 10:30", "Ready at 11:30", "failed"),
@@ -203,13 +219,13 @@ def test_a_read_of_memory_before_a_wait_gets_its_first_value(world):
         ({"pay": 5, "in": "usd"}, {"in": "usd", "pay": 5}, "done"),
     ],
 )
-def test_a_deploy_may_reword_only_a_plain_text_whose_numbers_stay(world, old, new, state):
+def test_a_deploy_may_change_only_the_order_of_a_finished_posts_keys(world, old, new, state):
     async def job(ctx, payload):
         await ctx.post("out", world["text"])
         await ctx.sleep("1h")
 
     world.settings["text"] = old
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         world.deploy(bot, text=new)
         bot.skip("2h")
@@ -217,13 +233,13 @@ def test_a_deploy_may_reword_only_a_plain_text_whose_numbers_stay(world, old, ne
 
 
 @pytest.mark.parametrize("why", ["no deploy", "a question", "a renamed step"])
-def test_other_words_are_no_rewording(world, why):
+def test_a_finished_post_in_other_words_stops_the_task(world, why):
     async def job(ctx, payload):
         text = await ctx.step(world["text"], world.settings.get, "text") if why == "a renamed step" else world["text"]
         await ctx.post("out", text)
         await (ctx.wait_for("colour") if why == "a question" else ctx.sleep("1h"))
 
-    with exact(job, on_changed="adapt") as bot:
+    with harness(job, on_changed="adapt") as bot:
         task = bot.submit("job")
         world.settings["text"] = "Green or blue"
         if why != "no deploy":
@@ -246,7 +262,7 @@ def test_a_run_that_leaves_out_an_action_stops_before_it_does_anything(world, ac
         if then == "posts":
             await ctx.post("other", "Nothing to do")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         assert "this one does not" in failure_of(bot.submit("job"))
         assert bot.posts("other") == []
 
@@ -257,7 +273,7 @@ def test_a_call_with_a_key_may_be_left_out(world):
             world.settings["users"] = ["cem", "bob"]
             await ctx.effect(Effect("mail", key=user), world.act, user)
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.crash(at="after effect mail")
         bot.submit("job").result()
     assert world.done == ["ann", "cem", "bob"]
@@ -273,7 +289,7 @@ def test_a_retry_does_not_confirm_what_a_failed_attempt_has_undone(world):
             raise
         await ctx.post("out", "It is yours")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         assert "effect 'release'" in failure_of(bot.submit("job"))
         assert bot.posts() == []
 
@@ -295,7 +311,7 @@ def test_a_retry_serves_the_item_that_had_failed(world):
         if errors:
             raise ExceptionGroup("some have failed", errors)
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.submit("job", ["ann", "bob"]).result()
     assert world.done == ["bob", "ann"]
 
@@ -309,12 +325,11 @@ def test_only_a_finished_step_need_not_come_to_its_effect(world, at, state):
 
         await ctx.step("reply", reply)
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.crash(at=at)
         assert bot.submit("job").state == state
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_an_effect_that_is_not_called_again_need_not_come_to_its_child(world):
     async def job(ctx, payload):
         async def order():
@@ -322,11 +337,10 @@ def test_an_effect_that_is_not_called_again_need_not_come_to_its_child(world):
 
         await ctx.effect("order", order)
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.crash(at="during effect order")
         task = bot.submit("job")
         task.resolve("posted")
-        task.retry()
         assert (task.state, bot.posts()) == ("done", ["ship tea"])
 
 
@@ -343,7 +357,7 @@ def test_a_heartbeat_of_equal_effects_may_have_fewer_rounds(world):
         await ctx.sleep("1h")
         await ctx.post("out", "Done")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         bot.submit("job").result(within="2h")
         assert bot.posts() == ["Done"]
 
@@ -352,7 +366,7 @@ def test_a_heartbeat_of_equal_effects_may_have_fewer_rounds(world):
 
 
 def test_only_a_retry_with_the_flag_accepts_the_differences(world):
-    with exact(voucher_job(world, "effect")) as bot:
+    with harness(voucher_job(world, "effect")) as bot:
         task = bot.submit("job")
         failure_of(task)
         task.retry()
@@ -367,7 +381,7 @@ def test_the_flag_does_not_cover_later_actions(world):
             await ctx.effect(name, world.act, world.fresh())
             await ctx.sleep("1h")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         assert "'first'" in failure_of(task)
         task.retry(accept_differences=True)
@@ -383,7 +397,7 @@ def test_a_plain_retry_does_not_make_a_renamed_effect_again(world, renamed):
         await (charge(world["text"]) if renamed == "effect" else ctx.step(world["text"], charge, "charge"))
         await ctx.sleep("1h")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         world.deploy(bot, text="payment")
         failure_of(task)
@@ -398,7 +412,7 @@ def test_an_effect_that_an_operator_repeats_may_have_other_input(world):
         if len(world.done) < 2:
             raise ValueError
 
-    with exact(job, retries=0) as bot:
+    with harness(job, retries=0) as bot:
         task = bot.submit("job", key="1")
         bot.skip("2h")
         task.retry(from_step="draft", repeat=["job/1/mail#0"])
@@ -431,7 +445,7 @@ def test_an_approval_that_differs_at_all_is_asked_again(world, how, new, is_depl
                 await ctx.effect("subscribe", world.act, "subscribe")
 
     world.settings["text"] = "Pay $5 a year?"
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         world.settings["text"] = new
         if is_deployed:
@@ -448,7 +462,7 @@ def test_a_question_that_differs_in_every_run_is_asked_again_once(world, how):
     async def job(ctx, payload):
         return await asking(world, how)(ctx, f"Send {world.fresh()}?")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         say_yes(bot, task)
         assert task.state == "held"
@@ -461,7 +475,7 @@ def test_a_no_to_a_changed_question_stands(world):
         if not await asking(world, "post")(ctx, f"Send {world.fresh()}?"):
             await ctx.effect("decline", world.act, "declined")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         bot.skip("1m")
         task.signal("approval", False)
@@ -474,7 +488,7 @@ def test_reworded_details_before_an_unchanged_question_stop_the_task(world):
         await ctx.post("out", "Book it?")
         return await ctx.wait_for("approval")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         world.deploy(bot, text="It renews every month")
         say_yes(bot, task)
@@ -496,7 +510,7 @@ def test_no_new_action_follows_a_changed_approval_that_cannot_be_asked_again(wor
             await ctx.wait_for("approval")
         await ctx.effect("charge", world.act, "charge")
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         bot.skip("2h") if between == "a reminder" else say_yes(bot, task)
         world.deploy(bot, text="Pay each month?")
@@ -516,7 +530,7 @@ def test_a_loop_of_approvals_asks_again_for_a_new_price(world, how, first):
             except WaitTimeout:
                 continue
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job", ["tea", "milk"])
         bot.skip("61m") if first == "timeout" else task.signal("approval", first == "yes")
         world.deploy(bot, price=595)
@@ -535,7 +549,7 @@ def test_of_parallel_approvals_the_unchanged_one_goes_on(world):
     async def job(ctx, payload):
         await asyncio.gather(approve(ctx, "flight"), approve(ctx, "hotel"))
 
-    with exact(job) as bot:
+    with harness(job) as bot:
         task = bot.submit("job")
         world.deploy(bot, price=595)
         for name in ("hotel", "flight", "flight"):

@@ -4,6 +4,7 @@ import pytest
 from tests.simulation.replay.trials import check
 
 from actonce.features.changes.arguments import Arguments
+from actonce.features.replay.exact import Exactness
 from actonce.features.replay.matching import Matcher
 from actonce.features.replay.parallel.order import DeliveryOrder
 from actonce.features.steps.caught import CaughtErrors
@@ -15,13 +16,13 @@ FURTHER_SEEDS += [2555, 4019, 4501, 6676, 8080, 9410, 10123, 10910, 22323, 24462
 
 @pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], release=[0, 1, 7, 15, *FURTHER_SEEDS], soak=range(5001, 5051))
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
-    assert list(check(seed)) == []
+    assert list(check(seed, may_differ=True)) == []
 
 
 @pytest.mark.promise("A handler is replayed after a retry or a long wait")
 @pytest.mark.seeds(quick=[3], slow=[119], release=[0, 9], soak=[1, 7, 15, *range(5001, 5051)])
-def test_an_exact_agent_goes_on_with_a_steady_program_and_never_goes_wrong(seed):
-    assert list(check(seed, replay="exact")) == []
+def test_without_may_differ_a_steady_program_goes_on_and_none_goes_wrong(seed):
+    assert list(check(seed)) == []
 
 
 def matched_by_input_alone(patch):
@@ -61,6 +62,7 @@ def unexplained_records_ignored(patch):
 
 def members_not_told_apart(patch):
     patch.setattr(Matcher, "is_other_member", lambda *args: False)
+    patch.setattr(Exactness, "compare", lambda *args: None)
 
 
 def edits_trusted(patch):
@@ -83,6 +85,6 @@ PLANTED = [
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed", "says"), PLANTED, ids=lambda value: getattr(value, "__name__", ""))
 def test_a_planted_bug_is_found(plant, seed, says, bug_patch):
-    """The test above runs the same seeds without a bug."""
+    """The first test runs the same seeds without a bug."""
     plant(bug_patch)
-    assert any(says in finding for finding in check(seed))
+    assert any(says in finding for finding in check(seed, may_differ=True))

@@ -1,21 +1,22 @@
 """A program for each guess of replay, in which that guess is wrong: see the table in `internals/replay.md`.
 
-These tests pin known limits. Each is named `test_<guess>_is_wrong_...`, with the name from the table's first column.
-`outcomes` says what the task does in the default mode, and in an exact agent.
+The tests named `test_<guess>_is_wrong_...` pin known limits, with the name from the table's first column. The others
+show similar differences, which a replay does notice.
 """
 
 import asyncio
 import importlib
 import sys
 import threading
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from tests.simulation.replay.deploying import deployed, release
+from tests.simulation.replay.deploying import release
 from tests.simulation.replay.outside import World, say_yes
 
-from actonce import EffectInDoubt, SinkUnknown, TaskFailed
+from actonce import TaskFailed
+from actonce.features.replay.records import Record
 from actonce.integrations.effects import effect
 from actonce.testing import Harness
 
@@ -32,16 +33,12 @@ def test_each_guess_in_the_table_is_named_by_a_test_and_by_its_source_files() ->
 
     missing = []
     for row in rows:
-        name, _guess, _wrong_for, files, _exact_agent = (cell.strip(" `") for cell in row.strip("|").split("|"))
+        name, _guess, _wrong_for, files, _outcome = (cell.strip(" `") for cell in row.strip("|").split("|"))
         if not any(test.startswith(f"test_{name}_is_wrong_") for test in globals()):
             missing.append(f"{name} has no test")
         sources = {file: (RUNTIME / "actonce" / file).read_text() for file in files.split("`, `")}
         missing += [f"{name} is not in {file}" for file, source in sources.items() if f"`{name}`" not in source]
     assert missing == []
-
-
-def outcomes(*, default, exact):
-    return pytest.mark.parametrize(("replay", "expected"), [("lenient", default), ("exact", exact)])
 
 
 @pytest.fixture
@@ -60,18 +57,18 @@ def outcome_of(task):
         return STOPS
 
 
-def replayed(job, replay, payload=None, meanwhile=lambda bot: None):
+def replayed(job, payload=None, meanwhile=lambda bot: None):
     """The outcome of a handler that sleeps for an hour, and so runs twice."""
-    with Harness(release(job, replay=replay)) as bot:
+    with Harness(release(job)) as bot:
         task = bot.submit("job", payload)
         meanwhile(bot)
         bot.skip("2h")
         return outcome_of(task)
 
 
-def approved(job, replay, meanwhile, signal="approval"):
+def approved(job, meanwhile, signal="approval"):
     """The outcome of a handler that gets one yes, after something has happened."""
-    with Harness(release(job, replay=replay)) as bot:
+    with Harness(release(job)) as bot:
         task = bot.submit("job")
         meanwhile(bot)
         say_yes(bot, task, signal)
@@ -81,15 +78,14 @@ def approved(job, replay, meanwhile, signal="approval"):
 # Which record belongs to a call
 
 
-@outcomes(default="sent code-2", exact=STOPS)
-def test_same_place_same_action_is_wrong_for_a_fresh_code(world, replay, expected):
+def test_same_place_same_action_is_wrong_for_a_fresh_code(world):
     async def job(ctx, payload):
         code = world.fresh()
         await ctx.effect("mail", world.act, code)
         await ctx.sleep("1h")
         return f"sent {code}"
 
-    assert replayed(job, replay) == expected
+    assert replayed(job) == STOPS
     assert world.done == ["code-1"]
 
 
@@ -106,15 +102,13 @@ def quoting_the_first_open_order(world):
     return job
 
 
-@outcomes(default=[8, "quote for 7"], exact=[8, "quote for 7"])
-def test_small_number_is_no_id_is_wrong_for_order_8(world, replay, expected):
+def test_small_number_is_no_id_is_wrong_for_order_8(world):
     job = quoting_the_first_open_order(world)
-    assert replayed(job, replay, [107, 108], lambda bot: world.done.append(107)) == STOPS
-    assert replayed(job, replay, [7, 8], lambda bot: world.done.append(7)) == expected
+    assert replayed(job, [107, 108], lambda bot: world.done.append(107)) == STOPS
+    assert replayed(job, [7, 8], lambda bot: world.done.append(7)) == [8, "quote for 7"]
 
 
-@outcomes(default="mailed 8", exact=STOPS)
-def test_small_number_is_no_id_is_wrong_for_an_effect_in_a_while_loop(world, replay, expected):
+def test_small_number_is_no_id_is_wrong_for_an_effect_in_a_while_loop(world):
     async def job(ctx, orders):
         left = [one for one in orders if str(one) not in world.done][:1]
         last = left[0]
@@ -123,22 +117,20 @@ def test_small_number_is_no_id_is_wrong_for_an_effect_in_a_while_loop(world, rep
         await ctx.sleep("1h")
         return f"mailed {last}"
 
-    assert replayed(job, replay, [7, 8]) == expected
+    assert replayed(job, [7, 8]) == STOPS
     assert world.done == ["7"]
 
 
 LONG = ["x" * 80 + "a", "x" * 80 + "b"]
 
 
-@outcomes(default=[LONG[1], f"quote for {LONG[0]}"], exact=[LONG[1], f"quote for {LONG[0]}"])
-def test_small_number_is_no_id_is_wrong_for_a_name_of_over_80_characters(world, replay, expected):
+def test_small_number_is_no_id_is_wrong_for_a_name_of_over_80_characters(world):
     job = quoting_the_first_open_order(world)
-    assert replayed(job, replay, ["a", "b"], lambda bot: world.done.append("a")) == STOPS
-    assert replayed(job, replay, LONG, lambda bot: world.done.append(LONG[0])) == expected
+    assert replayed(job, ["a", "b"], lambda bot: world.done.append("a")) == STOPS
+    assert replayed(job, LONG, lambda bot: world.done.append(LONG[0])) == [LONG[1], f"quote for {LONG[0]}"]
 
 
-@outcomes(default={"bob": "ANN"}, exact={"bob": "ANN"})
-def test_while_loop_has_no_items_is_wrong_for_a_list_of_users(world, replay, expected):
+def test_while_loop_has_no_items_is_wrong_for_a_list_of_users(world):
     world.settings["users"] = ["ann"]
 
     async def job(ctx, payload):
@@ -149,7 +141,7 @@ def test_while_loop_has_no_items_is_wrong_for_a_list_of_users(world, replay, exp
         await ctx.sleep("1h")
         return greetings
 
-    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(users=["bob"])) == expected
+    assert replayed(job, meanwhile=lambda bot: world.settings.update(users=["bob"])) == {"bob": "ANN"}
 
 
 class Voucher:
@@ -164,32 +156,29 @@ def nested(code):
 
 
 @pytest.mark.parametrize("wrap", [Voucher, nested])
-@outcomes(default="sent code-2", exact="sent code-2")
-def test_plain_object_is_no_input_is_wrong_for_a_voucher_or_deep_data(world, wrap, replay, expected):
+def test_plain_object_is_no_input_is_wrong_for_a_voucher_or_deep_data(world, wrap):
     async def job(ctx, payload):
         code = world.fresh()
         await ctx.effect("mail", world.act, wrap(code))
         await ctx.sleep("1h")
         return f"sent {code}"
 
-    assert replayed(job, replay) == expected
+    assert replayed(job) == "sent code-2"
     assert len(world.done) == 1
 
 
-@outcomes(default="sent code-2", exact="sent code-2")
-def test_plain_object_is_no_input_is_wrong_for_a_dict_that_a_lambda_uses(world, replay, expected):
+def test_plain_object_is_no_input_is_wrong_for_a_dict_that_a_lambda_uses(world):
     async def job(ctx, payload):
         voucher = {"code": world.fresh()}
         await ctx.effect("mail", lambda: world.done.append(voucher["code"]))
         await ctx.sleep("1h")
         return f"sent {voucher['code']}"
 
-    assert replayed(job, replay) == expected
+    assert replayed(job) == "sent code-2"
     assert world.done == ["code-1"]
 
 
-@outcomes(default="booked 1", exact="booked 1")
-def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world, replay, expected):
+def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world):
     world.settings["seats"] = 3
 
     async def book(ctx):
@@ -201,12 +190,11 @@ def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world, replay, ex
         await ctx.sleep("1h")
         return f"booked {world['seats']}"
 
-    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(seats=1)) == expected
+    assert replayed(job, meanwhile=lambda bot: world.settings.update(seats=1)) == "booked 1"
     assert world.done == ["seat"] * 3
 
 
-@outcomes(default="sent code-2", exact="sent code-2")
-def test_only_run_context_differs_is_wrong_for_a_fresh_code_beside_it(world, replay, expected):
+def test_only_run_context_differs_is_wrong_for_a_fresh_code_beside_it(world):
     @effect
     async def mail(code, config):
         world.done.append(code)
@@ -217,74 +205,14 @@ def test_only_run_context_differs_is_wrong_for_a_fresh_code_beside_it(world, rep
         await ctx.sleep("1h")
         return f"sent {code}"
 
-    assert replayed(job, replay) == expected
+    assert replayed(job) == "sent code-2"
     assert world.done == ["code-1"]
-
-
-# Whether an effect in doubt may be made again
-
-
-def losing_the_first_answer(world, name):
-    @effect(name=name)
-    async def pay(amount):
-        world.done.append(amount)
-        if len(world.done) == 1:
-            raise SinkUnknown("no answer")
-        return "paid"
-
-    return pay
-
-
-@outcomes(default="paid", exact="paid")
-@pytest.mark.modes(on_doubt=None)
-def test_naming_the_doubt_is_a_decision_is_wrong_for_code_that_only_logs_it(world, replay, expected):
-    charge = losing_the_first_answer(world, "charge")
-    log = []
-
-    async def job(ctx, payload):
-        try:
-            return await charge(40)
-        except Exception as error:
-            log.append(isinstance(error, EffectInDoubt))
-            return await charge(40)
-
-    assert replayed(job, replay) == expected
-    assert world.done == [40, 40]
-
-
-@outcomes(default="paid", exact="paid")
-@pytest.mark.modes(on_doubt=None)
-def test_other_effect_is_no_repeat_is_wrong_for_the_same_charge_in_cents(world, replay, expected):
-    charge_euros = losing_the_first_answer(world, "charge_euros")
-    charge_cents = losing_the_first_answer(world, "charge_cents")
-
-    async def job(ctx, payload):
-        try:
-            return await charge_euros(40)
-        except Exception:
-            return await charge_cents(4000)
-
-    assert replayed(job, replay) == expected
-    assert world.done == [40, 4000]
 
 
 # Whether a post still says the same
 
 
-@outcomes(default="told: refused", exact="told: refused")
-def test_same_numbers_are_a_rewording_is_wrong_for_granted_and_refused(world, replay, expected):
-    world.settings["text"] = "granted"
-
-    async def job(ctx, payload):
-        await ctx.post("out", f"Your claim is {world['text']}.")
-        await ctx.sleep("1h")
-        return f"told: {world['text']}"
-
-    assert replayed(job, replay, meanwhile=lambda bot: world.deploy(bot, text="refused")) == expected
-
-
-@outcomes(default="sent code-2", exact="sent code-2")
-def test_post_in_except_is_an_apology_is_wrong_for_a_fresh_voucher(world, replay, expected):
+def test_post_in_except_is_an_apology_is_wrong_for_a_fresh_voucher(world):
     async def ship():
         raise ConnectionError
 
@@ -298,28 +226,24 @@ def test_post_in_except_is_an_apology_is_wrong_for_a_fresh_voucher(world, replay
                 raise
         return f"sent {code}"
 
-    with Harness(release(job, replay=replay)) as bot:
-        assert outcome_of(bot.submit("job")) == expected
+    with Harness(release(job)) as bot:
+        assert outcome_of(bot.submit("job")) == "sent code-2"
         assert bot.posts() == ["Sorry. Here is a voucher: code-1"]
 
 
-@outcomes(default="1.950.000", exact=STOPS)
-def test_three_digit_groups_are_a_date_is_wrong_for_an_amount_with_two_dots(replay, expected):
-    async def old(ctx, payload):
-        await ctx.post("out", "That costs Rp 1.250.000.")
-        await ctx.wait_for("confirm")
-        return "1.250.000"
+@pytest.mark.parametrize(("price", "expected"), [("1.950.000", "1.950.000"), ("1.950", ASKS_AGAIN)])
+def test_three_digit_groups_are_a_date_is_wrong_for_an_amount_with_two_dots(world, monkeypatch, price, expected):
+    """The record lacks the text of its approval event, as one of release 0.5.0 does."""
+    world.settings["price"] = "1.250.000"
+    pack = Record.pack
+    monkeypatch.setattr(Record, "pack", lambda record: pack(replace(record, shown="")))
 
-    async def new(ctx, payload):
-        await ctx.post("out", "That costs Rp 1.950.000.")
-        await ctx.wait_for("confirm")
-        return "1.950.000"
+    async def job(ctx, payload):
+        ctx.emit({"type": "approval", "question": f"Pay Rp {world['price']}?"})
+        await ctx.wait_for("approval")
+        return world["price"]
 
-    bot, task = deployed(old, new, at="during wait_for confirm", replay=replay)
-    with bot:
-        if task.state == "held":
-            say_yes(bot, task, "confirm")
-        assert outcome_of(task) == expected
+    assert approved(job, lambda bot: world.deploy(bot, price=price)) == expected
 
 
 def asking(world, signal="approval"):
@@ -332,31 +256,22 @@ def asking(world, signal="approval"):
     return job
 
 
-@outcomes(default=950, exact=STOPS)
-def test_approval_is_named_approval_is_wrong_for_a_signal_named_confirm(world, replay, expected):
-    assert approved(asking(world), replay, lambda bot: world.deploy(bot, price=700)) == ASKS_AGAIN
-    assert approved(asking(world, "confirm"), replay, lambda bot: world.deploy(bot, price=950), "confirm") == expected
+def test_approval_is_named_approval_is_wrong_for_a_signal_named_confirm(world):
+    assert approved(asking(world), lambda bot: world.deploy(bot, price=700)) == ASKS_AGAIN
+    assert approved(asking(world, "confirm"), lambda bot: world.deploy(bot, price=950), "confirm") == STOPS
 
 
-@outcomes(default="a year", exact=ASKS_AGAIN)
-def test_only_figures_change_an_approval_is_wrong_for_a_month_and_a_year(world, replay, expected):
-    world.settings["price"] = "a month"
-    assert approved(asking(world), replay, lambda bot: world.deploy(bot, price="a year")) == expected
-
-
-@outcomes(default="2031-05-02", exact=ASKS_AGAIN)
-def test_moved_date_is_today_is_wrong_for_a_postponed_delivery(world, replay, expected):
+def test_a_delivery_that_is_postponed_as_the_clock_moves_is_asked_again(world):
     world.settings["price"] = "2031-05-01"
 
     def a_day_later(bot):
         bot.skip("1d")
         world.deploy(bot, price="2031-05-02")
 
-    assert approved(asking(world), replay, a_day_later) == expected
+    assert approved(asking(world), a_day_later) == ASKS_AGAIN
 
 
-@outcomes(default=45, exact=ASKS_AGAIN)
-def test_short_value_is_a_coincidence_is_wrong_for_a_price_of_two_digits(world, replay, expected):
+def test_a_price_of_two_digits_is_asked_again(world):
     world.settings["price"] = 40
 
     async def job(ctx, payload):
@@ -365,12 +280,11 @@ def test_short_value_is_a_coincidence_is_wrong_for_a_price_of_two_digits(world, 
         await ctx.effect("charge", world.act, world["price"])
         return world["price"]
 
-    assert approved(job, replay, lambda bot: world.settings.update(price=45)) == expected
-    assert approved(job, replay, lambda bot: world.settings.update(price=450)) in (STOPS, ASKS_AGAIN)
+    assert approved(job, lambda bot: world.settings.update(price=45)) == ASKS_AGAIN
+    assert approved(job, lambda bot: world.settings.update(price=450)) in (STOPS, ASKS_AGAIN)
 
 
-@outcomes(default=1900, exact=STOPS)
-def test_action_relies_on_its_numbers_is_wrong_for_twice_the_price(world, replay, expected):
+def test_a_charge_of_twice_an_unseen_price_stops(world):
     async def job(ctx, payload):
         await ctx.post("out", f"Each night costs {world['price']}.")
         await ctx.post("out", "Book two nights?")
@@ -378,11 +292,10 @@ def test_action_relies_on_its_numbers_is_wrong_for_twice_the_price(world, replay
         await ctx.effect("charge", world.act, 2 * world["price"])
         return 2 * world["price"]
 
-    assert approved(job, replay, lambda bot: world.deploy(bot, price=950)) == expected
+    assert approved(job, lambda bot: world.deploy(bot, price=950)) == STOPS
 
 
-@outcomes(default="bob", exact=ASKS_AGAIN)
-def test_only_figures_count_in_chat_is_wrong_for_another_name(world, replay, expected):
+def test_another_name_in_a_chats_text_is_asked_again(world):
     world.settings["text"] = "ann"
 
     async def job(ctx, message):
@@ -391,13 +304,13 @@ def test_only_figures_count_in_chat_is_wrong_for_another_name(world, replay, exp
         await ctx.effect("delete", world.act, world["text"])
         return world["text"]
 
-    agent = release(job, replay=replay, conversation=lambda message: "ada")
+    agent = release(job, conversation=lambda message: "ada")
     agent.chat("job")
     with Harness(agent) as bot:
         task = bot.submit("job", {"chat": "ada", "text": "hello"})
         world.deploy(bot, text="bob")
         say_yes(bot, task)
-        assert outcome_of(task) == expected
+        assert outcome_of(task) == ASKS_AGAIN
 
 
 # Which changes of a step are made again
@@ -427,8 +340,7 @@ class Account:
 """
 
 
-@outcomes(default=False, exact=False)
-def test_licence_marks_a_library_is_wrong_for_the_apps_own_package(tmp_path, monkeypatch, replay, expected):
+def test_licence_marks_a_library_is_wrong_for_the_apps_own_package(tmp_path, monkeypatch):
     def is_paid_after_a_replay(package, metadata):
         site = tmp_path / package
         (site / f"{package}-1.0.dist-info").mkdir(parents=True)
@@ -437,12 +349,12 @@ def test_licence_marks_a_library_is_wrong_for_the_apps_own_package(tmp_path, mon
         (site / f"{package}.py").write_text(ACCOUNTS)
         monkeypatch.syspath_prepend(site)
         try:
-            return replayed(changing(importlib.import_module(package).Account, pay, lambda one: one.is_paid), replay)
+            return replayed(changing(importlib.import_module(package).Account, pay, lambda one: one.is_paid))
         finally:
             del sys.modules[package]
 
     assert is_paid_after_a_replay("guessed_own_accounts", "") is True
-    assert is_paid_after_a_replay("guessed_licensed_accounts", "License: MIT\n") == expected
+    assert is_paid_after_a_replay("guessed_licensed_accounts", "License: MIT\n") is False
 
 
 class LawFirmClient:
@@ -463,10 +375,9 @@ class Booking:
 
 
 @pytest.mark.parametrize("cls", [LawFirmClient, Booking])
-@outcomes(default=False, exact=False)
-def test_closable_is_a_connection_is_wrong_for_a_booking_or_a_law_firms_client(cls, replay, expected):
+def test_closable_is_a_connection_is_wrong_for_a_booking_or_a_law_firms_client(cls):
     job = changing(lambda: [cls()], lambda accounts: pay(accounts[0]), lambda accounts: accounts[0].is_paid)
-    assert replayed(job, replay) == expected
+    assert replayed(job) is False
 
 
 class Secret:
@@ -475,9 +386,8 @@ class Secret:
     is_paid = False
 
 
-@outcomes(default=False, exact=False)
-def test_secret_is_a_credential_is_wrong_for_the_secret_of_a_game(replay, expected):
-    assert replayed(changing(Secret, pay, lambda secret: secret.is_paid), replay) == expected
+def test_secret_is_a_credential_is_wrong_for_the_secret_of_a_game():
+    assert replayed(changing(Secret, pay, lambda secret: secret.is_paid)) is False
 
 
 @dataclass
@@ -493,38 +403,34 @@ def put_on_hold(account):
     account._hold = threading.Event()
 
 
-@outcomes(default="free", exact="free")
-def test_private_attribute_is_a_cache_is_wrong_for_a_hold_on_an_account(replay, expected):
-    assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free"), replay) == expected
+def test_private_attribute_is_a_cache_is_wrong_for_a_hold_on_an_account():
+    assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free")) == "free"
 
 
-@outcomes(default=1_000_000_005, exact=STOPS)
-def test_time_or_id_may_be_overwritten_is_wrong_for_a_balance_of_ten_digits(world, replay, expected):
+def test_a_balance_of_ten_digits_is_not_overwritten(world):
     job = changing(lambda: Account(world["price"]), Account.deposit, lambda account: account.balance)
-    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=1_000_000_000)) == STOPS
-    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=2_000_000_000)) == expected
+    assert replayed(job, meanwhile=lambda bot: world.settings.update(price=1_000_000_000)) == STOPS
+    assert replayed(job, meanwhile=lambda bot: world.settings.update(price=2_000_000_000)) == STOPS
 
 
-@outcomes(default=700, exact=STOPS)
-def test_changed_owner_is_shared_is_wrong_for_a_balance_that_has_changed(world, replay, expected):
+def test_a_methods_object_that_holds_another_balance_stops(world):
     async def job(ctx, payload):
         account = Account(world["price"])
         await ctx.step("deposit", account.deposit)
         await ctx.sleep("1h")
         return account.balance
 
-    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=700)) == expected
+    assert replayed(job, meanwhile=lambda bot: world.settings.update(price=700)) == STOPS
 
 
 BASKET = []
 
 
-@outcomes(default=[], exact=[])
-def test_global_outlives_the_run_is_wrong_after_a_restart(replay, expected):
+def test_global_outlives_the_run_is_wrong_after_a_restart():
     def restart(bot):
         assert BASKET == ["tea"]
         BASKET.clear()
         bot.crash()
 
     job = changing(lambda: BASKET, lambda basket: basket.append("tea"), list)
-    assert replayed(job, replay, meanwhile=restart) == expected
+    assert replayed(job, meanwhile=restart) == []

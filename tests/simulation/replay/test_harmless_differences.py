@@ -1,4 +1,4 @@
-"""Differences in a rerun that stop no task: comments, the clock, a host's name, and extra work in a retry."""
+"""Differences in a rerun that stop no task: comments, and extra work in a retry."""
 
 import runpy
 from datetime import UTC, datetime, timedelta
@@ -14,7 +14,7 @@ START = datetime(2027, 1, 4, 9, tzinfo=UTC)
 STAMPED = """
 async def job(ctx, items):
     for item in items:
-        await ctx.effect("reserve", len, [item, next(ticks)])
+        await ctx.step("look up", len, [item, next(ticks)])
     await ctx.wait_for("approval")
 """
 
@@ -34,7 +34,7 @@ def load(tmp_path):
 @pytest.mark.parametrize(
     ("text", "state"),
     [
-        (f"# Reserves.\n{STAMPED}", "done"),
+        (f"# Looks up.\n{STAMPED}", "done"),
         (STAMPED.replace("ticks)])", "ticks)])  # in the stock's system"), "done"),
         (STAMPED.replace("    await ctx.wait", "\n    # Ask the desk.\n    await ctx.wait"), "done"),
         (f"{STAMPED}    return 1\n", "failed"),
@@ -62,23 +62,6 @@ def test_a_record_of_release_0_4_0_is_compared_by_its_own_digest(load, monkeypat
         assert task.state == "done"
 
 
-@pytest.mark.parametrize(("moved", "state"), [(timedelta(hours=3), "done"), (timedelta(hours=1), "failed")])
-def test_a_timestamp_may_follow_the_clock_into_an_action(moved, state):
-    times = [START]
-
-    async def job(ctx, payload):
-        await ctx.post("out", {"text": "Refund 40 euros?", "at": times[-1].isoformat()})
-        await ctx.wait_for("approval")
-        await ctx.effect("pay", len, {"euros": 40, "at": times[-1].isoformat()})
-
-    with Harness(release(job), start=START) as bot:
-        task = bot.submit("job")
-        bot.skip("3h")
-        times.append(START + moved)
-        task.signal("approval", True)
-        assert task.state == state
-
-
 @pytest.mark.parametrize(
     ("old", "new", "is_same"),
     [
@@ -99,9 +82,9 @@ def test_what_an_hour_on_the_clock_explains(old, new, is_same):
 
 @pytest.mark.parametrize(
     ("signal", "later", "state", "posts"),
-    [("colour", "bot-1", "done", 1), ("colour", "17", "failed", 1), ("approval", "bot-1", "held", 2)],
+    [("colour", "bot-1", "failed", 1), ("colour", "17", "failed", 1), ("approval", "bot-1", "held", 2)],
 )
-def test_only_an_approval_counts_every_word_after_an_edit(signal, later, state, posts):
+def test_another_host_in_a_question_is_not_harmless(signal, later, state, posts):
     hosts = ["bot-0"]
 
     async def old(ctx, payload):

@@ -204,22 +204,6 @@ def test_the_approved_price_is_the_one_that_was_read_and_overwrites_no_newer_one
 # A wait seals the history before it
 
 
-@pytest.mark.parametrize("uses_draft", [False, True])
-def test_a_question_may_vary_unless_an_action_holds_what_was_not_shown(uses_draft):
-    drafts, mailed = itertools.count(1), []
-
-    async def job(ctx, payload):
-        draft = f"draft {next(drafts)}"
-        await ctx.post("out", f"Send {draft} to ann?")
-        await ctx.wait_for("approval")
-        await ctx.effect("mail", mailed.append, draft if uses_draft else "ann")
-
-    bot, task = deployed(job, job)
-    with bot:
-        task.signal("approval")
-        assert (task.state, mailed) == (("failed", []) if uses_draft else ("done", ["ann"]))
-
-
 def test_an_inserted_question_does_not_take_the_answer_to_the_open_one():
     async def old(ctx, payload):
         await ctx.post("out", "Refund?")
@@ -310,7 +294,8 @@ def test_a_heartbeat_beside_a_step_neither_stops_a_rerun_nor_swallows_the_answer
     async def job(ctx, payload):
         work = asyncio.create_task(ctx.step("model", asyncio.sleep, 60, "answer"))
         while not work.done():
-            await (ctx.post("out", f"busy {clock()}") if beat == "post" else ctx.effect("typing", echo, clock()))
+            with ctx.may_differ():
+                await (ctx.post("out", f"busy {clock()}") if beat == "post" else ctx.effect("typing", echo, "on"))
             await asyncio.sleep(4)
         await ctx.post("out", await ctx.step("polish", echo, work.result()))
 
@@ -420,7 +405,7 @@ def test_a_filter_that_a_deploy_adds_to_a_loop_drops_no_other_member(orders):
         bot.deploy(release(new), at="after post out")
         task = bot.submit("job", orders)
         assert task.state == "failed"
-        task.retry()
+        task.retry(unrelated="out")
         assert bot.posts() == [f"shipped {order}" for order in orders]
 
 
@@ -571,7 +556,8 @@ def test_members_in_another_order_are_each_served_once(style):
     async def job(ctx, names):
         async def invite():
             for name in names[:: next(directions)]:
-                await ctx.effect("serve", lambda name, time: served.append(name), name, clock())
+                with ctx.may_differ():
+                    await ctx.effect("serve", lambda name, time: served.append(name), name, clock())
 
         if style == "in a step":
             return await ctx.step("invite", invite)
@@ -584,15 +570,24 @@ def test_members_in_another_order_are_each_served_once(style):
 
 
 @pytest.mark.parametrize("has_key", [False, True])
-def test_a_loop_in_another_order_does_not_swap_the_results_of_equal_calls(has_key):
+@pytest.mark.parametrize(("loop", "says"), [("for", "was for another item"), ("while", "give those calls keys")])
+def test_a_loop_in_another_order_does_not_swap_the_results_of_equal_calls(loop, says, has_key):
     directions = itertools.chain([1], itertools.repeat(-1))
 
     async def job(ctx, users):
-        for user in users[:: next(directions)]:
+        async def tell(user):
             await ctx.post("out", [user, str(await ctx.uuid())], key=user if has_key else None)
+
+        users = users[:: next(directions)]
+        if loop == "for":
+            for user in users:
+                await tell(user)
+        else:
+            while users:
+                await tell(users.pop(0))
         await ctx.sleep("1h")
 
-    with Harness(release(job)) as bot, pytest.raises(TaskFailed, match="give those calls keys"):
+    with Harness(release(job)) as bot, pytest.raises(TaskFailed, match=says):
         bot.submit("job", ["ann", "bob"]).result(within="2h")
 
 

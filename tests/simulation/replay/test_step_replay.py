@@ -9,9 +9,10 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
 
-from actonce import EffectFailed, EffectInDoubt, Step
+from actonce import EffectFailed, Step
 from actonce.core.ownership import owner
 from actonce.features.effects.functions import _Send
+from actonce.features.replay.exact import Exactness
 from actonce.features.replay.matching import Matcher
 from actonce.features.steps.service import Steps
 from actonce.lab.sim.plan import Mix
@@ -50,7 +51,7 @@ def tool_agent(world, feed):
         assert found == list("abc"), "a call got another call's result"
         try:
             await ctx.effect("mail", work, "mail", 0.3)
-        except (Overloaded, EffectInDoubt, EffectFailed):  # the last if an operator gives a doubt up
+        except (Overloaded, EffectFailed):  # the last if an operator gives a doubt up
             await ctx.step("apology", work, "apology")
         await ctx.step("reply", work, str(await ctx.uuid()))
 
@@ -75,7 +76,7 @@ def problems(seed, scenario):
 
 @pytest.mark.seeds(slow=[1, 2], soak=range(3, 5))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
-@pytest.mark.draws_modes(but=[2])  # only a lenient replay can give a call the result of another
+@pytest.mark.draws_modes
 def test_turns_on_bad_days(scenario, seed):
     assert problems(seed, scenario) == []
 
@@ -87,6 +88,7 @@ def errors_forgotten(patch):
 def numbered_by_arrival(patch):
     patch.setattr(Matcher, "find", lambda self, operation: next(iter(self._index[operation.group]), None))
     patch.setattr(Matcher, "distance", lambda *args: ())
+    patch.setattr(Exactness, "compare", lambda *args: None)
 
 
 def doubts_resent(patch):
@@ -102,7 +104,7 @@ def doubts_resent(patch):
     ("plant", "seed", "says"),
     [
         (errors_forgotten, 1, "StepsChanged"),
-        pytest.param(numbered_by_arrival, 2, "another call's result", marks=pytest.mark.modes(guard="available")),
+        (numbered_by_arrival, 2, "another call's result"),
         (doubts_resent, 2, "called by"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),

@@ -1,4 +1,4 @@
-"""In the default mode, a yes does not count for a number, a sign or a currency that a deploy has changed."""
+"""A yes does not count for anything that a replay would show otherwise."""
 
 import itertools
 import runpy
@@ -9,7 +9,6 @@ from tests.simulation.replay.outside import World, say_yes
 
 from actonce import WaitTimeout
 from actonce.features.replay.approvals.unapproved import Unapproved
-from actonce.features.replay.clock import Clock
 from actonce.testing import Harness
 
 
@@ -46,9 +45,10 @@ MESSAGE = {"chat": "ada", "text": "hello"}
         ("Deliver on 2027-01-05?", "Deliver on 2027-01-12?"),
         ("Meet at 10:30?", "Meet at 16:00?"),
         ("Pay to 1234567890?", "Pay to 1234567891?"),
+        ("Pay $5 a year?", "Pay $5 a month?"),
     ],
 )
-def test_other_digits_signs_or_currencies_are_asked_again(world, how, old, new):
+def test_other_digits_signs_currencies_or_words_are_asked_again(world, how, old, new):
     async def job(ctx, payload):
         await show(ctx, how, world["text"])
         return await ctx.wait_for("approval")
@@ -64,62 +64,30 @@ def test_other_digits_signs_or_currencies_are_asked_again(world, how, old, new):
 
 
 @pytest.mark.parametrize("how", ["event", "chat text"])
-@pytest.mark.parametrize(("replay", "state"), [("lenient", None), ("exact", "held")])
-def test_other_words_without_a_deploy_are_asked_again_only_by_an_exact_chat(world, how, replay, state):
+def test_other_words_without_a_deploy_are_asked_again_by_a_chat(world, how):
     async def job(ctx, payload):
         await show(ctx, how, world["text"])
         return await ctx.wait_for("approval")
 
     world.settings["text"] = "Pay each year?"
-    with shop(job, "chat text", replay=replay) as bot:
+    with shop(job, "chat text") as bot:
         task = bot.submit("job", MESSAGE)
         bot.skip("1m")
         world.settings["text"] = "Pay each month?"
         say_yes(bot, task)
-        assert state in (None, task.state)
-        if task.state == "held":
-            say_yes(bot, task)
-        assert task.result() is True
-
-
-def test_other_words_get_a_warning(world, caplog):
-    async def job(ctx, payload):
-        await ctx.post("out", world["text"])
-        return await ctx.wait_for("approval")
-
-    world.settings["text"] = "Pay $5 a year?"
-    with shop(job) as bot:
-        task = bot.submit("job")
-        world.deploy(bot, text="Pay $5 a month?")
+        assert task.state == "held"
         say_yes(bot, task)
-        assert (task.result(), "a replay computed other content" in caplog.text) == (True, True)
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "changed"),
-    [
-        ("at 09:00", "at 11:00", None),
-        ("at 11:00 PM on 4.1.2027", "at 1:00 AM on 5.1.2027", None),
-        ("at 09:00:07 on 01/04/2027", "at 09:00:09 on 01/04/2027", None),
-        ("by 2027-01-06T09:00:00Z", "by 2027-01-06T11:00:00Z", None),
-        ("id 1799053200", "id 1799060400", None),
-        ("at 09:00", "at 12:00", ["12:00"]),
-        ("on 4.1.2027", "on 7.1.2027", ["7.1.2027"]),
-        ("1,250 for 3", "1,950 for 3", ["1,950"]),
-        ("5 for 3", "3 for 5", []),
-    ],
-)
-def test_which_figures_two_hours_on_the_clock_explain(old, new, changed):
-    assert Clock(now_s=1799060400, elapsed_s=7200).changed_figures([old], [new]) == changed
+        assert task.result() is True
 
 
 @pytest.mark.parametrize("between", ["a step", "nothing"])
 @pytest.mark.parametrize("note", ["id {}a7", "Searched in {}.5 ms", "worker-{} is on it"])
-def test_a_note_that_differs_in_every_run_does_not_stop_an_approval_after_a_deploy(world, note, between):
+def test_a_note_that_may_differ_does_not_stop_an_approval_after_a_deploy(world, note, between):
     numbers = itertools.count(301)
 
     async def job(ctx, payload):
-        await ctx.post("out", note.format(next(numbers)))
+        with ctx.may_differ():
+            await ctx.post("out", note.format(next(numbers)))
         if between == "a step":
             await ctx.step("fare", int)
         await ctx.post("out", "Book for 40 euros?")
@@ -135,11 +103,11 @@ def test_a_note_that_differs_in_every_run_does_not_stop_an_approval_after_a_depl
 
 @pytest.mark.parametrize(
     ("charges", "is_planted", "state"),
-    [("the price", False, "failed"), ("a fee", False, "done"), ("the price", True, "done")],
+    [("the price", False, "failed"), ("a fee", False, "failed"), ("the price", True, "done")],
 )
 @pytest.mark.parametrize("how", ["post", "event"])
 @pytest.mark.parametrize("between", ["a reminder", "an action"])
-def test_only_an_action_with_the_unseen_price_is_stopped(world, monkeypatch, between, how, charges, is_planted, state):
+def test_any_action_after_an_unseen_price_is_stopped(world, monkeypatch, between, how, charges, is_planted, state):
     if is_planted:
         monkeypatch.setattr(Unapproved, "check", lambda *args: None)
 
@@ -163,42 +131,22 @@ def test_only_an_action_with_the_unseen_price_is_stopped(world, monkeypatch, bet
         assert (task.state, "charge 59500" in world.done) == (state, is_planted)
 
 
-@pytest.mark.parametrize(
-    ("old", "new", "charged", "state"),
-    [
-        ("5 left", "4 left", 40, "done"),
-        ("5 left", "4 left", 40.0, "done"),
-        ("5 left", "4 left", "40.00 euros", "done"),
-        ("13 left", "12 left", 120, "done"),
-        ("9 views", "40 views", 4, "done"),
-        ("4.4 stars", "4.5 stars", 45, "done"),
-        ("5 euros", "4 euros", 4.0, "failed"),
-        ("5 euros", "4 euros", 400, "failed"),
-        ("5 euros", "0.0 euros", 0, "failed"),
-        ("58,50 euros", "59,50 euros", 59.5, "failed"),
-        ("$1,250.50", "$1,950.50", 195050, "failed"),
-        ("Rp 1.250.000", "Rp 1.950.000", 195_000_000, "failed"),
-        ("10%", "15%", 0.15, "failed"),
-        ("0.4 kg", "0.5 kg", 500, "failed"),
-        ("order-6", "order-7", "order-7", "failed"),
-    ],
-)
-def test_an_unseen_number_counts_as_it_is_and_in_hundredths_or_thousandths(world, old, new, charged, state):
+def test_a_post_to_another_sink_is_stopped_after_details_that_nobody_has_seen(world):
     async def job(ctx, payload):
         await ctx.post("out", world["text"])
         await ctx.post("out", "Buy the lamp?")
         await ctx.wait_for("approval")
         await ctx.effect("ship", world.act, "ship")
         await ctx.sleep("1d")
-        await ctx.post("other", charged)
+        await ctx.post("other", 40)
 
-    world.settings["text"] = old
+    world.settings["text"] = "5 left"
     with shop(job) as bot:
         task = bot.submit("job")
         say_yes(bot, task)
-        world.deploy(bot, text=new)
+        world.deploy(bot, text="4 left")
         bot.skip("2d")
-        assert (task.state, bot.posts("other")) == (state, [charged] if state == "done" else [])
+        assert (task.state, bot.posts("other")) == ("failed", [])
 
 
 def test_a_loop_of_approvals_charges_the_new_price_once_it_is_approved(world):
@@ -206,7 +154,8 @@ def test_a_loop_of_approvals_charges_the_new_price_once_it_is_approved(world):
         for item in items:
             await ctx.post("out", f"Buy {item} for {world['price']}?")
             if await ctx.wait_for("approval"):
-                await ctx.effect("buy", world.act, item, world["price"])
+                with ctx.may_differ():  # the replay gives the finished purchase the new price
+                    await ctx.effect("buy", world.act, item, world["price"])
 
     with shop(job) as bot:
         task = bot.submit("job", ["tea", "milk"])
@@ -236,9 +185,9 @@ def test_a_renamed_step_does_not_activate_another_voucher_than_was_sent(world, s
 
 
 DRAFTING = """
-async def job(ctx, user):
-    notes = user
-    draft = await ctx.step("draft", world.write, notes)
+async def job(ctx, users):
+    user = users[0]
+    draft = await ctx.step("draft", world.write, user)
     await ctx.post("out", f"Send this? {draft}")
     if await ctx.wait_for("approval"):
         await ctx.effect("mail", world.act, draft)
@@ -250,12 +199,12 @@ def test_a_task_that_has_drafted_again_for_a_new_step_succeeds(world, tmp_path):
         (tmp_path / name).write_text(text)
         return release(runpy.run_path(str(tmp_path / name), {"world": world})["job"], on_changed="adapt")
 
-    world.write = {"ann": "Dear customer", "We grant refunds": "Here is our policy"}.get
+    world.write = {"ann": "Dear Ann", "bob": "Dear Bob"}.get
     with Harness(load("old.py", DRAFTING)) as bot:
-        task = bot.submit("job", "ann")
+        task = bot.submit("job", ["ann", "bob"])
         bot.skip("1m")
-        search = 'notes = await ctx.step("search", "We grant {}".format, "refunds")'
-        bot.deploy(load("new.py", DRAFTING.replace("notes = user", search)))
+        search = 'user = await ctx.step("search", max, users)'
+        bot.deploy(load("new.py", DRAFTING.replace("user = users[0]", search)))
         say_yes(bot, task)
         say_yes(bot, task)
-        assert (task.state, world.done) == ("done", ["Here is our policy"])
+        assert (task.state, world.done) == ("done", ["Dear Bob"])

@@ -22,7 +22,7 @@ SETTINGS = replace(LAN, unload_after_s=1.0)
 OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
 OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
 """What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
-VARYING_INPUT = re.compile("was recorded (with other input|for the step)|would show other data")
+VARYING_INPUT = re.compile("was recorded (with other input|for the step)")
 """After any edit, other input may stop a task, since it cannot be told from another amount or item."""
 VARYING = re.compile(r'world\.tick\(\)|world\.runs|ctx\.memory\.counter\("children"\)\.value')
 """What a program reads outside its steps."""
@@ -117,12 +117,12 @@ class World:
         return is_new
 
 
-def make_agent(text, world, replay):
+def make_agent(text, world):
     namespace = {"world": world, "__name__": "generated"}
     file = f"generated-{hash(text)}.py"
     linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
     exec(compile(text, file, "exec"), namespace)
-    agent = new_agent("generated", guard="available", replay=replay, on_doubt=None)
+    agent = new_agent("generated")
     for name in ("a", "b", "hang", "refuse"):
         agent.sink(name, CallableSink(world.hang, lookup=world.was_sent))
 
@@ -211,14 +211,14 @@ class Trial:
         waits = Queries(self.bot._replica.engine).explain(self.task.id)["waiting_for"]
         return any(wait["type"] == "message" for wait in waits)
 
-    def retry(self, replay):
+    def retry(self):
         """A message that came before a late post is a turn of its own, so the person sends it again."""
         for turn in self.bot.tasks("main")[1:]:
             if turn.state != "done" or turn.result() is not None:
                 self.answered.discard(turn.id.rpartition(" ")[2])
         self.was_retried = True
         self.task.retry()
-        if replay == "exact" and self.task.state == "failed":
+        if self.task.state == "failed":
             self.task.retry(accept_differences=True)
 
     def outcome(self, error):
@@ -233,19 +233,19 @@ class Trial:
         return Outcome(actions, memory, error, list(world.wrong), set(world.patches), points, world.is_reordered)
 
 
-def run(text, replay, *, point=None, then=None):
+def run(text, *, point=None, then=None):
     """The outcome, and for a task that has stopped also that after an operator's retry."""
     world = World()
     sinks = {name: CallableSink(getattr(world, name), lookup=world.was_sent) for name in ("hang", "refuse")}
-    bot = Harness(make_agent(text, world, replay), sinks=sinks, settings=SETTINGS, start="2027-01-04T09:00:00Z")
+    bot = Harness(make_agent(text, world), sinks=sinks, settings=SETTINGS, start="2027-01-04T09:00:00Z")
     try:
         if point is not None:
-            bot.deploy(make_agent(then, world, replay), at=point)
+            bot.deploy(make_agent(then, world), at=point)
         trial = Trial(bot, world)
         outcome = trial.finish()
         if "StepsChanged" not in outcome.error:
             return outcome, None
-        trial.retry(replay)
+        trial.retry()
         return outcome, trial.finish()
     finally:
         with suppress(AssertionError):  # the point may have been on a path that a parallel branch has changed
@@ -274,30 +274,43 @@ def steady(text):
     return VARYING.sub("0", text).replace("world.as_set", "list")
 
 
-def check(seed, totals=None, points_max=math.inf, replay="lenient"):
+def excused(text):
+    """The program with its whole handler inside `ctx.may_differ()`."""
+    wrapper = "async def handler(ctx, payload):\n    with ctx.may_differ():\n        return await inner(ctx, payload)\n"
+    return f"{text}\ninner = handler\n{wrapper}"
+
+
+def check(seed, totals=None, points_max=math.inf, *, may_differ=False):
     """The findings of one program. Every point is tried, in turn with the same code and with an edit.
 
-    An exact agent may stop a program whose input varies. Every other seed is made steady, and must then go on.
+    Without `may_differ`, a program whose input varies may stop. Every other seed is then made steady, and must go on.
     """
     totals = Counter() if totals is None else totals
     generator = Generator(seed)
     program = generator.program()
     edited, kind = generator.edit(program)
     text = source(program)
-    if replay == "exact" and seed % 2:
+    if may_differ:
+        text, edited = excused(text), excused(edited)
+    elif seed % 2:
         text, edited = steady(text), steady(edited)
-    may_stop = replay == "exact" and (text, edited) != (steady(text), steady(edited))
-    old, _ = run(text.replace("world.as_set", "list"), "lenient" if may_stop else replay)
+    may_stop = not may_differ and (text, edited) != (steady(text), steady(edited))
+
+    def uninterrupted(program):
+        in_order = program.replace("world.as_set", "list")
+        return run(excused(in_order) if may_stop else in_order)[0]
+
+    old = uninterrupted(text)
     yield from (f"seed {seed}, uninterrupted: {one}" for one in judge(old, old=old, new=old, edit="same"))
     if len(old.points) > points_max:
         return
     totals["programs"] += 1
-    new, _ = run(edited.replace("world.as_set", "list"), "lenient")
+    new = uninterrupted(edited)
     for index, point in enumerate(old.points):
         if OF_CHILDREN.match(point):  # perhaps after the handler has ended
             continue
         edit = "same" if (seed + index) % 2 else kind
-        outcome, retried = run(text, replay, point=point, then=text if edit == "same" else edited)
+        outcome, retried = run(text, point=point, then=text if edit == "same" else edited)
         totals[f"{'same' if edit == 'same' else 'edited'} code, {'stopped' if outcome.error else 'finished'}"] += 1
         findings = list(judge(outcome, old=old, new=old if edit == "same" else new, edit=edit, may_stop=may_stop))
         if retried is not None:

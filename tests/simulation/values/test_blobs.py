@@ -542,19 +542,7 @@ def test_a_rerun_does_not_hold_the_blobs_of_known_children_and_posts():
     run(scenario)
 
 
-@pytest.mark.parametrize(
-    "then",
-    [
-        "return",
-        "raise",
-        "hang",
-        "post",
-        "step",
-        "gather",
-        "spawn",
-        pytest.param("spawn", id="spawn-lenient", marks=pytest.mark.modes(replay="lenient")),
-    ],
-)
+@pytest.mark.parametrize("then", ["return", "raise", "hang", "post", "step", "gather", "spawn"])
 def test_a_handler_that_swallows_a_missing_blob_leaves_no_trace_and_runs_again(then):
     async def scenario():
         lab = Blobby("a")

@@ -21,11 +21,10 @@ from actonce.features.waits.calls import TaskCalls
 from actonce.testing import Harness, explore
 
 PRICES = {"tea": 4, "cake": 3}
-BOTH_REPLAY_MODES = pytest.mark.parametrize("replay", ["exact", "lenient"])
 
 
-def shop(handler, replay="exact", **options):
-    agent = new_agent("shop", replay=replay)
+def shop(handler, **options):
+    agent = new_agent("shop")
     agent.task("cart", **options)(handler)
 
     @agent.task("loader")
@@ -215,8 +214,7 @@ def test_calls_count_towards_the_limit_of_signals_but_replies_do_not(monkeypatch
             task.call("add", "tea")
 
 
-@BOTH_REPLAY_MODES
-def test_a_replay_that_would_answer_otherwise_stops(replay):
+def test_a_replay_that_would_answer_otherwise_stops():
     def release(factor):
         async def counter(ctx, _):
             call = await ctx.next_call("add")
@@ -224,7 +222,7 @@ def test_a_replay_that_would_answer_otherwise_stops(replay):
             await ctx.wait_for("close")
             return call.value * factor
 
-        return shop(counter, replay=replay)
+        return shop(counter)
 
     with Harness(release(1)) as bot:
         task = bot.submit("cart")
@@ -237,16 +235,15 @@ def test_a_replay_that_would_answer_otherwise_stops(replay):
         assert (task.result(), task.call("add", 40, key="a")) == (80, 40)
 
 
-@BOTH_REPLAY_MODES
 @pytest.mark.parametrize("moment", ["during", "after"])
-def test_a_task_never_ships_what_it_has_refused_before_a_crash(replay, moment):
+def test_a_task_never_ships_what_it_has_refused_before_a_crash(moment):
     def release(is_in_stock):
         async def order(ctx, _):
             call = await ctx.next_call("buy")
             await (call.answer("yes") if is_in_stock else call.refuse("sold out"))
             return is_in_stock
 
-        return shop(order, replay=replay)
+        return shop(order)
 
     with Harness(release(is_in_stock=False)) as bot:
         task = bot.submit("cart")
@@ -278,9 +275,8 @@ def test_a_step_that_runs_again_cannot_give_another_answer():
             task.result(within="1h")
 
 
-@BOTH_REPLAY_MODES
 @pytest.mark.parametrize("new_price", [40, 80])
-def test_a_retry_from_an_earlier_step_serves_calls_again_and_sends_nothing_twice(replay, new_price):
+def test_a_retry_from_an_earlier_step_serves_calls_again_and_sends_nothing_twice(new_price):
     price, is_broken = [40], [True]
 
     async def quote(ctx, _):
@@ -292,7 +288,7 @@ def test_a_retry_from_an_earlier_step_serves_calls_again_and_sends_nothing_twice
             raise NonRetryable("broken")
         return quoted
 
-    with Harness(shop(quote, replay=replay)) as bot:
+    with Harness(shop(quote)) as bot:
         loader, task = bot.submit("loader", key=1), bot.submit("cart")
         assert task.call("quote", key="a") == [40]
         price[:], is_broken[:] = [new_price], []
@@ -309,7 +305,7 @@ def test_a_retry_from_an_earlier_step_serves_calls_again_and_sends_nothing_twice
 # Signals from handlers
 
 
-def delivery(second_crate, replay="exact"):
+def delivery(second_crate):
     async def deliver(ctx, _):
         loader = await ctx.spawn("loader", None)
         await ctx.signal(loader, "crate", "apples")
@@ -319,7 +315,7 @@ def delivery(second_crate, replay="exact"):
         [loaded] = await ctx.gather(loader)
         return [loaded, await ctx.signal(loader, "crate", "too late")]
 
-    return shop(deliver, replay=replay)
+    return shop(deliver)
 
 
 @pytest.mark.slow
@@ -332,11 +328,10 @@ def test_each_signal_of_a_handler_arrives_once_whichever_fault_strikes():
     assert "give each a key" not in str(explored)
 
 
-@BOTH_REPLAY_MODES
-def test_a_replay_that_would_send_another_value_stops(replay):
-    with Harness(delivery("pears", replay)) as bot:
+def test_a_replay_that_would_send_another_value_stops():
+    with Harness(delivery("pears")) as bot:
         task = bot.submit("cart")
-        bot.deploy(delivery("plums", replay))
+        bot.deploy(delivery("plums"))
         bot.skip("2h")
         with pytest.raises(TaskFailed, match="other input"):
             task.result()

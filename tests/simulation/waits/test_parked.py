@@ -16,7 +16,6 @@ from actonce.core.breaker import FAILURES_MAX
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.sinks.sink import CallableSink
 from actonce_crdt import Json
 
 
@@ -89,21 +88,17 @@ def test_a_handler_that_takes_long_to_end_leaves_no_slot_behind() -> None:
     run(scenario)
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_a_wait_that_its_handler_gave_up_leaves_nothing_behind() -> None:
     """It holds a slot again, and nobody waits any more for what may never come."""
 
     async def scenario() -> None:
         agent = new_agent("kevin")
-        agent.sink("room", CallableSink(mute))
 
-        @agent.task("parent", on_doubt="ask")
+        @agent.task("parent")
         async def parent(ctx: Context, what: str) -> None:
             for _ in range(3):
                 with suppress(TimeoutError):
                     await asyncio.wait_for(ctx.gather("parent/nobody", "parent/nobody", "parent/else"), 1.0)
-            with suppress(TimeoutError):
-                await asyncio.wait_for(ctx.post("room", what), 2.0)
             await asyncio.sleep(5.0)
 
         lab = Lab(agent, "a")
@@ -111,10 +106,8 @@ def test_a_wait_that_its_handler_gave_up_leaves_nothing_behind() -> None:
         lab.put("parent", "x")
         await lab.sure(lambda: len(engine.inbox._waiting) == 2)
         assert engine.executor.free == LAN.slots
-        await lab.sure(lambda: bool(engine.doubts.of("parent/k")))
-        assert engine.executor.free == LAN.slots
+        await lab.lapse(3.5)
         assert not engine.inbox._waiting
-        await lab.sure(lambda: not engine.doubts.of("parent/k"))
         assert engine.executor.free == LAN.slots - 1
         assert engine.executor.running
         lab.cancel("a", "parent/k")

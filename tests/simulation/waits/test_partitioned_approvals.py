@@ -117,11 +117,10 @@ async def after_two_yeses(office):
     assert await office.outcomes() == [(True, True)] * len(TASKS)
 
 
-@pytest.mark.parametrize("replay", ["lenient", "exact"])
 @pytest.mark.parametrize("settings", [UNLOADING, LOADED], ids=["unloaded", "loaded"])
 @pytest.mark.seeds(quick=[1], soak=range(2, 20))
-def test_different_drafts_are_asked_once_more_and_the_last_one_is_sent(seed, settings, replay):
-    office = Office(in_one_post, settings, seed, replay=replay)
+def test_different_drafts_are_asked_once_more_and_the_last_one_is_sent(seed, settings):
+    office = Office(in_one_post, settings, seed)
     run(after_two_yeses, office)
     for task in TASKS:
         first, second, last = office.sent("chat", task)
@@ -136,9 +135,8 @@ def test_a_yes_goes_to_either_draft_if_the_other_side_is_overlooked(bug_patch):
         run(after_two_yeses, Office(in_one_post))
 
 
-@pytest.mark.parametrize("replay", ["lenient", "exact"])
-def test_only_the_differing_posts_of_the_question_and_its_last_post_are_sent_again(replay):
-    office = Office(with_an_audit_and_a_second_post, replay=replay)
+def test_only_the_differing_posts_of_the_question_and_its_last_post_are_sent_again():
+    office = Office(with_an_audit_and_a_second_post)
     run(after_two_yeses, office)
     for task in TASKS:
         assert office.sent("chat", task)[6:] == [*office.sent("mail", task), "Send it?"]
@@ -173,20 +171,16 @@ def test_a_yes_that_one_side_has_acted_on_stands(side):
         assert (len(office.sent("chat", task)), len(office.sent("mail", task))) == (2, 1)
 
 
-@pytest.mark.parametrize("replay", ["lenient", "exact"])
-def test_a_question_that_cannot_be_sent_again_stops_an_exact_task_and_warns_of_another(replay, caplog):
+def test_a_question_that_cannot_be_sent_again_stops_the_task():
     async def scenario():
         await office.ask_on_both_sides()
         await office.heal()
         await office.answer(True, "first")
         return await office.outcomes()
 
-    office = Office(with_a_step_before_the_wait, LOADED, replay=replay)
+    office = Office(with_a_step_before_the_wait, LOADED)
     outcomes = run(scenario)
-    if replay == "exact":
-        assert all(not ok and "the yes could be for either" in error for ok, error in outcomes)
-    else:
-        assert caplog.text.count("the yes has counted for one side") == sum(ok for ok, _ in outcomes) > 0
+    assert all(not ok and "the yes could be for either" in error for ok, error in outcomes)
 
 
 def test_a_takeover_asks_nobody_again():

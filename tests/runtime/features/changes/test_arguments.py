@@ -21,14 +21,11 @@ from types import ModuleType
 
 import pytest
 from pydantic import SecretStr
-from tests.agents import new_agent
 from tests.simulation.replay.deploying import release
 
 from actonce import Step, TaskFailed
 from actonce.engine.status import reporting
 from actonce.testing import Harness
-
-pytestmark = pytest.mark.modes(guard="available")
 
 
 class Status(Enum):
@@ -83,13 +80,7 @@ class Connection:
         pass
 
 
-def agent_of(job, replay):
-    agent = new_agent("shop", replay=replay, guard="available", on_doubt=None)
-    agent.task("job")(job)
-    return agent
-
-
-def after_a_wait(make, change, look, *, call="step", strict=False, replay="lenient"):
+def after_a_wait(make, change, look, *, call="step", strict=False):
     """What the handler sees in the first run, and in the rerun."""
     seen = []
 
@@ -102,7 +93,7 @@ def after_a_wait(make, change, look, *, call="step", strict=False, replay="lenie
     async def apply(value):
         change(value)
 
-    with Harness(agent_of(job, replay), strict=strict) as bot:
+    with Harness(release(job), strict=strict) as bot:
         bot.submit("job").result(within="2h")
     return seen
 
@@ -152,7 +143,6 @@ def test_a_change_is_made_again(make, change, look, call):
     assert first == second != repr(look(make()))
 
 
-@pytest.mark.parametrize("replay", ["lenient", "exact"])
 @pytest.mark.parametrize("call", ["step", "effect"])
 @pytest.mark.parametrize(
     ("make", "change", "look"),
@@ -168,8 +158,8 @@ def test_a_change_is_made_again(make, change, look, call):
     ],
     ids=["Client", "Client in a dict", "new Client", "mail", "MIME mail", "exception", "blob", "Client as attribute"],
 )
-def test_customers_mails_errors_and_large_values_are_restored_in_both_modes(make, change, look, call, replay):
-    first, second = after_a_wait(make, change, look, call=call, strict=True, replay=replay)
+def test_customers_mails_errors_and_large_values_are_restored(make, change, look, call):
+    first, second = after_a_wait(make, change, look, call=call, strict=True)
     assert first == second != repr(look(make()))
 
 
@@ -214,28 +204,25 @@ def test_a_row_is_left_alone():
     ],
     ids=["large buffer", "another secret", "row", "error with an object", "large"],
 )
-def test_any_other_change_stops_an_exact_rerun_and_a_strict_first_run(old, make, says):
+def test_any_other_change_stops_a_rerun_and_a_strict_first_run(old, make, says):
     parts = (lambda: Order(other=old), lambda order: setattr(order, "other", make()), type)
     with pytest.raises(TaskFailed, match=f"step 'change'.*{says}.*return the value from the step"):
-        after_a_wait(*parts, replay="exact")
+        after_a_wait(*parts)
     with pytest.raises(AssertionError, match=f"would fail after a long wait.*{says}"):
-        after_a_wait(*parts, strict=True, replay="exact")
+        after_a_wait(*parts, strict=True)
 
 
 @pytest.mark.parametrize(
-    ("name", "make"), [("other", object), ("_private", lambda: b"x" * 9_000_000)], ids=["no data", "large cache"]
+    ("name", "make", "says"),
+    [("other", object, "holds a object"), ("_private", lambda: b"x" * 9_000_000, "over 8 MiB")],
+    ids=["no data", "large cache"],
 )
-def test_a_lenient_rerun_goes_on_without_a_change_that_release_4_ignored(name, make, caplog):
-    def change(order):
-        setattr(order, name, make())
-        order.total += 1
-
-    seen = after_a_wait(Order, change, lambda order: (getattr(order, name) is None, int(order.total)), strict=True)
-    assert seen == ["(False, 1)", "(True, 1)"]
-    assert caplog.text.count("will lose a change if it is replayed") == 1
+def test_an_attribute_that_cannot_be_stored_stops_a_rerun(name, make, says):
+    with pytest.raises(TaskFailed, match=says):
+        after_a_wait(Order, lambda order: setattr(order, name, make()), type)
 
 
-def test_a_lenient_rerun_stops_for_a_lost_change_that_stopped_release_4():
+def test_an_item_that_cannot_be_stored_stops_a_rerun():
     parts = (dict, lambda report: report.update(pdf=iter([])), len)
     with pytest.raises(TaskFailed, match="holds a list_iterator"):
         after_a_wait(*parts)
@@ -248,14 +235,14 @@ def test_a_client_that_can_be_closed_is_left_alone():
     assert seen == ["{'token': 'hush'}", "{'token': None}"]
 
 
-def kept_by_its_function(make_function, make_value, replay):
+def kept_by_its_function(make_function, make_value):
     async def job(ctx, payload):
         said = []
         await ctx.step("say", make_function(said), map(operator.call, [make_value]))
         await ctx.sleep("1h")
         return said
 
-    with Harness(agent_of(job, replay), strict=replay == "lenient") as bot:
+    with Harness(release(job), strict=make_value is int) as bot:
         return bot.submit("job").result(within="2h")
 
 
@@ -263,24 +250,22 @@ def kept_by_its_function(make_function, make_value, replay):
     "make_function", [lambda said: said.extend, lambda said: Chat(said=said)], ids=["list", "__call__"]
 )
 def test_a_change_to_a_list_or_a_callable_object_by_its_own_method_is_made_again(make_function):
-    assert [kept_by_its_function(make_function, int, replay) for replay in ("lenient", "exact")] == [[0], [0]]
-    assert kept_by_its_function(make_function, object, "lenient") == []
+    assert kept_by_its_function(make_function, int) == [0]
     with pytest.raises(TaskFailed, match="holds a object"):
-        kept_by_its_function(make_function, object, "exact")
+        kept_by_its_function(make_function, object)
 
 
-def test_a_generator_in_a_callable_object_fails_no_lenient_strict_test():
+def test_a_generator_in_a_callable_object_fails_a_strict_test():
     async def job(ctx, payload):
         chat = Chat(said=[], replies=(reply for reply in "ab"))
         for _ in range(2):
             await ctx.step("say", chat, [1])
 
-    with Harness(release(job), strict=True) as bot:
-        assert bot.submit("job").state == "done"
+    with pytest.raises(AssertionError, match="pass a cursor"), Harness(release(job), strict=True) as bot:
+        bot.submit("job")
 
 
-@pytest.mark.parametrize(("replay", "state"), [("lenient", "done"), ("exact", "failed")])
-def test_a_crash_between_parallel_calls_of_a_callable_object_stops_only_an_exact_task(replay, state):
+def test_a_crash_between_parallel_calls_of_a_callable_object_stops_the_task():
     class Model(Plain):
         async def __call__(self, seconds):
             self.calls += 1
@@ -290,9 +275,9 @@ def test_a_crash_between_parallel_calls_of_a_callable_object_stops_only_an_exact
         model = Model(calls=0)
         await asyncio.gather(ctx.step("fast", model, 1), ctx.step("slow", model, 5))
 
-    with Harness(agent_of(job, replay)) as bot:
+    with Harness(release(job)) as bot:
         bot.crash(at="during step slow")
-        assert bot.submit("job").state == state
+        assert bot.submit("job").state == "failed"
 
 
 @pytest.mark.parametrize("error", [None, ValueError()], ids=["result", "error"])

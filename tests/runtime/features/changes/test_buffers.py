@@ -9,8 +9,6 @@ from tests.simulation.replay.deploying import release
 from actonce import TaskFailed
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.modes(guard="available")
-
 LONG = b"x" * 9_000_000
 
 
@@ -21,7 +19,7 @@ class Job:
     _cache: object = None
 
 
-def after_a_wait(make, *changes, look, replay="lenient", strict=False):
+def after_a_wait(make, *changes, look, strict=False):
     """What the handler sees of a job whose file one step has made, and further steps have changed."""
 
     async def job(ctx, payload):
@@ -33,7 +31,7 @@ def after_a_wait(make, *changes, look, replay="lenient", strict=False):
         await ctx.post("out", "done")
         return look(one)
 
-    with Harness(release(job, replay=replay), strict=strict) as bot:
+    with Harness(release(job), strict=strict) as bot:
         return bot.submit("job").result(within="2h")
 
 
@@ -55,7 +53,6 @@ def rename(file):
     file.name = "offer.pdf"
 
 
-@pytest.mark.parametrize("replay", ["lenient", "exact"])
 @pytest.mark.parametrize(
     ("make", "changes"),
     [
@@ -69,11 +66,11 @@ def rename(file):
     ],
     ids=["bytes", "line endings", "position", "written", "name", "renamed", "closed"],
 )
-def test_a_rerun_has_the_buffer_of_an_uninterrupted_run(make, changes, replay):
+def test_a_rerun_has_the_buffer_of_an_uninterrupted_run(make, changes):
     expected = Job(file=make())
     for change in changes:
         change(expected.file)
-    assert after_a_wait(make, *changes, look=use, replay=replay, strict=True) == use(expected)
+    assert after_a_wait(make, *changes, look=use, strict=True) == use(expected)
 
 
 def test_a_buffer_in_two_places_stays_one_and_its_own_method_changes_it():
@@ -98,15 +95,11 @@ def test_a_buffer_in_two_places_stays_one_and_its_own_method_changes_it():
     [[lambda: io.BytesIO(LONG)], [io.BytesIO, lambda file: file.write(LONG), lambda file: file.seek(0)]],
     ids=["made", "grown"],
 )
-def test_a_long_buffer_fails_a_lenient_rerun_only_if_that_uses_it(steps, caplog):
-    assert after_a_wait(*steps, look=lambda job: job.name) == "invoice"
-    assert "over 4 MiB comes back closed" in caplog.text
-    with pytest.raises(TaskFailed, match="closed file"):
-        after_a_wait(*steps, look=lambda job: len(job.file.getvalue()))
-    with pytest.raises(AssertionError, match="would act without a change"):
-        after_a_wait(*steps, look=lambda job: job.name, strict=True)
+def test_a_long_buffer_stops_a_rerun_and_a_strict_first_run(steps):
     with pytest.raises(TaskFailed, match="over 8 MiB"):
-        after_a_wait(*steps, look=lambda job: job.name, replay="exact")
+        after_a_wait(*steps, look=lambda job: job.name)
+    with pytest.raises(AssertionError, match=r"would fail after a long wait.*over 8 MiB"):
+        after_a_wait(*steps, look=lambda job: job.name, strict=True)
 
 
 def test_a_long_buffer_of_the_handler_is_attached_again():

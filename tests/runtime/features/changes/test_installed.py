@@ -39,7 +39,7 @@ from actonce.testing import Harness
 import models
 
 logging.disable(logging.CRITICAL)
-agent = Agent("shop", replay="exact")
+agent = Agent("shop")
 
 class Till:
     def __init__(self):

@@ -1,12 +1,10 @@
-"""A small client logs in again once its restored login is refused, and keeps every other value."""
+"""A replay restores the values of a small client, since a token and a cursor look alike."""
 
 import httpx
 import pytest
 from tests.simulation.replay.deploying import release
 
 from actonce.testing import Harness
-
-pytestmark = pytest.mark.modes(guard="available")
 
 
 class Service:
@@ -42,7 +40,7 @@ class CrmClient:
         self.cursor = f"after {self.cursor}"
 
 
-def across_an_expiry(method, replay="lenient", **options):
+def across_an_expiry(method):
     """The result of a task that calls before and after its login expires, and once more after another replay."""
     service = Service()
 
@@ -57,7 +55,7 @@ def across_an_expiry(method, replay="lenient", **options):
             await ctx.sleep("1h")
         return client.calls
 
-    with Harness(release(job, replay=replay, **options)) as bot:
+    with Harness(release(job)) as bot:
         task = bot.submit("job")
         bot.skip("30m")
         service.token = "noon"
@@ -65,21 +63,9 @@ def across_an_expiry(method, replay="lenient", **options):
         return task.result() if task.state == "done" else task.state
 
 
-@pytest.mark.parametrize("method", [CrmClient.private, CrmClient.public, CrmClient.header])
-def test_a_refused_login_is_made_anew_and_other_changes_stay(method):
-    assert across_an_expiry(method) == 3
-
-
-def test_a_task_without_retries_logs_in_again():
-    assert across_an_expiry(CrmClient.private, retries=0) == 3
-
-
-def test_a_client_with_a_second_first_value_does_not_go_on_without_it():
-    assert across_an_expiry(CrmClient.paging) == "failed"
-
-
-def test_an_exact_agent_keeps_the_login():
-    assert across_an_expiry(CrmClient.private, "exact") == "failed"
+@pytest.mark.parametrize("method", [CrmClient.private, CrmClient.public, CrmClient.header, CrmClient.paging])
+def test_a_restored_login_that_has_expired_fails_the_task(method):
+    assert across_an_expiry(method) == "failed"
 
 
 def second_page(errors, *, catches=False):

@@ -11,8 +11,6 @@ from tests.simulation.replay.deploying import release
 from actonce import TaskFailed
 from actonce.testing import Harness
 
-pytestmark = pytest.mark.modes(guard="available")
-
 CATALOGUES = {}
 ORDERS = {}
 
@@ -41,10 +39,9 @@ def empty_globals():
     ORDERS.clear()
 
 
-@pytest.mark.parametrize("replay", ["lenient", "exact"])
 @pytest.mark.parametrize("imported", [["berlin"], []], ids=["made on import", "made on first use"])
-def test_a_replay_leaves_no_old_price_in_a_global_cache(replay, imported, monkeypatch, caplog):
-    agent = new_agent("shop", replay=replay, guard="available", on_doubt=None)
+def test_a_replay_leaves_no_old_price_in_a_global_cache(imported, monkeypatch, caplog):
+    agent = new_agent("shop")
 
     @agent.task("order")
     async def order(ctx, payload):

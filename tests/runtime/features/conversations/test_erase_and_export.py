@@ -9,7 +9,7 @@ from actonce import Client, PayloadInvalid, Replica, TaskFailed, evict_on_erasur
 from actonce.engine.status import memory as memory_report
 from actonce.testing import Harness
 
-agent = new_agent("kevin", guard="available")
+agent = new_agent("kevin")
 
 
 @agent.task("chat", retries=0)

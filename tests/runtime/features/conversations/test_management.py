@@ -16,8 +16,6 @@ from actonce.cli.main import commands
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.memory.scopes import scope_of
 
-pytestmark = pytest.mark.modes(guard="available")
-
 
 def test_turns_over_http():
     def hooks(agent, world):

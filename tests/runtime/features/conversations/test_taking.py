@@ -166,7 +166,7 @@ def test_a_new_call_ahead_of_a_question_does_not_swallow_its_answer(run_agent):
     harness = run_agent(bot(ask))
     [task] = burst(harness, "order")
     harness.skip("1h")
-    harness.deploy(bot(take_and_ask, on_changed="restart"))
+    harness.deploy(bot(take_and_ask, on_changed="adapt"))
     burst(harness, "yes")
     assert task.result() == "yes"
 

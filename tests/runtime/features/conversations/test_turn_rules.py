@@ -19,8 +19,6 @@ from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_conversation
 from actonce_crdt import unpack_value
 
-pytestmark = pytest.mark.modes(guard="available")
-
 
 def test_a_failing_turn_writes_nothing_and_keeps_the_head_only_for_its_retries():
     async def scenario():

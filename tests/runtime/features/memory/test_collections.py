@@ -215,7 +215,7 @@ def test_expired_values_free_their_space_and_uncover_nothing() -> None:
 @pytest.mark.parametrize("archived", ["one", "both"])
 def test_a_conflict_is_reported_and_merged_wherever_its_values_are(archived: str) -> None:
     def merging() -> Agent:
-        agent = new_agent("kevin", guard="available")
+        agent = new_agent("kevin")
 
         @agent.merge("mood")
         async def both(ctx: Context, conflict: Conflict) -> Any:

@@ -20,7 +20,7 @@ from actonce_crdt import State
 
 def agent_of(*bodies: Any) -> Agent:
     """Tasks "0", "1", ...: each does that with the memory and returns what that returns."""
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     for number, body in enumerate(bodies):
 
         def make(body: Any) -> Any:
@@ -196,7 +196,7 @@ def test_memory_holds_more_than_8_mib() -> None:
 
 def test_concurrent_writers_conflict_until_one_has_seen_both() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", guard="available")
+        agent = new_agent("kevin")
 
         @agent.task("write")
         def write(ctx: SyncContext, payload: Any) -> Any:
@@ -263,7 +263,7 @@ def test_a_value_says_where_it_comes_from() -> None:
 
 @pytest.mark.parametrize("plain", [False, True])
 def test_a_step_cannot_write_since_it_does_not_run_again(plain: bool) -> None:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     def write(memory: MemoryView) -> str:
         says = "step 'think' cannot write to memory: return the value"

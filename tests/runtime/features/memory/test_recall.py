@@ -14,7 +14,7 @@ WAIT_S = 20
 
 
 async def test_a_program_reads_what_its_handlers_remember(tmp_path: Path) -> None:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("note")
     async def note(ctx: Context, text: str) -> None:

@@ -13,8 +13,6 @@ from actonce_crdt import TextDocument, Version
 from actonce_crdt.drafts import Draft
 from actonce_crdt.text_merge import merge
 
-pytestmark = pytest.mark.modes(guard="available")
-
 NOTES = "- Ann lives in Bern\n- The fee is 40\n- The rent is 700"
 EDITS = [{"Bern": "Oslo", "40": "50", "700": "800"}, {"40": "50", "700": "900"}]
 MERGED = ["- Ann lives in Oslo", "- The fee is 50", "- The rent is 800", "- The rent is 900"]

@@ -71,7 +71,7 @@ def test_a_handler_that_fails_has_written_nothing() -> None:
 
 def test_two_handlers_at_once_both_count() -> None:
     async def scenario() -> None:
-        agent, looked, go_on = new_agent("kevin", guard="available"), asyncio.Event(), asyncio.Event()
+        agent, looked, go_on = new_agent("kevin"), asyncio.Event(), asyncio.Event()
 
         @agent.task("edit")
         async def edit(ctx: Context, payload: Any) -> None:

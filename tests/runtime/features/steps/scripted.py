@@ -29,7 +29,7 @@ class Script:
     """`await script.crash()` in the handler kills and restarts the replica, the first `times` that it is reached."""
 
     def __init__(self):
-        self.agent = new_agent("kevin", guard="available")
+        self.agent = new_agent("kevin")
         self.calls = Counter()
         self.crashes = 0
         self.lab = None

@@ -102,7 +102,7 @@ async def test_by_default_no_input_is_read_and_only_tracebacks_are_kept(tmp_path
 
 
 async def test_tracebacks_are_limited_and_no_run_inherits_a_note(tmp_path):
-    stubborn = new_agent("stubborn", guard="available")
+    stubborn = new_agent("stubborn")
     inherited = []
 
     @stubborn.task("retry", retries=TRACEBACK_ATTEMPTS_MAX + 2)

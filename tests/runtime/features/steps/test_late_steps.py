@@ -25,7 +25,7 @@ def test_a_step_beside_one_that_failed_is_refused_and_harms_nobody() -> None:
     """The handler failed with one of two steps; the other one ends while the next attempt runs."""
 
     async def scenario() -> None:
-        agent, late, again, ended = new_agent("kevin", guard="available"), list[str](), asyncio.Event(), asyncio.Event()
+        agent, late, again, ended = new_agent("kevin"), list[str](), asyncio.Event(), asyncio.Event()
 
         @agent.task("both", retries=1)
         async def both(ctx: Context, payload: Json) -> Json:
@@ -70,7 +70,7 @@ async def test_a_plain_handler_that_outlived_its_attempt_ends_its_step_in_vain(
 ) -> None:
     """It was called off, or timed out. What its thread does then is nothing to the replica, nor to the next attempt."""
     agent, begun, go, ended = (
-        new_agent("kevin", guard="available"),
+        new_agent("kevin"),
         threading.Event(),
         threading.Event(),
         threading.Event(),

@@ -38,7 +38,7 @@ def record_with(packing, monkeypatch):
 @pytest.mark.parametrize("is_in_step", [False, True])
 @pytest.mark.parametrize("packing", Packing, ids=lambda packing: packing.name)
 def test_effects_in_another_order_get_their_own_results(monkeypatch, packing, is_in_step):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     amounts = [4, 40]
     charged = []
 
@@ -67,7 +67,7 @@ def test_effects_in_another_order_get_their_own_results(monkeypatch, packing, is
 
 def calls_in_identity(rounds):
     """Of a tool loop and its rerun."""
-    agent = new_agent("worker", guard="available")
+    agent = new_agent("worker")
 
     async def model(messages):
         return {"role": "assistant", "content": f"thought {len(messages)}"}

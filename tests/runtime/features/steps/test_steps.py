@@ -118,12 +118,7 @@ def test_changed_code_starts_over_when_somebody_orders_a_retry() -> None:
     run(scenario)
 
 
-def test_changed_code_starts_over_if_so_declared() -> None:
-    book = Book("restart", retries=1)
-    assert booked(book, "book", ["one", "other"]) == (True, ["one 3", "other 4"])
-
-
-@pytest.mark.parametrize("on_changed", ["fail", "restart"])
+@pytest.mark.parametrize("on_changed", ["fail", "adapt"])
 def test_changed_code_is_noticed_in_a_group_of_steps(on_changed: OnChanged) -> None:
     agent, versions = new_agent("kevin"), ["ab", "bc"]
 
@@ -208,8 +203,8 @@ def test_the_threads_of_a_pool_may_make_steps_in_any_order() -> None:
     assert run(scenario) == (True, "C")
 
 
-def test_changed_code_keeps_what_it_can_if_so_declared() -> None:
-    book = Book("keep")
+def test_changed_code_keeps_what_it_can_if_it_adapts() -> None:
+    book = Book("adapt")
     assert booked(book, "book", ["two", "new", "one"]) == (True, ["two 2", "new 3", "one 1"])
 
 

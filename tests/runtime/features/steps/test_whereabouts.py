@@ -31,7 +31,7 @@ def sync_handler(ctx, payload):
 
 @pytest.mark.parametrize(("handler", "task_is_main"), [(async_handler, False), (sync_handler, True)])
 async def test_code_is_told_where_it_runs(handler, task_is_main, tmp_path):
-    agent = new_agent("looking", guard="available")
+    agent = new_agent("looking")
     agent.task("look", retries=0)(handler)
     async with running(agent, tmp_path) as replica:
         assert await outcome(replica, "look") == [

@@ -27,7 +27,7 @@ def unloaded():
 
 @pytest.fixture
 async def replica(tmp_path, unloaded):
-    agent = new_agent("desk", guard="available")
+    agent = new_agent("desk")
 
     @agent.task("approve")
     def approve(ctx, payload):
