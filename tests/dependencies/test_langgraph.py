@@ -30,7 +30,7 @@ def hooks_around(tool, run_agent):
 
     builder = StateGraph(MessagesState).add_node("tools", ToolNode([tool])).add_edge(START, "tools")
     graph = durable(builder.compile())
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     hooks = []
 
     @agent.around

@@ -18,7 +18,7 @@ def outputs_of_both_attempts(run_agent, tool_name, **options):
 
     model = ScriptedModel([[function_call(tool_name, "{}", call_id="call")], [assistant_message("done")]])
     bot = agents.Agent(name="bot", model=model, **options)
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     outputs = []
 
     @agent.task("job", retries=1)

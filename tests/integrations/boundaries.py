@@ -13,7 +13,9 @@ A framework takes seconds to import, so name its modules in the test's mark `pre
 
 import contextlib
 import os
+from urllib.parse import quote
 
+import httpx
 from tests.integrations.model_server import NO_TELEMETRY, WAIT_S
 from tests.processes import Process
 from tests.release.program import CURRENT, ROOT
@@ -77,10 +79,29 @@ class Mesh(contextlib.ExitStack):
 
         There is one kill for each task, because a task whose process keeps dying is quarantined.
         """
-        self.restart_killed()
         since = len(self.server.calls)
+        handle = self.submit(kind, payload, kill_at=kill_at, **terms)
+        return handle.result(WAIT_S), self.server.counts(since)
+
+    def submit(self, kind, payload, *, kill_at=None, **terms):
+        """As `run`, but return the task's handle right after the kill."""
+        self.restart_killed()
         hold = None if kill_at is None else self.server.hold(kill_at)
         handle = self.client.submit(kind, payload, **terms)
         if hold is not None:
             self.kill_at(hold)
-        return handle.result(WAIT_S), self.server.counts(since)
+        return handle
+
+    def doubt(self):
+        """Wait until an effect is in doubt, and return its key."""
+        name, process = next(iter(self._running.items()))
+        (row,) = process.until("a doubt", lambda: self._request(name, "GET", "/doubts"), WAIT_S)
+        return row["effect"]
+
+    def confirm(self, effect):
+        """Say that this effect has happened, as an operator would."""
+        self._request(next(iter(self._running)), "POST", f"/doubts/{quote(effect)}", json={"answer": "posted"})
+
+    def _request(self, name, method, path, **options):
+        url = f"http://{self.addresses[name]}{path}"
+        return httpx.request(method, url, timeout=WAIT_S, trust_env=False, **options).raise_for_status().json()

@@ -161,7 +161,7 @@ def messages(function, name, is_wrong):
     async def job(ctx, payload):
         await function(ctx, name, is_wrong)
 
-    agent = Agent("shop", replay="exact")
+    agent = Agent("shop")
     is_sync = function is in_sync_handler
     agent.task("job", retries=0)((lambda ctx, payload: function(ctx, name, is_wrong)) if is_sync else job)
     try:

@@ -26,10 +26,7 @@ async def send_mail():
 @agent.task("chat", retries=0)
 async def chat(ctx, text):
     answer = await ctx.step("model", ask, [{"role": "user", "content": text}])
-    try:
-        with tool_call("call-1"):
-            mail = await send_mail()
-    except actonce.EffectInDoubt:
-        mail = "in doubt"
+    with tool_call("call-1"):
+        mail = await send_mail()
     await ctx.step("log", report, "log")
     return [answer["content"], mail]

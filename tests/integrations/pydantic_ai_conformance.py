@@ -40,7 +40,7 @@ class Engine:
         self.jobs = {}
 
     async def start(self, name):
-        agent = new_agent("conformance", guard="available")
+        agent = new_agent("conformance")
 
         @agent.task("run", retries=0)
         async def run(ctx, key):

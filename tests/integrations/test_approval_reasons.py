@@ -11,7 +11,7 @@ from tests.marks import require
 from actonce import Replica
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
-isolated = new_agent("isolated", guard="available")
+isolated = new_agent("isolated")
 isolated.chat("reply")
 
 
@@ -85,7 +85,7 @@ async def test_an_adapter_tells_its_model(framework, is_async, tmp_path):
         return str(HISTORIES[framework](await run(lambda request: ctx.wait_for(request.signal), True)))
 
     run = framework(pay)
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.task("reply", retries=0)(reply_async if is_async else reply)
     agent.chat("reply")
     assert "too dear" in await answer_to_a_denial(agent, tmp_path)

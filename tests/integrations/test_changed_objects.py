@@ -14,7 +14,7 @@ from tests.simulation.replay.deploying import release
 from actonce.features.steps.errors import pack_error
 from actonce.testing import Harness
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
+pytestmark = pytest.mark.slow
 
 COMPLETION = {
     "id": "1",

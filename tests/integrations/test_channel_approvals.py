@@ -66,7 +66,7 @@ def test_only_the_approved_call_runs(framework, is_async, tmp_path):
         await run(channel.approver(ctx, message), True)
 
     run = framework(pay)
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     with serving("telegram") as server:
         channel = server.declare(agent)
         channel.on_message(retries=0)(handle_async if is_async else handle)

@@ -32,7 +32,7 @@ async def reply(ctx, message):
 
 @pytest.fixture
 async def address(tmp_path):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.task("reply")(reply)
     agent.chat("reply", show_reasoning=True, **OPTIONS)
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:

@@ -16,7 +16,7 @@ from actonce import Replica
 from actonce.server.large_values import USER_CODE_THREADS, LargeValues
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
-isolated = new_agent("isolated", guard="available")
+isolated = new_agent("isolated")
 isolated.chat("reply")
 
 
@@ -51,7 +51,7 @@ async def test_the_approvals_of_an_adapter_need_no_mapping(framework, tmp_path):
         return "paid"
 
     run = framework(pay)
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.chat("reply")
 
     @agent.task("reply", retries=0)
@@ -75,7 +75,7 @@ async def test_the_usage_of_each_adapter_counts_once(tmp_path, monkeypatch):
     from actonce.integrations.openai_agents import run
     from actonce.integrations.pydantic_ai import ActonceDurability
 
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.chat("reply", history="client")
 
     @agent.task("reply", retries=0)
@@ -116,7 +116,7 @@ async def test_a_function_that_blocks_holds_up_only_its_request(tmp_path):
             assert released.wait(90)
         return text
 
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.task("reply")(lambda ctx, text: text)
     agent.chat("reply", payload=payload)
     async with chatting(agent, tmp_path) as say:

@@ -172,7 +172,7 @@ ADAPTERS = [on_langgraph, on_sync_langgraph, on_openai_agents, on_pydantic_ai]
 
 
 def answers(handler, count=1):
-    agent = new_agent("assistant", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("assistant")
     agent.task("reply", retries=0, retry_for="1h")(handler)
     with Harness(agent) as bot:
         turns = [bot.submit("reply", "What do I owe?") for _ in range(count)]

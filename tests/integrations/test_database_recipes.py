@@ -160,7 +160,7 @@ def test_the_guides_order_is_written_once_in_a_strict_harness(run_agent, tmp_pat
 
     engine = create_engine(f"sqlite:///{tmp_path}/shop.db")
     Order.metadata.create_all(engine)
-    guide = {"agent": new_agent("shop", guard="available"), "engine": engine, "Order": Order, "Context": Context}
+    guide = {"agent": new_agent("shop"), "engine": engine, "Order": Order, "Context": Context}
     monkeypatch.syspath_prepend(DOCS.parent / "examples" / "integrations" / "hooks")
     (code,) = (code for _, code in blocks(DOCS / "howto" / "hooks.md") if "@transaction" in code)
     exec(code, guide)

@@ -31,7 +31,7 @@ async def approve(*calls):
 
 
 def strictly(job):
-    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
+    agent = new_agent("shop")
     agent.task("job", retries=0, conversation=lambda payload: "ada")(job)
     with Harness(agent, strict=True) as bot:
         return bot.submit("job").result(within="1d")

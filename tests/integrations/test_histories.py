@@ -20,7 +20,7 @@ TEXTS = [*(f"message {number}" for number in range(1100)), "blob " * 60_000]
 
 
 async def check_round_trip(adapter, load, expected, folder):
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     @agent.task("chat", retries=1)
     def chat(ctx, is_first):
@@ -106,7 +106,7 @@ async def test_a_history_that_is_rewritten_between_two_pages_is_read_again():
 
 
 def test_an_erased_history_is_not_imported_again(run_agent):
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     async def load():
         return ["private"]

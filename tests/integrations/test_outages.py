@@ -176,7 +176,7 @@ async def look_up() -> str:
 
 
 def agent_of(answer, **options):
-    agent = new_agent("assistant", guard="available")
+    agent = new_agent("assistant")
 
     @agent.task("chat", conversation=str, retries=0, **options)
     async def chat(ctx, text):

@@ -1,4 +1,4 @@
-"""Under `Agent(guard="majority")`, each adapter pays once for one yes, whatever happens to the network."""
+"""Each adapter pays once for one yes, whatever happens to the network."""
 
 import asyncio
 
@@ -10,8 +10,6 @@ from tests.simulation.guards.storm import Storm
 
 from actonce import current_context
 from actonce.lab.sim.feed import FeedSink
-
-pytestmark = pytest.mark.modes(guard="available")
 
 
 async def pay(number: int) -> str:
@@ -74,7 +72,7 @@ def pydantic_ai():
 
 async def miscounted_in_a_storm(framework, guard, seed, **options):
     def make(world, feed):
-        agent = new_agent("desk", guard=guard, replay="exact", on_doubt=None)
+        agent = new_agent("desk", guard=guard)
         agent.sink("bank", FeedSink(feed, world))
         answer = framework()
 

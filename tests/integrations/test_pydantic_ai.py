@@ -58,7 +58,7 @@ def scripted(ai, adapter):
 
 def replayed(work):
     """An agent whose task "work" fails once after `work(ctx, payload)`, and then replays it."""
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     @agent.task("work", retries=1)
     async def handler(ctx, payload):
@@ -219,7 +219,7 @@ async def test_a_result_that_is_not_json_fails_the_task_without_a_retry(scripted
 async def test_the_history_follows_a_processor_and_ignores_failed_turns(ai, scripted, tmp_path):
     window = require("pydantic_ai.capabilities").ProcessHistory(lambda messages: messages[-3:])
     assistant = scripted.build(capabilities=[window], history=True)
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     @agent.task("chat", retries=0)
     async def chat(ctx, text):
@@ -240,7 +240,7 @@ async def test_the_history_follows_a_processor_and_ignores_failed_turns(ai, scri
 
 async def test_a_history_is_refused_where_it_would_be_lost(scripted, tmp_path):
     assistant = scripted.build(history=True)
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     @agent.task("chat", retries=0)
     async def chat(ctx, how):
@@ -314,7 +314,7 @@ async def test_a_pause_between_requests_survives_a_restart_and_keeps_the_provide
         return ai.ModelResponse([ai.TextPart("working")], state="suspended", provider_response_id="job")
 
     assistant = ai.Agent(Background(respond), capabilities=[adapter.ActonceDurability()])
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):
@@ -417,7 +417,7 @@ async def test_sync_handlers_use_the_model_on_one_event_loop(ai, adapter, tmp_pa
 
     model = require("pydantic_ai.models.function").FunctionModel(respond)
     assistant = ai.Agent(model, capabilities=[adapter.ActonceDurability()])
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
 
     @agent.task("work")
     def work(ctx, payload):

@@ -55,7 +55,7 @@ class Shop:
 @asynccontextmanager
 async def open_shop(folder, history):
     shop = Shop()
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.task("reply", retries=0)(shop.reply)
     agent.chat("reply", history=history)
     async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as shop.replica:

@@ -11,14 +11,15 @@ import pytest
 from tests.agents import new_agent
 from tests.integrations.boundaries import Mesh
 from tests.integrations.local import outcome, running
-from tests.integrations.model_server import ModelServer, say
+from tests.integrations.model_server import WAIT_S, ModelServer, say
 from tests.marks import first_is_quick
 
 import actonce
 from actonce.features.quotas.pool import Pool
-from actonce.integrations.effects import effect, is_effect, tool_call
+from actonce.integrations.effects import CONFIRMED, effect, is_effect, tool_call
 from actonce.integrations.extras import needs_extra
 from actonce.integrations.metering import Meter
+from actonce.testing import Harness
 
 INTEGRATIONS = Path(actonce.__file__).parent / "integrations"
 PRIVATE_ATTRIBUTES = {"_services", "_run", "_steps", "_context", "_sync", "_effects", "_waits", "_transaction", "_pool"}
@@ -95,7 +96,7 @@ def test_misuse_of_the_marker_is_refused_where_it_is_declared():
 @pytest.mark.anyio
 @pytest.mark.parametrize("where", first_is_quick(["loop", "thread", "sync handler", "own loop"]))
 async def test_a_marked_function_runs_once_wherever_it_is_called(where, tmp_path):
-    agent = new_agent("tools", guard="available")
+    agent = new_agent("tools")
     keys = []
 
     @effect(name="send")
@@ -125,9 +126,39 @@ async def test_a_marked_function_runs_once_wherever_it_is_called(where, tmp_path
     assert keys == ["work/k/send:call#0", "work/k/send:call#2#0"]
 
 
+@pytest.mark.parametrize(
+    ("of_kind", "of_tool", "outcome_and_calls"),
+    [
+        ("skip", None, (None, 1)),
+        ("repeat", None, ("paged", 2)),
+        ("skip", "repeat", ("paged", 2)),
+        ("repeat", "skip", (None, 1)),
+    ],
+)
+def test_a_marked_tool_has_the_on_doubt_of_its_kind_unless_it_names_one(of_kind, of_tool, outcome_and_calls):
+    agent = new_agent("tools")
+    keys = []
+
+    @effect(on_doubt=of_tool)
+    async def page() -> str:
+        keys.append(actonce.idempotency_key())
+        if len(keys) == 1:
+            raise ConnectionResetError
+        return "paged"
+
+    @agent.task("alert", retries=0, on_doubt=of_kind)
+    async def alert(ctx, payload):
+        with tool_call("call"):
+            return await page()
+
+    with Harness(agent) as bot:
+        assert (bot.submit("alert", key="k").result(within="1h"), len(keys)) == outcome_and_calls
+    assert set(keys) == {"alert/k/page:call#0"}
+
+
 @pytest.mark.anyio
 async def test_from_thread_refuses_to_block_the_event_loop(tmp_path):
-    agent = new_agent("tools", guard="available")
+    agent = new_agent("tools")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):
@@ -141,7 +172,7 @@ async def test_from_thread_refuses_to_block_the_event_loop(tmp_path):
 @pytest.mark.anyio
 @pytest.mark.parametrize("is_sync", [False, True])
 async def test_each_retry_is_charged_and_the_usage_corrects_the_estimate(is_sync, tmp_path, monkeypatch):
-    agent = new_agent("tools", guard="available")
+    agent = new_agent("tools")
     agent.quota("llm", 100, "1m", tokens=5000)
     statuses = iter([500, 500, 200, 200])
     transport = httpx.MockTransport(lambda request: httpx.Response(next(statuses)))
@@ -178,13 +209,15 @@ def test_a_kill_in_a_marked_function_does_not_repeat_it(tmp_path):
     agent_file = Path(__file__).with_name("plain_agent.py")
     with ModelServer(lambda request: say("Hello.")) as server, Mesh(agent_file, tmp_path, server) as mesh:
         once = Counter(["model 1", "mail", "log"])
-        assert mesh.run("chat", "Hi", kill_at="mail") == (["Hello.", "in doubt"], once)
+        handle = mesh.submit("chat", "Hi", kill_at="mail")
+        mesh.confirm(mesh.doubt())
+        assert (handle.result(WAIT_S), server.counts()) == (["Hello.", CONFIRMED], once)
         assert mesh.run("chat", "Hi", kill_at="log") == (["Hello.", "sent"], once + Counter(["log"]))
 
 
 @pytest.mark.anyio
 async def test_has_step_finds_the_results_of_earlier_attempts(tmp_path):
-    agent = new_agent("tools", guard="available")
+    agent = new_agent("tools")
     found = []
 
     @agent.task("work", retries=1)

@@ -24,7 +24,7 @@ async def test_each_client_begins_chats_of_its_own_and_finds_them_in_the_list(tm
     node = find_node()
     openai = require("openai")
     require("ag_ui")
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.task("reply")(reply)
     agent.chat("reply")
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", secret=b"s" * 64, new=True) as replica:

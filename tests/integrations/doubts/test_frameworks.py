@@ -1,4 +1,4 @@
-"""With `on_doubt="pause"`, no framework or model hears that an order has failed while it may have been placed."""
+"""No framework or model hears that an order has failed while it may have been placed."""
 
 import asyncio
 import threading
@@ -33,11 +33,11 @@ def sample(rows, *, every):
     return [pytest.param(*row, marks=pytest.mark.soak if index % every else ()) for index, row in enumerate(rows)]
 
 
-def harness(answer, *, on_doubt="pause", retries=0, is_sync=False):
+def harness(answer, *, retries=0, is_sync=False, **agent_options):
     async def reply(ctx, text):
         return await answer(text)
 
-    agent = new_agent("shop", replay="exact", on_doubt=on_doubt, guard="available")
+    agent = new_agent("shop", **agent_options)
     handler = (lambda ctx, text: asyncio.run(answer(text))) if is_sync else reply
     agent.task("reply", conversation=lambda text: "ada", retries=retries)(handler)
     return Harness(agent)
@@ -133,7 +133,7 @@ async def test_a_timeout_that_abandons_the_thread_of_a_sync_tool_repeats_nothing
         threading.Event().wait(4)  # outlasts the timeout
 
     answer = build(Shop(place, lookup=lambda key: key in orders and "found"), timeout=1.5)
-    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("shop")
 
     @agent.task("reply", conversation=lambda text: "ada", retries=0)
     async def reply(ctx, text):
@@ -277,16 +277,19 @@ def test_an_mcp_client_that_would_repeat_a_listed_tool_is_refused():
 
 
 @pytest.mark.parametrize(("tool", "fault"), sample(product(TOOLS, ["lost answer", "late action"]), every=12))
-def test_an_exact_agent_that_does_not_pause_repeats_no_order_without_an_answer(tool, fault):
-    with ordering(*tool, fault, on_doubt=None) as (shop, task):
-        assert (task.state, len(shop.service.orders())) == ("failed", 1)
+def test_a_tool_that_skips_repeats_no_order_without_an_answer(tool, fault, monkeypatch):
+    """A model that calls the tool again makes a new effect, so this one does not."""
+    script = Shop.script
+    monkeypatch.setattr(Shop, "script", lambda shop, answers: Reply("Maybe.") if answers else script(shop, answers))
+    with ordering(*tool, fault, on_doubt="skip") as (shop, task):
+        assert (task.result(), len(shop.service.orders()), failures(task)) == ("Maybe.", 1, [])
 
 
 def test_a_listed_call_that_an_earlier_release_has_recorded_without_arguments_is_replayed(monkeypatch):
     tools = require("actonce.integrations.openai_agents.tools")
     make_effect = tools._make_effect
     orders = []
-    with harness(assistants.listed_tool(Shop(orders.append)), on_doubt=None) as bot, monkeypatch.context() as earlier:
+    with harness(assistants.listed_tool(Shop(orders.append))) as bot, monkeypatch.context() as earlier:
         earlier.setattr(tools, "_make_effect", lambda *arguments: make_effect(*arguments[:-1], "{}"))
         bot.at("after effect", earlier.undo)
         bot.crash(at="after effect")

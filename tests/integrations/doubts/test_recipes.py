@@ -81,7 +81,7 @@ def test_a_mail_in_doubt_waits_for_an_operator(client, monkeypatch):
 @using("stripe")
 @pytest.mark.parametrize("point", ["during effect charge", "before return"])
 def test_a_stripe_object_keeps_its_fields_but_not_its_api_key(client, point):
-    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("shop")
     intents = client.connect().v1.payment_intents
 
     def charge():

@@ -1,4 +1,4 @@
-"""An agent that pauses places an order once and says so, with any client, fault and shape of its handler."""
+"""An agent places an order once and says so, with any client, fault and shape of its handler."""
 
 import asyncio
 import inspect
@@ -60,8 +60,8 @@ def rows():
             yield pytest.param(client, fault, shape, has_lookup, id=name, marks=() if is_sampled else pytest.mark.soak)
 
 
-def shop(client, shape, *, has_lookup, pauses=True):
-    agent = new_agent("shop", replay="exact", guard="available", on_doubt="pause" if pauses else None)
+def shop(client, shape, *, has_lookup, **agent_options):
+    agent = new_agent("shop", **agent_options)
     effect = Effect("order", lookup=client.lookup if has_lookup else None, refusals=client.refusals, short_key=True)
 
     def place():
@@ -117,7 +117,7 @@ def test_a_refusal_arrives_at_once(client, error, has_lookup):
 
 @pytest.mark.parametrize("client", ["urllib"], indirect=True)
 def test_without_the_pause_a_loop_orders_twice(client):
-    agent = shop(client, wait_for_loop, has_lookup=False, pauses=False)
+    agent = shop(client, wait_for_loop, has_lookup=False, on_doubt="skip")
     _, orders = buy_despite("5xx", agent, client.service, has_operator=True)
     assert len(orders) == 2
 

@@ -64,7 +64,7 @@ def results(request):
 
 async def replayed(work, folder, **terms):
     """The value of `work(ctx)`, which must be equal in a first attempt and in its replay."""
-    agent = new_agent("tests", guard="available")
+    agent = new_agent("tests")
     values = []
 
     @agent.task("work", retries=1)
@@ -81,7 +81,7 @@ async def replayed(work, folder, **terms):
 
 
 async def once(work, folder, agent=None, **terms):
-    agent = agent or new_agent("tests", guard="available")
+    agent = agent or new_agent("tests")
 
     @agent.task("work", retries=0)
     async def handler(ctx, payload):
@@ -330,17 +330,15 @@ async def test_mcp_tools_are_recorded_and_can_be_effects(sdk, durable, server, t
 @pytest.mark.parametrize("stream", [False, True])
 @pytest.mark.parametrize("fault", ["too large", "refusal", "wrapped", "doubt"])
 async def test_control_errors_pass_the_sdk_and_its_failure_function(fault, stream, sdk, durable, server, tmp_path):
-    @durable.effect
-    async def send():
-        raise actonce.SinkUnknown("the line went dead")
-
     @sdk.function_tool(failure_error_function=lambda wrapper, error: "Try again.")
     async def act() -> str:
         if fault == "refusal":
             raise actonce.NonRetryable("never")
         if fault == "wrapped":
             raise RuntimeError("my own") from actonce.StepsChanged("changed")
-        return await send() if fault == "doubt" else "x" * 33 * 2**20
+        if fault == "doubt":  # as in the replay of a task that an earlier release has stored
+            raise actonce.EffectInDoubt("it may have happened", "work/k/send#0")
+        return "x" * 33 * 2**20
 
     scripts = {"expert": calling(("act", {})), "desk": calling(("ask", {"input": "Act"}))}
     server.script = lambda request: scripts[request["instructions"]](request)
@@ -379,7 +377,7 @@ async def test_every_request_is_charged(retried_by, api, stream, sdk, durable, s
         server.client.max_retries = 0
         clerk.model_settings.retry = sdk.ModelRetrySettings(max_retries=2, policy=lambda context: True)
     server.refuse_next(2, status=500)
-    agent = new_agent("tests", guard="available")
+    agent = new_agent("tests")
     agent.quota("llm", 100, "1m", tokens=50_000)
 
     async def work(ctx):
@@ -418,7 +416,7 @@ async def test_a_key_in_the_url_of_a_tools_error_is_not_stored(sdk, durable, ser
 
 async def test_a_failed_model_call_is_made_again_by_the_next_attempt(sdk, durable, server, tmp_path):
     server.refuse_next(1, status=400)
-    agent = new_agent("tests", guard="available")
+    agent = new_agent("tests")
 
     @agent.task("work", retries=1)
     def work(ctx, payload):
@@ -439,7 +437,7 @@ async def test_a_cancelled_task_stops_its_run(during, stream, sdk, durable, serv
     server.script = calling(("slow", {}))
     hold = server.hold(during)
     ended = asyncio.get_running_loop().create_future()
-    agent = new_agent("tests", guard="available")
+    agent = new_agent("tests")
     agent.quota("llm", 100, "1m")
 
     @agent.task("work")
@@ -466,7 +464,7 @@ async def test_an_unrecorded_tool_waits_through_a_restart(sdk, durable, server, 
         return await wrapper.context.wait_for("answer")
 
     server.script = calling(("ask_user", {}))
-    agent = new_agent("tests", guard="available")
+    agent = new_agent("tests")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):
@@ -485,7 +483,7 @@ async def test_an_unrecorded_tool_waits_through_a_restart(sdk, durable, server, 
 async def test_a_long_answer_in_one_chunk_is_streamed(sdk, durable, server, tmp_path):
     answer = "\N{TEACUP WITHOUT HANDLE}" * 100_000
     server.script = lambda request: say(answer)
-    agent = new_agent("tests", guard="available")
+    agent = new_agent("tests")
 
     @agent.task("work", retries=0)
     async def work(ctx, payload):

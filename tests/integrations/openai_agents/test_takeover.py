@@ -98,9 +98,11 @@ def test_no_finished_call_repeats(mesh, boundary, api, stream):
 
 def test_a_kill_in_an_effect_does_not_repeat_it(mesh):
     since = len(mesh.server.calls)
-    with pytest.raises(actonce.TaskFailed, match="may or may not have happened"):
-        mesh.run("chat", message("doubt"), kill_at="mail")
+    handle = mesh.submit("chat", message("doubt"), kill_at="mail")
+    effect = mesh.doubt()
     assert mesh.server.counts(since) == Counter(CALLS[: CALLS.index("mail") + 1])
+    mesh.confirm(effect)
+    assert (handle.result(WAIT_S), mesh.server.counts(since)) == (ANSWER, Counter(CALLS))
 
 
 def test_an_approval_outlives_every_replica(mesh):

@@ -1,5 +1,6 @@
-"""The adapters in an exact agent: what a framework passes to a tool may vary, and the tool's own values may not."""
+"""In a replay, what a framework passes to a tool may vary, and the tool's own values may not."""
 
+import asyncio
 import itertools
 
 import pytest
@@ -7,6 +8,7 @@ from tests.agents import new_agent
 from tests.marks import require
 
 import actonce
+from actonce.integrations import effects
 from actonce.integrations.effects import effect
 from actonce.testing import Harness
 
@@ -120,11 +122,15 @@ def done_by(framework):
     return ["paid 40"] * (3 if framework == "langgraph" else 1) + ["mailed A1"]
 
 
+def agent_of(handler, **options):
+    agent = new_agent("shop")
+    agent.task("turn", retries=0, **options)(handler)
+    return agent
+
+
 def run(framework, code, crash_at=None):
     shop = Shop(code)
-    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
-    agent.task("turn", retries=0)(getattr(shop, framework)())
-    with Harness(agent) as bot:
+    with Harness(agent_of(getattr(shop, framework)())) as bot:
         if crash_at:
             bot.crash(at=crash_at)
         task = bot.submit("turn", None, key="1", conversation="ada")
@@ -150,3 +156,26 @@ def test_a_tool_that_gives_its_effect_another_value_stops_the_turn(framework):
     outcome, done, _ = run(framework, map("A{}".format, itertools.count(1)).__next__, "after effect mail")
     assert "was made with other input" in outcome
     assert done == done_by(framework)
+
+
+@pytest.mark.parametrize("is_sync", [False, True])
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_an_effect_that_an_earlier_release_has_made_without_a_wrapper_is_replayed(framework, is_sync, monkeypatch):
+    shop = Shop(lambda: "A1")
+    handler = getattr(shop, framework)()
+    agent = agent_of((lambda ctx, payload: asyncio.run(handler(ctx, payload))) if is_sync else handler)
+    with Harness(agent) as bot, monkeypatch.context() as earlier:
+        earlier.setattr(effects, "doubting", lambda function, *_, **__: function)
+        bot.at("after effect mail", earlier.undo)
+        bot.crash(at="after effect mail")
+        assert (bot.submit("turn", conversation="ada").result(), shop.done) == ("done", done_by(framework))
+
+
+@pytest.mark.parametrize(("before", "after"), [("pause", "skip"), ("skip", "pause")])
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_an_effect_is_replayed_after_its_kind_has_got_another_on_doubt(framework, before, after):
+    shop = Shop(lambda: "A1")
+    handler = getattr(shop, framework)()
+    with Harness(agent_of(handler, on_doubt=before)) as bot:
+        bot.deploy(agent_of(handler, on_doubt=after), at="after effect mail")
+        assert (bot.submit("turn", conversation="ada").result(), shop.done) == ("done", done_by(framework))
