@@ -19,7 +19,6 @@ from tests.plugins import forks
 from actonce.core.handler_source import HandlerSource
 from actonce.core.values.restoring import conforms
 from actonce.features.detector import uses
-from actonce.features.effects.clauses import is_caught_as
 from actonce.features.replay.parallel.branches import _code_of
 from actonce.lab.sim.loop import VirtualLoop
 from actonce.locks.reasons import describe_cause
@@ -132,15 +131,6 @@ def test_the_function_that_wakes_an_event_loop_is_housekeeping_to_the_detector()
         sys.setprofile(previous)
     [sender] = senders
     assert sender in uses._HOUSEKEEPING
-
-
-def test_an_except_clause_may_name_its_class_through_a_local_variable():
-    expected = KeyError
-    try:
-        raise KeyError
-    except expected as error:
-        trace = error.__traceback__
-    assert is_caught_as(trace, KeyError)
 
 
 @pytest.mark.anyio

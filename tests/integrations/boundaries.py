@@ -13,14 +13,13 @@ A framework takes seconds to import, so name its modules in the test's mark `pre
 
 import contextlib
 import os
-from urllib.parse import quote
 
-import httpx
 from tests.integrations.model_server import NO_TELEMETRY, WAIT_S
 from tests.processes import Process
 from tests.release.program import CURRENT, ROOT
 
 from actonce import SyncClient
+from actonce.cli.client import Client, part
 
 NAMES = ("a", "b", "c")
 
@@ -41,6 +40,8 @@ class Mesh(contextlib.ExitStack):
         try:
             for name in NAMES:
                 self.start(name)
+            for name in NAMES:  # until then, the first replica is the only voter
+                self._until(name, "three voters", "/status", lambda status: not status["roster"]["indispensable"])
             self.client = self.enter_context(SyncClient(list(self.addresses.values())))
         except BaseException:
             self.close()
@@ -74,13 +75,16 @@ class Mesh(contextlib.ExitStack):
             if name not in self._running:
                 self.start(name)
 
-    def run(self, kind, payload, *, kill_at=None, **terms):
+    def run(self, kind, payload, *, kill_at=None, confirms=None, **terms):
         """Run one task on three live replicas. Returns its result, and the counts of the calls that it made.
 
-        There is one kill for each task, because a task whose process keeps dying is quarantined.
+        There is one kill for each task, because a task whose process keeps dying is quarantined. `confirms` is the
+        result that an operator gives for an effect in doubt.
         """
         since = len(self.server.calls)
         handle = self.submit(kind, payload, kill_at=kill_at, **terms)
+        if confirms is not None:
+            self.confirm(confirms)
         return handle.result(WAIT_S), self.server.counts(since)
 
     def submit(self, kind, payload, *, kill_at=None, **terms):
@@ -94,14 +98,15 @@ class Mesh(contextlib.ExitStack):
 
     def doubt(self):
         """Wait until an effect is in doubt, and return its key."""
-        name, process = next(iter(self._running.items()))
-        (row,) = process.until("a doubt", lambda: self._request(name, "GET", "/doubts"), WAIT_S)
+        (row,) = self._until(min(self._running), "a doubt", "/doubts", lambda rows: rows)
         return row["effect"]
 
-    def confirm(self, effect):
-        """Say that this effect has happened, as an operator would."""
-        self._request(next(iter(self._running)), "POST", f"/doubts/{quote(effect)}", json={"answer": "posted"})
+    def confirm(self, result=None):
+        """Wait until an effect is in doubt, and say as an operator that it has happened with this result."""
+        operator = Client(self.addresses[min(self._running)], None)
+        operator.post(f"/doubts/{part(self.doubt())}", {"answer": "posted", "result": result})
 
-    def _request(self, name, method, path, **options):
-        url = f"http://{self.addresses[name]}{path}"
-        return httpx.request(method, url, timeout=WAIT_S, trust_env=False, **options).raise_for_status().json()
+    def _until(self, name, what, path, condition):
+        """Poll a path of a replica, and return the first true value that `condition` makes of the answer."""
+        operator = Client(self.addresses[name], None)
+        return self._running[name].until(what, lambda: condition(operator.get(path)), WAIT_S)

@@ -73,10 +73,9 @@ def test_no_finished_call_repeats_and_the_history_is_whole(mesh, kind, boundarie
 def test_a_kill_in_an_effect_tool_is_reported_and_not_repeated(mesh):
     since = len(mesh.server.calls)
     handle = mesh.submit("chat", "work", conversation="bob", kill_at="mail")
-    effect = mesh.doubt()
-    assert "mail:1.3.call_0" in effect
+    assert "mail:1.3.call_0" in mesh.doubt()
     assert mesh.server.counts(since) == Counter(TURN[: TURN.index("mail") + 1])
-    mesh.confirm(effect)
+    mesh.confirm()
     assert (handle.result(WAIT_S), mesh.server.counts(since)) == (ANSWER, Counter(TURN))
 
 

@@ -210,7 +210,7 @@ def test_a_kill_in_a_marked_function_does_not_repeat_it(tmp_path):
     with ModelServer(lambda request: say("Hello.")) as server, Mesh(agent_file, tmp_path, server) as mesh:
         once = Counter(["model 1", "mail", "log"])
         handle = mesh.submit("chat", "Hi", kill_at="mail")
-        mesh.confirm(mesh.doubt())
+        mesh.confirm()
         assert (handle.result(WAIT_S), server.counts()) == (["Hello.", CONFIRMED], once)
         assert mesh.run("chat", "Hi", kill_at="log") == (["Hello.", "sent"], once + Counter(["log"]))
 

@@ -99,9 +99,9 @@ def test_no_finished_call_repeats(mesh, boundary, api, stream):
 def test_a_kill_in_an_effect_does_not_repeat_it(mesh):
     since = len(mesh.server.calls)
     handle = mesh.submit("chat", message("doubt"), kill_at="mail")
-    effect = mesh.doubt()
+    assert "send_mail" in mesh.doubt()
     assert mesh.server.counts(since) == Counter(CALLS[: CALLS.index("mail") + 1])
-    mesh.confirm(effect)
+    mesh.confirm()
     assert (handle.result(WAIT_S), mesh.server.counts(since)) == (ANSWER, Counter(CALLS))
 
 
