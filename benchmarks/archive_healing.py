@@ -4,6 +4,7 @@ python -m benchmarks.archive_healing [--tasks 100000]
 
 Two real replicas start apart, each with an archive of its own tasks. The clock runs from the moment that their link
 works until both hold all tasks and have equal digests. Meanwhile both are given an empty task every tenth of a second.
+The agent has `guard="available"`, since only that lets both sides of a partition work.
 
 For comparison, the same run times an empty replica that joins one side, without Python's start-up. Afterwards every
 journal must hold exactly the rows that were written.
@@ -21,8 +22,10 @@ from typing import Any
 
 import click
 
+from actonce import Replica
 from actonce.lab.bench.pool import WorkerPool, WorkerProcess
 from actonce.lab.bench.speed import spreads
+from actonce.lab.bench.worker import make_agent
 from actonce.lab.wire import Wire
 from actonce.storage.sqlite.connection import open_read_only
 from actonce.storage.sqlite.store import FILE_NAME
@@ -34,14 +37,22 @@ LIMIT_S = 1_800.0
 
 
 class Apart(WorkerPool):
-    """Replicas that start partitioned, each as a founder."""
+    """Replicas that start partitioned, each as a mesh of its own."""
+
+    async def launch(self) -> None:
+        # A replica that is told to join another one may not bootstrap a mesh, so each does that in an earlier run.
+        for name in self.network.addresses:
+            agent = make_agent(self.posts, "available")
+            async with Replica(agent, name=name, data=self.folder / name, listen="127.0.0.1:0", new=True) as replica:
+                await replica.settled()
+        await super().launch()
 
     async def start_workers(self) -> None:
         self.network.cut()
         await super().start_workers()
 
     def add_replica(self, name: str, *, is_founder: bool = False) -> WorkerProcess:
-        return super().add_replica(name, is_founder=True)
+        return super().add_replica(name, is_founder=False)
 
     async def until_whole(self) -> None:
         """They stay apart until the network heals."""
@@ -64,14 +75,14 @@ async def heal(folder: Path, tasks: int) -> dict[str, float]:
 
 async def _time_join(folder: Path) -> float:
     """The seconds until an empty replica has caught up with the one in this folder."""
-    async with WorkerPool(folder, 1, module="actonce.lab.bench.growing") as pool:
+    async with WorkerPool(folder, 1, guard="available", module="actonce.lab.bench.growing") as pool:
         fresh = await pool.add()
         return float(await fresh.send("started"))
 
 
 async def _time_heal(folder: Path, tasks: int) -> dict[str, float]:
     """The seconds to converge, the bytes of one side's tasks, and the longest that a new task took to start."""
-    async with Apart(folder, 2, cuttable=True) as pool:
+    async with Apart(folder, 2, cuttable=True, guard="available") as pool:
         addresses = list(pool.network.addresses.values())
         workers = pool.workers
         side_bytes = (await _status(addresses[0]))["archive"]["bytes"]

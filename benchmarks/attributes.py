@@ -70,7 +70,7 @@ def _write_journal(folder: Path, tasks: int) -> None:
 
 
 def _make_agent() -> Agent:
-    agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+    agent = Agent("shop")
 
     @agent.task("order")
     async def order(ctx: Context, number: int) -> str:

@@ -24,7 +24,7 @@ TOKEN = "first token"
 ENDPOINTS = ("/submit", "/chat", "/v1/chat/completions", "/ag-ui")
 WARM_UP_TURNS = 10
 
-agent = Agent("endpoints", replay="exact", on_doubt="pause")
+agent = Agent("endpoints")
 agent.chat("reply")
 
 

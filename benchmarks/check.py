@@ -27,7 +27,7 @@ async def discard(body: Any, key: str) -> None:
     pass
 
 
-agent = Agent("check", replay="exact", on_doubt="pause")
+agent = Agent("check")
 agent.sink("desk", CallableSink(discard))
 
 

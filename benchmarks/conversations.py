@@ -28,7 +28,7 @@ SAMPLE = 10
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
     """A chat turn with a step, a post and two list items."""
-    agent = Agent("bench", replay="exact", on_doubt="pause")
+    agent = Agent("bench")
     agent.sink("room", FeedSink(feed, world))
 
     async def model(history: list[str]) -> str:

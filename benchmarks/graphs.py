@@ -37,7 +37,7 @@ async def _tool(state: Any) -> dict[str, Any]:
 async def _turn_costs(turns: int) -> list[float]:
     """The CPU time of each turn of one trimmed thread on one replica, in ms."""
     graph = durable(StateGraph(MessagesState).add_node("tool", _tool).add_edge(START, "tool").compile())
-    agent = Agent("long", replay="exact", on_doubt="pause")
+    agent = Agent("long")
 
     @agent.task("turn")
     async def turn(ctx: Context, text: str) -> None:

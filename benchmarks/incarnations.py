@@ -79,7 +79,7 @@ def make_past(runs: int) -> Document:
 
 
 def make_agent() -> Agent:
-    agent = Agent(AGENT, replay="exact", on_doubt="pause")
+    agent = Agent(AGENT)
 
     @agent.task("note")
     async def note(ctx: Context, payload: Json) -> Json:

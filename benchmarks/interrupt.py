@@ -20,7 +20,7 @@ from actonce import Agent, Client, Context
 from actonce.lab.mesh import Mesh
 from actonce.lab.processes import Network
 
-agent = Agent("interrupt", replay="exact", on_doubt="pause")
+agent = Agent("interrupt")
 ended_at: dict[str, float] = {}
 
 

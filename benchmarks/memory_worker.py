@@ -14,6 +14,7 @@ from actonce import Agent, Context, Replica
 from actonce.lab.bench import growing
 from actonce.lab.bench.turn_task import random_text
 from actonce.lab.bench.worker import Start, work
+from actonce.model.agent import GuardName
 
 NAMES_A_TASK = 100
 BYTES_A_TASK = 100_000
@@ -29,8 +30,8 @@ def value_of(number: int, value_bytes: int) -> str:
     return random_text(random.Random(number), value_bytes)
 
 
-def make_agent(posts: Path) -> Agent:
-    agent = growing.make_agent(posts)
+def make_agent(posts: Path, guard: GuardName) -> Agent:
+    agent = growing.make_agent(posts, guard)
 
     @agent.task("remember")
     async def remember(ctx: Context, batch: dict[str, int]) -> None:

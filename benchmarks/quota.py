@@ -26,6 +26,7 @@ from typing import Any
 import httpx
 
 from actonce import Agent, Context, Replica
+from actonce.lab.bench.forming import until_formed
 from actonce.lab.bench.pool import Workers
 from actonce.lab.processes import Network
 from actonce_crdt import order
@@ -83,7 +84,7 @@ class Limited:
 
 def make_agent(limit: int, per: float, *, limited: bool) -> Agent:
     """One kind of task: calls a URL again and again for a while, as fast as it may, or as often as it wants."""
-    agent = Agent("caller", replay="exact", on_doubt="pause")
+    agent = Agent("caller")
     if limited:
         agent.quota("llm", limit, per)
 
@@ -162,11 +163,9 @@ async def replica(start: Start) -> None:
     agent, line = make_agent(start.limit, start.per, limited=start.limited), asyncio.get_running_loop().run_in_executor
     first = start.name == REPLICAS[0]
     async with Replica(
-        agent, name=start.name, data=start.data, listen=start.listen, join=start.join, new=first
+        agent, name=start.name, data=start.data, listen=start.listen, join=[] if first else start.join, new=first
     ) as running:
-        await running.settled()
-        while await running.inspect(count_members) < len(REPLICAS):  # noqa: ASYNC110 - of another thread
-            await asyncio.sleep(0.05)
+        await until_formed(running, len(REPLICAS))
         print(json.dumps("ready"), flush=True)
         await line(None, sys.stdin.readline)
         handle = await running.submit("call", start.work, key=key_of(start.name))
@@ -174,10 +173,6 @@ async def replica(start: Start) -> None:
         assert isinstance(answers, dict)
         print(json.dumps({**answers, "transfers": await running.inspect(count_transfers)}), flush=True)
         await line(None, sys.stdin.readline)
-
-
-def count_members(engine: Any) -> int:
-    return len(engine.membership.view.members)
 
 
 def key_of(name: str) -> str:
@@ -192,7 +187,7 @@ def count_transfers(engine: Any) -> int:
 
 async def acquire() -> dict[str, Any]:
     """Microseconds to enter and leave `ctx.quota` with rights that are held here; median and p99 of rounds."""
-    agent, took = Agent("caller", replay="exact", on_doubt="pause"), list[float]()
+    agent, took = Agent("caller"), list[float]()
     agent.quota("llm", 10_000_000, "1m", tokens=1_000_000_000)
 
     @agent.task("spend", timeout=None)

@@ -3,7 +3,8 @@
 python -m benchmarks.regions [--seeds 10] [--round-trip-ms 80]
 
 The engine runs in the simulator, so the results are the same on every machine. Both regions take tasks, each of which
-works for half a second and posts once. Then one region vanishes without a word, and never returns.
+works for half a second and posts once. Then one region vanishes without a word, and never returns. The other
+is no majority, so it goes on only because the agent has `guard="available"`.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class Loss:
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("regions", replay="exact", on_doubt="pause")
+    agent = Agent("regions", guard="available")
     agent.sink("room", FeedSink(feed, world))
 
     @agent.task("reply")

@@ -22,7 +22,7 @@ import asyncio
 import {library}
 from actonce import Agent
 
-agent = Agent("reload", replay="exact", on_doubt="pause")
+agent = Agent("reload")
 
 @agent.task("version")
 async def version(ctx, payload):

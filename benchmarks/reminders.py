@@ -24,7 +24,7 @@ from benchmarks.waiting import CONNECTIONS, LIMIT_S, alone, resident_bytes
 
 MINUTES_A_WEEK = 7 * 24 * 60
 
-agent = Agent("reminders", replay="exact", on_doubt="pause")
+agent = Agent("reminders")
 
 
 @agent.task("remind")

@@ -24,7 +24,6 @@ from benchmarks.tables import table
 
 THINK_S = 0.15
 ROUND_TRIPS_MS = (0, 100, 200, 300, 340, 400, 600, 900)
-FORM_S = 1.0
 SETTLE_S = 10.0
 """How long the links have been slow before the first turn."""
 LIMIT_S = 60.0
@@ -47,7 +46,7 @@ SHAPES = {
 
 
 def make_agent(shape: Shape, world: SimWorld, feed: Feed) -> Agent:
-    agent = Agent("slow-member", replay="exact", on_doubt="pause")
+    agent = Agent("slow-member")
     agent.sink("room", FeedSink(feed, world))
 
     async def think(number: int) -> str:
@@ -69,7 +68,8 @@ async def turn_times(shape: Shape, round_trip_s: float, turns: int) -> list[floa
     cluster = Cluster(1, "abc", partial(make_agent, shape))
     for name in cluster.nodes:
         cluster.start(name, new=name == "a")
-    await asyncio.sleep(FORM_S)
+    if not await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), LIMIT_S):
+        raise click.ClickException("the replicas did not all become voters")
     cluster.network.slow_peers_s["c"] = round_trip_s / 2
     await asyncio.sleep(SETTLE_S)
     return [await _turn_s(cluster, number) for number in range(turns)]

@@ -34,7 +34,7 @@ CONNECTIONS = 32
 LIMIT_S = 600.0
 PAYLOAD = pack_value("x" * 100)
 
-agent = Agent("waiting", replay="exact", on_doubt="pause")
+agent = Agent("waiting")
 
 
 @agent.task("approve")

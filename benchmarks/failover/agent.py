@@ -14,7 +14,7 @@ from actonce.lab.mesh import NAME
 
 VICTIM = "c"
 
-agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("shop")
 
 
 def _file(name: str) -> Path:

@@ -44,10 +44,6 @@ class Shop(Mesh):
     async def launch(self) -> None:
         await super().launch()
         await self.stack.enter_async_context(self._client)
-        await self.until("three voters", self._can_lose_any, interval_s=0.25)
-
-    async def _can_lose_any(self) -> bool:
-        return all((status["roster"] or {}).get("indispensable") == [] for status in await self.statuses())
 
     async def order(self, case: str, order: str) -> float:
         """Run one task, check its result and that the service acted once, and return the time at which it ended."""

@@ -7,10 +7,11 @@ import os
 from pathlib import Path
 
 from actonce import Agent, Context, Replica
+from actonce.lab.bench.forming import until_formed
 from benchmarks.rivals.produce import produce
 from benchmarks.rivals.record import WORKER, work_async
 
-agent = Agent("bench", replay="exact", on_doubt="pause")
+agent = Agent("bench")
 
 
 @agent.task("job")
@@ -26,18 +27,19 @@ class Submitting:
     def __init__(self) -> None:
         ports = os.environ["RIVAL_PORTS"].split(",")
         addresses = [f"127.0.0.1:{port}" for port in ports]
+        self._count = len(addresses)
         self._replica = Replica(
             agent,
             name=f"w{WORKER}",
             data=Path(os.environ["RIVAL_FOLDER"]) / f"w{WORKER}",
             listen=addresses[WORKER],
-            join=[address for number, address in enumerate(addresses) if number != WORKER],
+            join=addresses[:WORKER],
             new=WORKER == 0,
         )
 
     async def start(self) -> None:
         await self._replica.__aenter__()
-        await self._replica.settled()
+        await until_formed(self._replica, self._count)
 
     async def submit(self, text: str) -> None:
         await self._replica.submit("job", text, key=text[:12])

@@ -34,8 +34,8 @@ def write_project(folder: Path, *, guarded: bool = True) -> None:
     expect("the exit code of `actonce init --web`", written.exit_code, 0)
     if not guarded:
         bot = folder / "app" / "bot.py"
-        before, after = bot.read_text().split('guard="majority"')
-        bot.write_text(f'{before}guard="available"{after}')
+        before, after = bot.read_text().split('Agent("assistant")')
+        bot.write_text(f'{before}Agent("assistant", guard="available"){after}')
 
 
 def expect(what: str, found: object, expected: object) -> None:

@@ -1,6 +1,6 @@
 """What one agent turn costs the mesh, counted in the simulator: the same on every machine and under any load.
 
-python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--guarded] [--functions]
+python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--guard available] [--functions]
 
 The turn is that of `actonce bench turns`. Every figure is the sum over all replicas, from the first submission until
 the last result, divided by the number of turns. It includes the heartbeats and the archiving of that time. Each caller
@@ -38,6 +38,7 @@ from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.process import Process
 from actonce.lab.sim.world import SimWorld
 from actonce.mesh.wire.messages import decode
+from actonce.model.agent import GuardName
 from actonce.storage.recovery import SNAPSHOT
 from benchmarks.tables import table
 
@@ -49,8 +50,8 @@ ROSTER_S = 30.0
 PACKAGES = tuple(Path(package.__path__[0]) for package in (actonce, actonce_crdt))
 
 
-def make_agent(world: SimWorld, feed: Feed, *, guarded: bool = False) -> Agent:
-    agent = Agent("bench", replay="exact", on_doubt="pause")
+def make_agent(world: SimWorld, feed: Feed, *, guard: GuardName) -> Agent:
+    agent = Agent("bench", guard=guard)
 
     async def think() -> str:
         return random_text()
@@ -58,7 +59,7 @@ def make_agent(world: SimWorld, feed: Feed, *, guarded: bool = False) -> Agent:
     async def publish(body: Any, key: str) -> None:
         """The post needs no receiver."""
 
-    @agent.task(KIND, guard="majority" if guarded else "available")
+    @agent.task(KIND)
     async def turn(ctx: Context, payload: dict[str, str]) -> None:
         for step in STEPS:
             text = await ctx.step(step, think)
@@ -114,13 +115,13 @@ def count_requests(world: SimWorld, counts: Counter[str]) -> None:
     counted(world.runner, "post", lambda call: "replies from the engine to the handler loop")
 
 
-async def formed(replicas: int, *, guarded: bool = False) -> Cluster:
+async def formed(replicas: int, *, guard: GuardName = "majority") -> Cluster:
     """A mesh at default settings whose members all act."""
-    cluster = Cluster(0, [f"r{number}" for number in range(replicas)], partial(make_agent, guarded=guarded))
+    cluster = Cluster(0, [f"r{number}" for number in range(replicas)], partial(make_agent, guard=guard))
     for name in cluster.nodes:
         cluster.start(name, new=name == "r0")
     await asyncio.sleep(FORMING_S)
-    if guarded and replicas >= VOTERS_MIN:
+    if guard == "majority" and replicas >= VOTERS_MIN:
         if not await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), ROSTER_S):
             raise click.ClickException("the replicas did not all become voters")
         await asyncio.sleep(FORMING_S)
@@ -128,11 +129,11 @@ async def formed(replicas: int, *, guarded: bool = False) -> Cluster:
 
 
 async def count(
-    *, turns: int, in_flight: int, replicas: int, rate: float, guarded: bool = False, functions: bool = False
+    *, turns: int, in_flight: int, replicas: int, rate: float, guard: GuardName = "majority", functions: bool = False
 ) -> dict[str, float]:
     """The figures for one turn. With `functions`, also the calls of each function."""
     random.seed(0)  # of the texts, whose words a post digests
-    cluster = await formed(replicas, guarded=guarded)
+    cluster = await formed(replicas, guard=guard)
     counts = Counter({"bytes of archive rows": 0})
 
     def sent(process: Process, frame: bytes) -> None:
@@ -173,14 +174,12 @@ def counted(
     in_flight: int = IN_FLIGHT,
     replicas: int = 3,
     rate: float = RATE,
-    guarded: bool = False,
+    guard: GuardName = "majority",
     functions: bool = False,
 ) -> list[str]:
     """The lines of the table."""
     found = simulate(
-        lambda: count(
-            turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guarded=guarded, functions=functions
-        )
+        lambda: count(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guard=guard, functions=functions)
     )
     rows = [(name, f"{value:,.{0 if value >= 100 else 2}f}") for name, value in found.items()]
     return table(("", "a turn"), rows)
@@ -191,15 +190,13 @@ def counted(
 @click.option("--in-flight", type=click.IntRange(1), default=IN_FLIGHT, show_default=True)
 @click.option("--replicas", type=click.IntRange(1), default=3, show_default=True)
 @click.option("--rate", type=click.FloatRange(0, min_open=True), default=RATE, show_default=True)
-@click.option("--guarded", is_flag=True, help='Run the turns under guard="majority".')
+@click.option("--guard", type=click.Choice(["majority", "available"]), default="majority", show_default=True)
 @click.option("--functions", is_flag=True, help="Also list the calls of each function.")
-def main(turns: int, in_flight: int, replicas: int, rate: float, guarded: bool, functions: bool) -> None:
+def main(turns: int, in_flight: int, replicas: int, rate: float, guard: GuardName, functions: bool) -> None:
     """Count the cost of one turn."""
     click.echo(
         "\n".join(
-            counted(
-                turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guarded=guarded, functions=functions
-            )
+            counted(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guard=guard, functions=functions)
         )
     )
 

@@ -1,4 +1,4 @@
-"""The demos and benchmarks run the agent that the README teaches."""
+"""The demos and benchmarks run the agent that the README teaches, unless another option is their subject."""
 
 import re
 
@@ -7,14 +7,23 @@ from benchmarks.turns.systems import ROOT
 from actonce.lab.demo.chat.agent import agent as chat_agent
 
 FOLDERS = ("benchmarks", "runtime/actonce/lab/bench", "runtime/actonce/lab/demo")
+WITH_OPTIONS = {
+    # These compare the guards, or need both sides of a partition.
+    "benchmarks/regions.py",
+    "benchmarks/turns/cluster/actonce_worker.py",
+    "benchmarks/turns/counts.py",
+    "runtime/actonce/lab/bench/convergence.py",
+    "runtime/actonce/lab/bench/worker.py",
+    # The fault lab gives this one a feed without a lookup, and has no operator to resolve a doubt.
+    "runtime/actonce/lab/bench/agent.py",
+}
 
 
-def test_every_agent_is_declared_exact_and_pausing():
+def test_only_the_listed_programs_give_their_agents_options():
     files = [file for folder in FOLDERS for file in (ROOT / folder).rglob("*.py")]
-    agents = [(file, line) for file in files for line in re.findall(r"= Agent\(.*", file.read_text())]
-    assert agents
-    assert [(file, line) for file, line in agents if 'replay="exact", on_doubt="pause"' not in line] == []
+    found = {str(file.relative_to(ROOT)) for file in files if re.search(r"= Agent\([^)]*,", file.read_text())}
+    assert found == WITH_OPTIONS
 
 
-def test_the_readmes_demo_is_also_guarded():
+def test_the_readmes_demo_is_guarded():
     assert {chat_agent.tasks[kind].guard for kind in ("reply", "assist", "remind")} == {"majority"}

@@ -4,18 +4,22 @@ import pytest
 
 BUDGETS = {
     # An agent turn, summed over three replicas. Python 3.12 and later count fewer calls: comprehensions make none.
-    "turn: Python calls": 4_100,
+    "turn: Python calls": 5_850,
     "turn: bytes of journal rows": 34_000,
     "turn: bytes of archive rows": 21_000,
     "turn: bytes of messages": 22_500,
-    "guarded turn: Python calls": 5_850,
-    "guarded turn: journal appends that are awaited": 3.3,
-    "guarded turn: messages: Kept": 1.4,
+    "turn: journal appends that are awaited": 3.3,
+    "turn: messages: Kept": 1.4,
+    # The same with guard="available".
+    "unguarded turn: Python calls": 4_100,
+    "unguarded turn: bytes of journal rows": 34_000,
+    "unguarded turn: bytes of archive rows": 21_000,
+    "unguarded turn: bytes of messages": 22_500,
     # A turn of the generated app with its page open, summed over three replicas, beyond their ticks and heartbeats.
     "generated app: calls in Actonce": 28_900,
     "generated app: bytes of journal rows": 25_600,
     "generated app: bytes of messages": 18_850,
-    # Its three guarded replicas, with nothing to do.
+    # Its three replicas, with nothing to do.
     "generated app: calls in Actonce in an idle second": 9_750,
     # What each further piece of its answer adds, at 50 pieces a second, with the libraries that Actonce calls.
     "streamed piece: calls": 145,

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 def check_adapter(name, *, alone, durably, size=SIZE):
     """Both functions run so many rounds, and return their number."""
-    agent = new_agent("worker", guard="available")
+    agent = new_agent("worker")
 
     @agent.task("run", conversation=lambda rounds: rounds)
     async def run(ctx, rounds: int) -> int:

@@ -12,8 +12,6 @@ from tests.simulation.chats.chatting import content, start, store_payloads_whole
 
 from actonce import LAN
 
-pytestmark = pytest.mark.modes(guard="available")
-
 TURNS = 10
 MESSAGE_BYTES = 1_000
 HINT = "Each turn should store and send only its new messages: see runtime/docs/internals/blobs.md."

@@ -11,7 +11,7 @@ from actonce import Context
 from actonce.testing import Harness
 
 TOOL_LOOP = "tool loop: Python calls"
-agent = new_agent("worker", guard="available")
+agent = new_agent("worker")
 
 
 async def model(messages):

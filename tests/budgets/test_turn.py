@@ -33,9 +33,9 @@ def test_a_turn_stays_within_its_budgets():
 
 @pytest.mark.promise("No feature slows every turn")
 @pytest.mark.slow
-def test_a_guarded_turn_stays_within_its_budgets():
-    found = simulate(lambda: count(turns=TURNS, in_flight=IN_FLIGHT, replicas=3, rate=RATE, guarded=True))
-    check(budgeted(found, "guarded turn: "), f"{HINT} Add --guarded.")
+def test_an_unguarded_turn_stays_within_its_budgets():
+    found = simulate(lambda: count(turns=TURNS, in_flight=IN_FLIGHT, replicas=3, rate=RATE, guard="available"))
+    check(budgeted(found, "unguarded turn: "), f"{HINT} Add `--guard available`.")
 
 
 def test_a_planted_second_copy_of_each_entry_exceeds_the_budgets_of_bytes(bug_patch):

@@ -13,7 +13,7 @@ SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1)
 
 
 def make_agent():
-    agent = new_agent("fuzz", guard="available")
+    agent = new_agent("fuzz")
 
     @agent.task("echo")
     async def echo(ctx, payload):

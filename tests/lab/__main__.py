@@ -12,7 +12,7 @@ death. One clock is an hour ahead.
 The faults are kills, a one-way cut, delay with frame loss, a freeze and a partition. A takeover after a kill and the
 report of a minority must each come within 3 s, and digests must be equal within 2 s of healing.
 
-Half of the tasks have no guard, and half use `majority`; `GUARDS` in `verdict.py` lists them. Every message must be
+Half of the tasks have the guard `available`, and half `majority`; see `GUARDS` in `verdict.py`. Every message must be
 answered or reported as in doubt. An unguarded task may be answered twice only during the partition, once on each side.
 A `majority` task is never answered twice. `ACTONCE_LAB_PLANT=greedy` or `unguarded` plants a bug of `agent.py`, which
 the lab must find.

@@ -35,7 +35,9 @@ if AHEAD_S:
 if HOST:
     here = replace(host.this_process(), host=f"{HOST} in the lab")
     host.this_process = lambda: here
-    agent.task("decide", retries=20, timeout="1m", guard="majority")(reply)
+    # The fault lab compares the guards: "reply" goes on in both sides of a partition, and "decide" has the default.
+    agent.tasks["reply"] = replace(agent.tasks["reply"], guard="available")
+    agent.task("decide", retries=20, timeout="1m")(reply)
 
 
 def always_open(gate: Gate, run: Run) -> bool:

@@ -79,7 +79,7 @@ async def await_new_baseline(monkeypatch):
 @pytest.mark.anyio
 @pytest.mark.parametrize("holder", HOLDERS)
 async def test_the_holder_is_told_from_handlers_that_sleep_or_wait_beside_it(holder, tmp_path, caplog, monkeypatch):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     over = threading.Event()
     begun = threading.Semaphore(0)
 

@@ -37,7 +37,7 @@ async def test_a_hung_disk_is_reported_until_it_answers(part, method, words, tmp
     answers.set()
     write = getattr(part, method)
     monkeypatch.setattr(part, method, lambda *args, **options: answers.wait() and write(*args, **options))
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.task("size")(lambda ctx, payload: len(payload))
     settings = replace(LAN, disk_stall_s=1.0, submit_timeout_s=120.0)
 

@@ -14,7 +14,7 @@ WAIT_S = 90
 
 
 def make_agent(account, allow):
-    agent = new_agent("channel", guard="available")
+    agent = new_agent("channel")
     matrix = Matrix(agent, account.url, account.token, allow=allow)
 
     @matrix.on_message

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import cast
 
 from actonce import Agent, CallableSink, Context, Replica, Settings
+from actonce.lab.bench.forming import until_formed
 from actonce.lab.bench.turns.worker import KIND
 from actonce.lab.bench.turns.workload import STEPS, Payload, Start
 from actonce.model.agent import GuardName
@@ -16,7 +17,7 @@ from benchmarks.turns.cluster.workload import DEDUPLICATING, PLAIN, SEED_LENGTH,
 
 
 def make_agent(workload: LoggedWorkload, guard: GuardName) -> Agent:
-    agent = Agent("bench", guard=guard, replay="exact", on_doubt="pause")
+    agent = Agent("bench", guard=guard)
     agent.sink(PLAIN, CallableSink(workload.post_plainly))
     agent.sink(DEDUPLICATING, CallableSink(workload.post_with_key, dedupe_window_s="24h", dedupe_concurrent=True))
 
@@ -40,22 +41,21 @@ async def main() -> None:
     guard = cast(GuardName, os.environ["GUARD"])
     names = [f"r{number}" for number in range(len(start.ports))]
     addresses = [f"127.0.0.1:{port}" for port in start.ports]
+    is_founder = start.number == 0
     replica = Replica(
         make_agent(workload, guard),
         name=names[start.number],
         data=Path(start.folder, "data", names[start.number]),
         listen=addresses.pop(start.number),
-        join=addresses,
-        new=start.number == 0,
+        join=[] if is_founder else addresses,
+        new=is_founder,
         settings=Settings(may_lag=os.environ["MAY_LAG"] == "True"),
         witness=start.number >= int(os.environ["WORKING"]),
         roster=names if guard == "majority" else (),
     )
     async with replica:
         gc.freeze()  # as `actonce run` does
-        await replica.settled()
-        while len((await replica.status())["view"]["members"]) < len(names):  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+        await until_formed(replica, len(names))
         await workload.report()
 
 

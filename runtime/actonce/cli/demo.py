@@ -111,13 +111,15 @@ def demo(
     With --chat, the agent is a support bot that keeps a history, calls tools, and waits for an approval before a
     refund. Each message is delivered twice. The run also fails if a turn is out of order, a finished step runs again,
     or a refund is wrong. In a file of --messages, "chat" or "channel" names the conversation. The model is a script, so
-    the demo needs no key or network. The bot has the recommended options, but no guard with --replicas 2, since one
-    survivor is no majority. The agents of the other demos have no guard.
+    the demo needs no key or network.
 
     With --ui, a shop's agent runs until Ctrl-C, and you inject the faults yourself, in the browser. Kill a replica, and
-    watch another continue its `research` task. Partition one, heal it after half a minute, and read the partition
-    report. Click a replica's name to see its view. On the Chat page, ask where your order is, or ask to cancel it,
-    which needs your approval.
+    watch another continue its `research` task. Partition one, and click its name to see its view: it waits for a
+    majority, while the others go on. On the Chat page, ask where your order is, or ask to cancel it, which needs your
+    approval.
+
+    All these agents have the default options. With --replicas 2, only the first replica votes, so tasks wait while it
+    is down.
     """
     if ui:
         if chat or any(option is not None for option in (chats, model_url, file, rate)):

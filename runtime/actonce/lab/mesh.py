@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from actonce.guards.autopilot import VOTERS_MIN
 from actonce.lab.processes import POLL_INTERVAL_S, WAIT_LIMIT_S, Child, Network, Rig
 from actonce.lab.wire import Unreached, Wire
 
@@ -70,7 +71,7 @@ class Replica:
 
 
 class Mesh(Rig):
-    """`async with Mesh(...) as mesh`: all replicas act and see each other."""
+    """`async with Mesh(...) as mesh`: all replicas act and see each other. Of three or more, any one may fail."""
 
     def __init__(
         self,
@@ -92,6 +93,7 @@ class Mesh(Rig):
         self._arguments = ["run", target, *options, *(["--advertise="] if network.cuttable else [])]
         self.replicas = [self.make_replica(name, environment or {}) for name in network.addresses]
         self.children += [replica.child for replica in self.replicas]
+        self._is_bootstrapped = False
 
     def make_replica(self, name: str, environment: Mapping[str, str]) -> Replica:
         """A subclass may give each replica its own settings."""
@@ -103,6 +105,12 @@ class Mesh(Rig):
             self.stack.callback(replica.wire.close)
             self.start(replica)
         await self.until_whole()
+        if len(self.replicas) >= VOTERS_MIN:
+            await self.until("the replicas to become voters", self._can_lose_any)
+
+    async def _can_lose_any(self) -> bool:
+        """The replica that bootstraps the mesh is its only voter, until the others have been there for a while."""
+        return not any(status["roster"]["indispensable"] for status in await self.statuses())
 
     def named(self, name: str) -> Replica:
         """The replica with this name."""
@@ -112,7 +120,8 @@ class Mesh(Rig):
         """Start a replica, or start it again. The first one bootstraps the mesh, and joins it after a restart."""
         options = [f"--name={replica.name}", f"--data={replica.data}", f"--listen={replica.address}"]
         joins = [f"--join={address}" for address in self.network.joins(replica.name)]
-        is_founding = replica is self.replicas[0] and not replica.data.exists()
+        is_founding = replica is self.replicas[0] and not self._is_bootstrapped
+        self._is_bootstrapped |= is_founding
         replica.child.start([*ACTONCE, *self._arguments, *options, *(["--new"] if is_founding else joins)])
 
     async def statuses(self) -> list[Any]:

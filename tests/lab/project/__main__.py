@@ -43,7 +43,8 @@ FULL = (
     *(Trial.kill_shop, Trial.unplug, Trial.deploy, Trial.cut, Trial.kill, Trial.flap, Trial.cut, Trial.outage),
 )
 SHORT_TABS, FULL_TABS = 4, 7
-GUARD = 'guard="majority", '
+PLAIN_AGENT = 'Agent("assistant")'
+UNGUARDED_AGENT = 'Agent("assistant", guard="available")'
 
 
 async def run(site, model, plan, tabs, seed):
@@ -109,8 +110,8 @@ def main():
     write_project(project)
     if options.unguarded:
         bot = project / "app" / "bot.py"
-        assert GUARD in bot.read_text()
-        bot.write_text(bot.read_text().replace(GUARD, ""))
+        assert PLAIN_AGENT in bot.read_text()
+        bot.write_text(bot.read_text().replace(PLAIN_AGENT, UNGUARDED_AGENT))
     plan, tabs = (SHORT, SHORT_TABS) if options.short else (FULL, FULL_TABS)
     with Model(hosts[0].address) as model:
         site = Site(project, Image(project, folder / "image"), folder, hosts, OPENAI_BASE_URL=model.url)

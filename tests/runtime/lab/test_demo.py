@@ -103,7 +103,7 @@ def test_takeover_counts_from_the_fall_to_the_next_claim_of_another() -> None:
 
 @pytest.mark.anyio
 async def test_the_story_of_a_real_replica_can_be_read(tmp_path: Path) -> None:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("echo")
     async def echo(ctx: Context, value: Any) -> Any:

@@ -107,7 +107,7 @@ class Setup:
 
 def own_agent(world: SimWorld, feed: Feed, guard: GuardName = "available") -> Agent:
     """Posts once for each message, to a feed that takes everything and can be asked."""
-    agent = Agent("bench", guard=guard, replay="exact", on_doubt="pause")
+    agent = Agent("bench", guard=guard)
     agent.sink("room", FeedSink(feed, world))
     agent.task("reply")(post_and_remember)
     return agent

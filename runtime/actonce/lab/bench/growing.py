@@ -21,7 +21,7 @@ from actonce.lab.bench.naive import peak_rss_bytes, rss_bytes
 from actonce.lab.bench.turn_meter import TurnMeter
 from actonce.lab.bench.turn_task import KIND, add_turn_task, make_payload
 from actonce.lab.bench.worker import RESULT_LIMIT_S, Start, Worker, work
-from actonce.model.agent import Agent
+from actonce.model.agent import Agent, GuardName
 from actonce.server.replica import Replica
 from actonce_crdt import Claim, Json
 
@@ -137,9 +137,9 @@ class GrowingWorker(Worker):
         return await self._probing
 
 
-def make_agent(posts: Path) -> Agent:
+def make_agent(posts: Path, guard: GuardName) -> Agent:
     """The agent of `worker.py`, with the agent-sized task."""
-    agent = worker.make_agent(posts)
+    agent = worker.make_agent(posts, guard)
     add_turn_task(agent, random.Random())
     return agent
 

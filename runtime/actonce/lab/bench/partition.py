@@ -28,6 +28,7 @@ from actonce.lab.bench.pool import WorkerFailed, WorkerPool
 from actonce.lab.bench.shapes import outlasts
 from actonce.lab.bench.workload import check_memory, task_of
 from actonce.lab.processes import Proxy
+from actonce.model.agent import GuardName
 from actonce_crdt import Document
 
 IDLE_S = 2.0
@@ -68,7 +69,8 @@ async def run_real(number: int, setup: Real) -> Healed:
         ActonceError: a process ended on its own, or the mesh fell apart for good.
     """
     with tempfile.TemporaryDirectory(prefix="actonce-convergence-") as folder:
-        async with WorkerPool(Path(folder), setup.replicas, cuttable=True, guarded=setup.guarded) as pool:
+        guard: GuardName = "majority" if setup.guarded else "available"
+        async with WorkerPool(Path(folder), setup.replicas, cuttable=True, guard=guard) as pool:
             return await Partition(pool, setup).heal(number)
 
 

@@ -13,8 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.errors import ActonceError
+from actonce.guards.autopilot import VOTERS_MIN
 from actonce.lab.bench.worker import Start
 from actonce.lab.processes import NAMES, WAIT_LIMIT_S, Child, Network, Rig, free_port
+from actonce.model.agent import GuardName
 
 COMMAND_LIMIT_S = 300.0
 LINE_BYTES_MAX = 256 * 1024 * 1024
@@ -120,19 +122,19 @@ class WorkerPool(Workers):
         replicas: int,
         *,
         cuttable: bool = False,
-        guarded: bool = False,
+        guard: GuardName = "majority",
         module: str = "actonce.lab.bench.worker",
     ) -> None:
         """
         Args:
             folder: of the journals, must exist.
             cuttable: whether `network.cut()` cuts the last replica off from the others.
-            guarded: whether all tasks need a majority of the replicas.
+            guard: of all tasks.
             module: what the processes run.
         """
         super().__init__(folder)
         self.network = Network.local(replicas, int(cuttable))
-        self._roster = list(self.network.addresses) if guarded else []
+        self._guard = guard
         self._module = module
         self.posts = folder / "posts"
         self.posts.touch()
@@ -143,7 +145,7 @@ class WorkerPool(Workers):
             self.add_replica(name, is_founder=name == NAMES[0])
         await super().launch()
         await self.until_whole()
-        if self._roster:
+        if self._guard == "majority" and len(self.workers) >= VOTERS_MIN:
             await self.until_facts("become voters", lambda facts: all(one["votes"] for one in facts))
 
     def add_replica(self, name: str, *, is_founder: bool = False) -> WorkerProcess:
@@ -155,7 +157,7 @@ class WorkerPool(Workers):
             data=str(self.folder / name),
             new=is_founder,
             posts=str(self.posts),
-            roster=self._roster,
+            guard=self._guard,
         )
         return self.add_worker(name, (sys.executable, "-m", self._module, start.encode()))
 

@@ -17,8 +17,7 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass, field
-from functools import partial
+from dataclasses import asdict, dataclass
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -53,17 +52,16 @@ class Start:
     new: bool
     posts: str = os.devnull
     """File that gets a line for each post: its key."""
-    roster: list[str] = field(default_factory=list)
-    """The voters. If there are any, the agent has the guard "majority"."""
+    guard: GuardName = "majority"
 
     def encode(self) -> str:
         return json.dumps(asdict(self))
 
 
-def make_agent(posts: Path, guard: GuardName = "available") -> Agent:
+def make_agent(posts: Path, guard: GuardName) -> Agent:
     """`noop` does nothing and returns the seconds since its payload was made, `heard` where and when it began; `post`
     posts once and writes memory."""
-    agent = Agent("bench", guard=guard, replay="exact", on_doubt="pause")
+    agent = Agent("bench", guard=guard)
     file = os.open(posts, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
     async def publish(body: Json, key: str) -> None:
@@ -269,17 +267,18 @@ def answer(value: object) -> None:
 
 
 async def work(
-    start: Start, make: Callable[[Start, Replica], Worker] = Worker, agent_for: Callable[[Path], Agent] = make_agent
+    start: Start,
+    make: Callable[[Start, Replica], Worker] = Worker,
+    agent_for: Callable[[Path, GuardName], Agent] = make_agent,
 ) -> None:
     """Start the replica, wait until it has caught up, then execute commands."""
-    agent = agent_for(Path(start.posts))
+    agent = agent_for(Path(start.posts), start.guard)
     options = {"name": start.name, "data": start.data, "listen": start.listen, "join": start.join, "new": start.new}
-    async with Replica(agent, advertise="", roster=start.roster, **options) as replica:  # type: ignore[arg-type]
+    async with Replica(agent, advertise="", **options) as replica:  # type: ignore[arg-type]
         gc.freeze()  # as `actonce run` does
         await replica.settled()
         await make(start, replica).serve()
 
 
 if __name__ == "__main__":
-    given = Start(**json.loads(sys.argv[1]))
-    asyncio.run(work(given, agent_for=partial(make_agent, guard="majority" if given.roster else "available")))
+    asyncio.run(work(Start(**json.loads(sys.argv[1]))))

@@ -143,6 +143,8 @@ class Demo:
         """Inject the faults. Returns the killed replica, the stopped replica, and the time of healing."""
         mesh = self._mesh
         victim, sleeper = self._rng.sample(mesh.replicas[:-1], 2) if len(mesh.replicas) > 2 else mesh.replicas
+        if len(mesh.replicas) == 2:
+            self.say(f"of two replicas only {victim.name} votes, so tasks wait while it is down")
         await self._quiet_work()
         victim = await self._busy_one(victim)
         killed = await self._freeze(victim)  # for a few milliseconds: it is to die at work

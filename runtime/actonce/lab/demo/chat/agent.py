@@ -1,7 +1,6 @@
 """The agent that `actonce demo --chat` runs: a shop's support bot, which looks orders up and refunds them if approved.
 
-Environment: ACTONCE_DEMO_FEED, the URL of the feed; ACTONCE_DEMO_SERVICES_PORT, the port of `Services`;
-ACTONCE_DEMO_GUARD, another guard than "majority".
+Environment: ACTONCE_DEMO_FEED, the URL of the feed; ACTONCE_DEMO_SERVICES_PORT, the port of `Services`.
 """
 
 from __future__ import annotations
@@ -9,13 +8,12 @@ from __future__ import annotations
 import json
 import os
 from dataclasses import asdict, dataclass
-from typing import Any, cast
+from typing import Any
 
 import actonce
 from actonce import Agent, Context, Effect, HttpSink, NonRetryable, Step, WaitTimeout
 from actonce.lab.demo.chat import habits
 from actonce.lab.demo.chat.protocol import (
-    GUARD,
     HISTORY_TURNS,
     MODEL_LIMIT_S,
     PROMPT_CHARS_MAX,
@@ -24,7 +22,6 @@ from actonce.lab.demo.chat.protocol import (
     ChatMessage,
 )
 from actonce.lab.wire import Unreached, Wire
-from actonce.model.agent import GuardName
 
 FEED = os.environ.get("ACTONCE_DEMO_FEED", "http://127.0.0.1:7430")
 PORT = int(os.environ.get(SERVICES_PORT, "7431"))
@@ -42,7 +39,7 @@ TOOLS = [
     for name, description in (("look_up", "Get the state and price of an order."), ("refund", "Refund an order."))
 ]
 
-agent = Agent("demo", guard=cast(GuardName, os.environ.get(GUARD, "majority")), replay="exact", on_doubt="pause")
+agent = Agent("demo")
 for sink_name, posts in (("room", f"{FEED}/posts"), ("desk", f"{DESK}/posts")):
     lookup = posts + "/by-key/{key}"
     agent.sink(sink_name, HttpSink(posts, lookup_url=lookup, quote_key=True, timeout_s=PUBLISH_TIMEOUT_S))

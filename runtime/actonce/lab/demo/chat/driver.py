@@ -7,14 +7,13 @@ import json
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import asdict
-from functools import partial
 from pathlib import Path
 
 from actonce import Client
 from actonce.lab.demo.chat.habits import show_habits
 from actonce.lab.demo.chat.models import Model
 from actonce.lab.demo.chat.people import Approver, Users, show_first_chat
-from actonce.lab.demo.chat.protocol import GUARD, SERVICES_PORT
+from actonce.lab.demo.chat.protocol import SERVICES_PORT
 from actonce.lab.demo.chat.report import ChatReport, as_progress, count_wrong_refunds, find_out_of_order, find_reruns
 from actonce.lab.demo.chat.script import by_chat
 from actonce.lab.demo.chat.services import Services
@@ -31,8 +30,6 @@ COPY_LIMIT_S = 2.0
 TRANSCRIPT_LIMIT_S = 10.0
 """For the last lines of the shown chat, once the replicas have agreed."""
 NAMED_MAX = 10
-GUARDED_REPLICAS_MIN = 3
-"""With fewer, the survivor of a fault is no majority, and could show no takeover."""
 
 
 async def run_chat_demo(
@@ -59,13 +56,9 @@ async def run_chat_demo(
         await model.complete({"messages": [{"role": "user", "content": "Say hello."}]})  # fail early on a wrong key
         await stack.enter_async_context(services)
         narrator.say(f"starting a feed and {replicas} replicas (seed {seed})")
-        guard = "majority" if replicas >= GUARDED_REPLICAS_MIN else "available"
-        narrator.say(f'modes: guard="{guard}", replay="exact", on_doubt="pause"')
-        environment = {SERVICES_PORT: str(services.port), GUARD: guard}
+        environment = {SERVICES_PORT: str(services.port)}
         mesh = FeedMesh(folder, replicas, seed, target=target, environment=environment, checks_fences=True)
         await stack.enter_async_context(mesh)
-        if guard == "majority" and target == AGENT:
-            await mesh.until("the replicas to become voters", partial(_can_lose_any, mesh))
         addresses = [replica.address for replica in mesh.replicas]
         client = await stack.enter_async_context(Client(addresses))
         singles = [await stack.enter_async_context(Client(address, timeout_s=COPY_LIMIT_S)) for address in addresses]
@@ -102,11 +95,6 @@ async def run_chat_demo(
         refunds_wrong=count_wrong_refunds(approver.decisions, services.refunds.values()),
         habits_wrong=int(habits_wrong),
     )
-
-
-async def _can_lose_any(mesh: FeedMesh) -> bool:
-    rosters = [status["roster"] for status in await mesh.statuses()]
-    return all(roster["version"] is not None and not roster["indispensable"] for roster in rosters)
 
 
 async def _run_with_people(demo: Demo, client: Client, users: Users, approver: Approver) -> Report:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-GUARD = "ACTONCE_DEMO_GUARD"
-"""Variable with the agent's guard."""
 SERVICES_PORT = "ACTONCE_DEMO_SERVICES_PORT"
 """Variable with the loopback port of the model, the shop and the approval desk."""
 HISTORY_TURNS = 10
