@@ -1,4 +1,4 @@
-"""A guarded agent whose steps and posts hang on one replica, so that a fault of that replica interrupts them.
+"""An agent whose steps and posts hang on one replica, so that a fault of that replica interrupts them.
 
 The service is the folder `SERVICE`. It has a file for each order, with a line for each time that it was performed.
 """

@@ -1,4 +1,4 @@
-"""Times tasks from a fault to their results, on three guarded replicas at default settings."""
+"""Times tasks from a fault to their results, on three replicas at default settings."""
 
 from __future__ import annotations
 

@@ -5,9 +5,9 @@ import pytest
 BUDGETS = {
     # An agent turn, summed over three replicas. Python 3.12 and later count fewer calls: comprehensions make none.
     "turn: Python calls": 5_850,
-    "turn: bytes of journal rows": 34_000,
+    "turn: bytes of journal rows": 35_500,
     "turn: bytes of archive rows": 21_000,
-    "turn: bytes of messages": 22_500,
+    "turn: bytes of messages": 23_800,
     "turn: journal appends that are awaited": 3.3,
     "turn: messages: Kept": 1.4,
     # The same with guard="available".

@@ -6,9 +6,10 @@ Needs an interpreter with Synapse: see `tests.matrix.synapse`. Prints one line o
 for any violation, 75 where there is no Synapse: then nothing was tested, and a line says so.
 
 Synapse runs on the loopback interface, with SQLite and without rate limits. `--limited` keeps its default limits, which
-takes minutes. One replica is partitioned from the others, but not from the server, for `--cut` messages. The room must
-hold one answer to each message. With a device for each replica, a message sent during the partition may have two, one
-from each side. `ACTONCE_MATRIX_PLANT=keys|ids|blind|silent` plants a bug of `agent.py`.
+takes minutes. One replica is partitioned from the others, but not from the server, for `--cut` messages. The trial
+gives the example `guard="available"`, so both sides answer. The room must hold one answer to each message. With a
+device for each replica, a message sent during the partition may have two, one from each side.
+`ACTONCE_MATRIX_PLANT=keys|ids|blind|silent` plants a bug of `agent.py`.
 """
 
 import argparse

@@ -5,11 +5,13 @@
 
 import json
 import os
+from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.matrix.environment import FOLDER, PLANT, TOKENS
 
-from actonce import SourceContext
+from actonce import Agent, SourceContext
 from actonce.channels.matrix import sink
 from actonce.engine.status import partition_report
 from actonce.lab.mesh import NAME
@@ -19,7 +21,9 @@ EXAMPLE = Path(__file__).resolve().parents[2] / "runtime" / "examples" / "matrix
 
 os.chdir(os.environ[FOLDER])
 os.environ["MATRIX_TOKEN"] = json.loads(os.environ[TOKENS])[os.environ[NAME]]
-agent = load_agent(f"{EXAMPLE}:agent")
+# The trial is about what the server and the report make of answers from both sides of a partition.
+with patch("actonce.Agent", partial(Agent, guard="available")):
+    agent = load_agent(f"{EXAMPLE}:agent")
 
 
 def keys() -> None:
