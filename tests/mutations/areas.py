@@ -26,7 +26,6 @@ EQUIVALENT = {
     "d328492": "`ReplicationBarrier.pump` scans an empty list",
     "60badbd": "`_pump_few` leaves the 100th waiter to the engine's next pump, like the 101st",
     "e4ac9f9": "`_have_answered` never meets an unknown peer, since `_safe_clock` is then 0; the check narrows a type",
-    "ddbd727": "in `PausingEffect._request`, a refusal or a failure always has an exception; the check narrows a type",
 }
 """Mutations that change no behaviour, each with the reason. They are run only if they are named."""
 

@@ -24,7 +24,7 @@ class ChatSink(ABC):
     dedupe_window_s = 0.0
     can_lookup = False
     never_pauses = True
-    """A chat's reply must not wait for an operator, so `Agent(on_doubt="pause")` does not apply to it."""
+    """A chat's reply must not wait for an operator, unless its kind itself names `on_doubt="pause"`."""
     shares_ids = False
     """The service has no history, and numbers the messages of several chats together."""
     size_max: int

@@ -23,7 +23,7 @@ class Progress:
     awaited: object = None
     """The mark of the call that has not timed out."""
     judge: Callable[[Exception], SinkError] | None = None
-    """Tells what an error of the user's function means, with `on_doubt="pause"`."""
+    """Tells what an error of the user's function means."""
     on_late_end: Callable[[list[object]], None] = nothing
     """Gets the result, if any, of a thread that has outlived its call."""
     effect: object = None
@@ -64,12 +64,10 @@ class Progress:
 
 sending: ContextVar[Progress | None] = ContextVar("actonce_sending", default=None)
 """The progress of the effect that a sink publishes here."""
-is_cautious: ContextVar[bool] = ContextVar("actonce_is_cautious", default=False)
-"""A sink may doubt an answer here that the released modes trust, as with `on_doubt="pause"`."""
 
 
 def judged(error: BaseException) -> SinkError | None:
-    """Return what the error of a function means for the effect that is sent here. None outside `on_doubt="pause"`."""
+    """Return what the error of a function means for the effect that is sent here. None if none is sent."""
     progress = sending.get()
     if progress is None or progress.judge is None or not isinstance(error, Exception):
         return None

@@ -27,7 +27,6 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown, told
 from actonce.core.limit_headers import COOL_S_MAX, PAUSES, exhausted_s
 from actonce.core.naming import as_seconds
-from actonce.core.sending import is_cautious
 from actonce.core.sink import checked_dedupe_concurrent
 from actonce.core.trace_context import current_trace_headers
 from actonce.core.values.payloads import well_formed
@@ -87,9 +86,8 @@ class HttpSink:
             later), "failed" (certainly not performed, give up), "unknown" (in doubt), or None for the default verdict.
             If it raises an error, the post is in doubt.
         found: called with each 2xx `Response` to a lookup. It returns whether the effect was performed, or None if the
-            response does not tell. After None or an error, the post stays in doubt. With `Agent(on_doubt="pause")` it
-            also gets a bare "404 page not found", which may be a proxy's, and which means not performed only if it
-            returns False.
+            response does not tell. After None or an error, the post stays in doubt. It also gets a bare
+            "404 page not found", which may be a proxy's, and which means not performed only if it returns False.
         proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. By default the
             sink connects directly. The proxy's URL must begin with `http://`.
         ssl_context: for a private authority or a client certificate. By default all sinks share one context, which
@@ -115,9 +113,9 @@ class HttpSink:
       or `userRateLimitExceeded`, or GitHub's "secondary rate limit". If GitHub names no time, the sink waits 60 s.
     - A 503 with nginx's own page is retried, because nginx sends it only for a request that it did not pass on. If your
       `error_page` rewrites 502 or 504 to that page, classify 503 as "unknown".
-    - Traefik answers "404 page not found" while a service has no ready server, unless it has `allowEmptyServices`. With
-      `Agent(on_doubt="pause")`, such a post is retried, and such a lookup is unclear. Go's `http.NotFound` sends the
-      same page. If your service means "absent" by it, pass `found=lambda response: response.status == 200`.
+    - Traefik answers "404 page not found" while a service has no ready server, unless it has `allowEmptyServices`. So
+      such a post is retried, and such a lookup is unclear. Go's `http.NotFound` sends the same page. If your service
+      means "absent" by it, pass `found=lambda response: response.status == 200`.
 
     A lookup's 200 is also unclear if it has no content, is `{}` or an HTML page, has over 40 kB of JSON, or reports an
     error. So is one with an empty `result`, `data` or `items` beside other content, or with any empty field outside a
@@ -260,7 +258,8 @@ class HttpSink:
         """Return the receipt in the answer to a lookup, or None if the post is absent."""
         if httpx.codes.is_success(response.status):
             return receipt_of(response.content) if self._is_found(response, what) else None
-        if response.status != httpx.codes.NOT_FOUND or (_is_unrouted(response) and self._is_found(response, what)):
+        is_unclear = responses.is_unrouted(response) and self._is_found(response, what)
+        if response.status != httpx.codes.NOT_FOUND or is_unclear:
             raise SinkUnknown(f"{what}: {response.status} {httpx.codes.get_reason_phrase(response.status)}")
         return None
 
@@ -276,7 +275,7 @@ class HttpSink:
     def _verdict(self, response: Response, reason: str) -> Verdict:
         try:
             verdict = self._classify(response) if self._classify is not None else None
-            if verdict is None and _is_unrouted(response):
+            if verdict is None and responses.is_unrouted(response):
                 return Verdict.RETRY
             return responses.classify(response) if verdict is None else Verdict(verdict)
         except Exception as error:
@@ -395,11 +394,6 @@ def encode_body(body: Any, content_type: str) -> bytes:
     if not content:  # the server could act on the headers alone, before the gate's last check
         raise SinkRefused("the body is empty", permanent=True)
     return content
-
-
-def _is_unrouted(response: Response) -> bool:
-    """Whether a 404 may be a proxy's. Released programs may have a service that means "absent" by the same page."""
-    return responses.is_unrouted(response) and is_cautious.get()
 
 
 def _form_fields(body: object) -> list[tuple[str, str]]:

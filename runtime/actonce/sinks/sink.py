@@ -35,10 +35,10 @@ class CallableSink:
     Its JSON-like result, such as a message id, is the receipt. The optional `lookup(key)` is called the same way, and
     returns None, False or an empty list for "not performed". The other options are as in `Sink`.
 
-    Any exception from `fn` other than `SinkRefused` counts as `SinkUnknown`, because it may have been raised after the
-    effect happened; by default the effect is then not repeated. So does running longer than `publish_timeout_s`. A sync
-    function cannot be stopped, and keeps running in its thread. With `Agent(on_doubt="pause")`, a client's error that
-    proves a refusal counts as `SinkRefused`.
+    An exception from `fn` counts as `SinkUnknown`, because it may have been raised after the effect happened. By
+    default the effect is then not repeated. So does running longer than `publish_timeout_s`. A sync function cannot be
+    stopped, and keeps running in its thread. Only `SinkRefused` counts as a refusal, and a client's error that proves
+    one, such as a refused connection.
     """
 
     def __init__(

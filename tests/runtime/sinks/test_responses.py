@@ -9,7 +9,6 @@ from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import BODY, failing, http, opened, published, serving, using
 
 from actonce import ConfigError, HttpSink, SinkRefused, SinkUnknown
-from actonce.core.sending import is_cautious
 
 pytestmark = pytest.mark.anyio
 
@@ -183,19 +182,14 @@ async def test_a_post_is_found_under_the_key_that_was_sent():
         await asked(http(404), http(502))
 
 
-async def test_a_proxys_404_is_doubted_only_in_an_agent_that_pauses():
-    assert await asked(NO_ROUTE, quote_key=False) == (None, ["/k"])
-    token = is_cautious.set(True)
-    try:
-        for found in (None, lambda response: True):
-            with pytest.raises(SinkUnknown):
-                await asked(NO_ROUTE, found=found)
-        assert await asked(NO_ROUTE, quote_key=False, found=lambda response: response.status == 200) == (None, ["/k"])
-        with pytest.raises(SinkRefused) as refusal:
-            await published(NO_ROUTE)
-        assert not refusal.value.permanent
-    finally:
-        is_cautious.reset(token)
+async def test_a_proxys_404_is_doubted():
+    for found in (None, lambda response: True):
+        with pytest.raises(SinkUnknown):
+            await asked(NO_ROUTE, found=found)
+    assert await asked(NO_ROUTE, quote_key=False, found=lambda response: response.status == 200) == (None, ["/k"])
+    with pytest.raises(SinkRefused) as refusal:
+        await published(NO_ROUTE)
+    assert not refusal.value.permanent
 
 
 async def asynchronous(response):

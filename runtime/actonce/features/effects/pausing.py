@@ -5,8 +5,8 @@ has timed out could go on to charge another card. So an unknown outcome suspends
 service or an operator may know more (`pauses.py`). So does the program's own cancellation of such an effect, as by
 `asyncio.wait_for`, since the program would take that for a failure.
 
-"repeat" differs in one respect. Where "pause" waits for an operator, it acts as if the operator had said "resend". So
-its handler may get the refusal of a later request, although an earlier one has happened.
+"repeat" differs in one respect. Where "pause" waits for an operator, it sends the effect again, until the service
+accepts it or refuses it for good. That refusal reaches the handler, although an earlier request may have acted.
 
 A call that has left is not cancelled with its handler. It runs in an asyncio task of its own, and its caller waits for
 it, so the handler's clients stay open and the outcome is recorded.
@@ -22,16 +22,14 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
 from typing import NoReturn, TypeVar
 
 import anyio
 
-from actonce.core.errors import EffectFailed, GateClosed, SinkError, SinkRefused, SinkUnknown, storable, told
-from actonce.core.outage_errors import VERDICT, Verdict, call_verdict, outage_wait_s
-from actonce.core.sending import is_cautious
+from actonce.core.errors import EffectFailed, GateClosed, SinkRefused, SinkUnknown, storable, told
+from actonce.core.outage_errors import VERDICT
 from actonce.core.sink import dedupes_concurrent
 from actonce.features.effects.api import EffectServices, Post, log
 from actonce.features.effects.function_sink import Failure
@@ -44,10 +42,7 @@ from actonce.features.replay.parallel.branches import GRACE_S
 from actonce.features.steps.functions import inside
 from actonce.model.run import Run
 from actonce.tasks.executor import ERROR_CHARS_MAX
-from actonce_crdt import Json, stamp_wall_s
-
-RESTORED = "the mesh was restored from a backup, and the task may have acted since that was made"
-RECOVERED = "the roster was recovered, and the voters that were lost may have acted for the task"
+from actonce_crdt import Json
 
 _Result = TypeVar("_Result")
 
@@ -112,9 +107,7 @@ class PausingEffect(Post):
         services = self.services
         if inside.get() and self.run.steps:  # in a step, and an earlier run may have noted a failure
             await self._fail_as_before()
-        variables = copy_context()
-        variables.run(is_cautious.set, True)
-        task = asyncio.create_task(super()._perform(), context=variables)
+        task = asyncio.create_task(super()._perform())
         services.world.runner.keep(task)
         task.add_done_callback(self._ended)
         try:
@@ -168,13 +161,8 @@ class PausingEffect(Post):
         return False  # a lookup or an operator has said that the earlier requests did nothing
 
     def _restored(self, restore: Restore) -> None:
-        """On the engine: put the effect in doubt if the lost history may hold a request for it."""
         self._restore = restore
-        if self.services.outbox.suspect(self.run, self.key, self.sink_name, self._stored, before=restore.stamp):
-            world = self.services.world
-            # No request of the lost history has left after the restore. Convert that time to our clock.
-            self._progress.quiet_from = world.now() - max(0.0, world.wall() - stamp_wall_s(restore.stamp))
-            self.services.pauses.note_error(self.run, self.key, RESTORED if restore.backup_s else RECOVERED)
+        super()._restored(restore)
 
     def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:
         """After a restore, the window of deduplication counts from the backup: the key may be in use since then."""
@@ -192,11 +180,10 @@ class PausingEffect(Post):
             raise GateClosed("the call was cancelled")
         self._is_calling = True
 
-    async def _send(self, body: Json, gate: Callable[[], None]) -> object:
+    async def _try(self, body: Json, gate: Callable[[], None]) -> object:
         """Make one request. A refusal that came too late for the previous run is delivered in its place."""
         progress = self._progress
         progress.on_late_end = self._thread_ended
-        progress.judge = self._judge
         outcome = progress.refusal
         progress.forget_findings()
         generation = progress.generation
@@ -214,41 +201,17 @@ class PausingEffect(Post):
         return outcome
 
     async def _request(self, body: Json, gate: Callable[[], None]) -> object:
-        """Make a request, and return its receipt, or a `SinkRefused` or `Failure` that holds for the whole effect.
-
-        Raises:
-            SinkUnknown: the effect may have happened, through this request or an earlier one.
-        """
         try:
-            outcome = await super()._send(body, gate)
-        except SinkRefused as refusal:
-            outcome = refusal
+            return await super()._request(body, gate)
         except GateClosed:
             self._is_calling = False
             raise
-        error = outcome.error if isinstance(outcome, Failure) else outcome
-        if not isinstance(outcome, Failure | SinkRefused) or not isinstance(error, Exception):
-            return outcome  # a receipt
-        if self.in_doubt:
-            raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told(error)}")
-        if self.sink.can_lookup and isinstance(outcome, Failure | _JudgedRefusal):
-            # The function may have made two requests, of which only the second was refused. So ask the service.
-            try:
-                found = await self._pool.lookup(self.key, body)
-            except SinkError as unknown:
-                if isinstance(outcome, SinkRefused) and not outcome.permanent:
-                    raise SinkUnknown(outcome.reason) from unknown
-                found = None
-            return outcome if found is None else found
-        return outcome
 
-    def _judge(self, error: Exception) -> SinkError:
-        """Translate an error of the user's function into a refusal or an unknown outcome."""
-        verdict = call_verdict(error)
-        if verdict is Verdict.UNKNOWN:
-            return SinkUnknown(told(error))
-        wait_s = outage_wait_s(error, self.services.world.wall())
-        return _JudgedRefusal(told(error), wait_s, permanent=verdict is Verdict.FAILED)
+    def _check_refusal(self, refusal: Failure | SinkRefused) -> None:
+        is_final = self.on_doubt == "repeat" and (isinstance(refusal, Failure) or refusal.permanent)
+        if self.in_doubt and (self._overlaps or not is_final):
+            error = refusal.error if isinstance(refusal, Failure) else refusal
+            raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told(error)}")
 
     def _thread_ended(self, results: list[object]) -> None:
         """Record the result, if any, of a sync function that has outlived its timeout. Any thread."""
@@ -289,14 +252,16 @@ class PausingEffect(Post):
         # These are read before the lookup, since "absent" only counts if no request could act when the lookup began.
         quiet_at = progress.quiet_from + self.quiet_s
         left_s = quiet_at - self.services.world.now()
-        is_running = bool(progress.running)
+        # "repeat" does not wait for a thread that has outlived its timeout, since that may never end.
+        is_running = progress.awaited is not None if self.on_doubt == "repeat" else bool(progress.running)
         generation = progress.generation
 
         if not progress.is_absent and self._pool.is_backing_off:
             await self._wait(self._pool.backoff_s, backs_off=True)
 
         if not progress.is_absent and self.sink.can_lookup:
-            if await self._is_found(doubt):
+            is_found = await self._is_found(doubt)
+            if is_found:
                 return True
             self._overlaps = self._may_overlap(doubt, quiet_at)
             if is_running or self._overlaps:
@@ -305,7 +270,8 @@ class PausingEffect(Post):
             may_be_sent_since = progress.generation != generation
             if may_still_arrive or may_be_sent_since or self._failure:
                 await self._wait(left_s, backs_off=is_running, polls=True)
-            progress.is_absent = not self._overlaps  # an overlapping resend relies on deduplication, not on the lookup
+            # An overlapping resend relies on deduplication, not on the lookup.
+            progress.is_absent = is_found is False and not self._overlaps
             if self._is_caller_gone():
                 await self._wait(0.0)
             self._is_calling = False
@@ -315,13 +281,7 @@ class PausingEffect(Post):
             self.services.tell(partial(self.services.pauses.allow_resend, self.run, self.key))
             return True
 
-        if self.on_doubt == "repeat" and not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
-            if self._failure:
-                await self._wait(0.0)  # the pause backs off, so a service that is down is called ever less often
-            self.services.tell(partial(self.services.pauses.allow_resend, self.run, self.key))
-            return True
-
-        # What is left is a resend that the service will deduplicate.
+        # What is left is a resend that the service will deduplicate, or that "repeat" allows. The doubt stays open.
         if not self._overlaps:
             await self._wait_to_resend(doubt, left_s, is_running=is_running)
         with self.deadline.for_others(self.services.gate, self.run):
@@ -329,25 +289,27 @@ class PausingEffect(Post):
         return False
 
     async def _wait_to_resend(self, doubt: Settle, left_s: float, *, is_running: bool) -> None:
-        """Suspend the handler, unless the service would recognize a resend now."""
+        """Suspend the handler, unless a resend may leave now."""
         if dedupes_concurrent(self.sink):  # no refusal of a resend is trusted here, so a wait would gain nothing
             left_s = 0.0
-        if is_running or not self._is_refused_again(doubt, in_s=max(0.0, left_s)):
+        is_deduplicated = self._is_refused_again(doubt, in_s=max(0.0, left_s))
+        if is_running or not (is_deduplicated or self.on_doubt == "repeat"):
             await self._wait(math.inf)  # until the earlier call ends, or an operator answers
-        if left_s > 0 or self._failure:
-            await self._wait(left_s)
+        wait_s = left_s if is_deduplicated else 0.0
+        if wait_s > 0 or self._failure:
+            await self._wait(wait_s)  # after a failure it backs off, so a dead service is called ever less often
 
-    async def _is_found(self, doubt: Settle) -> bool:
+    async def _is_found(self, doubt: Settle) -> bool | None:
         """Look the effect up, and record its receipt if it is there. If the lookup fails, suspend the handler.
 
-        An effect that must happen at least once does not wait for its lookup to work again, so it counts as not found.
+        With "repeat", a failed lookup returns None instead, since the effect must not wait for it to work again.
         """
         self._is_calling = True
         try:
             return await self.find(doubt.body)
         except (SinkRefused, SinkUnknown) as error:
             if self.on_doubt == "repeat":
-                return False
+                return None
             self._failure = self._failure or f"its lookup failed: {storable(error.reason)}"
             if not self._progress.has_lookup_failed:  # lookups are repeated for as long as the effect is in doubt
                 self._progress.has_lookup_failed = True
@@ -367,10 +329,6 @@ class PausingEffect(Post):
         pause = partial(pauses.pause, self.run, self.key, wait_s, error=self._failure, backs_off=backs_off, polls=polls)
         await _on_engine(self.services, pause if lists else partial(pauses.resume, self.run.task))
         raise GateClosed(f"task {self.run.task!r} is paused, since effect {self.key!r} is in doubt")
-
-
-class _JudgedRefusal(SinkRefused):
-    """A refusal that was read from a client's error, and so speaks only for the function's last request."""
 
 
 async def _on_engine(services: EffectServices, call: Callable[[], None]) -> None:
