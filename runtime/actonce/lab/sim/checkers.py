@@ -148,12 +148,25 @@ def gate_held(cluster: Cluster) -> Iterator[str]:
                 yield f"{key}: left {name} at {event.at:.3f} in epoch {epoch}, after {begin.facts[0]} had taken it over"
 
 
+def may_repeat(cluster: Cluster, key: str) -> bool:
+    """Whether a post was in doubt, and its kind's policy is "repeat"."""
+    for engine in cluster.live():
+        effect = engine.ledger.tasks.effect(key)
+        if effect is not None and effect.intent is not None and effect.doubt is not None:
+            task = engine.ledger.task(effect.intent.task).task
+            spec = None if task is None else engine.agent.tasks.get(task.kind)
+            return spec is not None and spec.on_doubt == "repeat"
+    return False
+
+
 def posted_once(cluster: Cluster) -> Iterator[str]:
     """One request a key at the feed, which can be asked; one for each side of a partition longer than the grace."""
     by_key: dict[str, list[Posted]] = defaultdict(list)
     for post in cluster.feed.posts:
         by_key[post.key].append(post)
     for key, posts in by_key.items():
+        if len(posts) > 1 and may_repeat(cluster, key):
+            continue
         for index, post in enumerate(posts):
             for earlier in posts[:index]:
                 one = (earlier.replica, earlier.pid)
@@ -170,7 +183,7 @@ def fenced_once(cluster: Cluster) -> Iterator[str]:
         task, _, _ = post.key.rpartition("/")
         if not cluster.is_fenced(task):
             continue
-        if post.key in seen:
+        if post.key in seen and not may_repeat(cluster, post.key):
             yield f"{post.key}: fenced, and posted again by {post.replica} at {post.at:.3f}"
         seen.add(post.key)
         fence, latest = highest.get(task, (0, post))

@@ -16,6 +16,7 @@ from typing import Literal
 from actonce.core.ownership import Member
 from actonce.guards.voting import holder
 from actonce.lab.sim.archive_checkers import all_records
+from actonce.lab.sim.checkers import may_repeat
 from actonce.lab.sim.cluster import Cluster
 from actonce_crdt import Grant, Roster
 
@@ -179,7 +180,7 @@ def guarded_once(cluster: Cluster) -> Iterator[str]:
     first: dict[str, str] = {}
     for post in cluster.feed.posts:
         if is_guarded(cluster, post.key):
-            if post.key in first:
+            if post.key in first and not may_repeat(cluster, post.key):
                 yield f"{post.key}: needs a majority, posted by {first[post.key]} and {post.replica} at {post.at:.3f}"
             first[post.key] = f"{post.replica} at {post.at:.3f}"
 
