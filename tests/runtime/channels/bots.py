@@ -30,7 +30,7 @@ def only(*names):
 
 
 def echo(server, **options):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent, **options)
 
     @channel.on_message

@@ -30,7 +30,7 @@ def test_people_are_answered_once_and_bots_never_and_no_token_is_logged(server, 
 
 
 def test_a_sync_handler_without_types_gets_a_long_reply_split(server, tmp_path):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent)
     words = [f"w{number}&*" for number in range(1000)]
 
@@ -47,7 +47,7 @@ def test_a_sync_handler_without_types_gets_a_long_reply_split(server, tmp_path):
 
 @only("discord")
 def test_a_sync_handler_waits_for_a_limit_before_its_intent(server, tmp_path):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent)
     server.limit_headers = {"X-RateLimit-Remaining": "0", "X-RateLimit-Reset-After": "0.5"}
     publish = channel.sink.publish
@@ -127,7 +127,7 @@ def test_slack_order_holds_beside_the_connection_of_a_frozen_replica(server, tmp
 
 @only("slack")
 def test_slack_needs_an_app_token_only_to_receive(server):
-    channel = server.declare(new_agent("bot", guard="available"), app_token=None)
+    channel = server.declare(new_agent("bot"), app_token=None)
     with pytest.raises(ConfigError, match="app_token"):
         channel.on_message(lambda ctx, message: None)
 

@@ -28,7 +28,7 @@ def patient_discord(server, monkeypatch):
 
 
 def desk(server, **options):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent, **options)
 
     @channel.on_message(interrupt="stop")

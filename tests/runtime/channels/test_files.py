@@ -15,7 +15,7 @@ PHOTO = random.Random(1).randbytes(50_000)
 
 
 def mirror(server):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent)
 
     @channel.on_message
@@ -101,7 +101,7 @@ def test_discord_renews_an_expired_url(server, tmp_path):
 
 @pytest.mark.slow
 def test_markdown_is_converted_and_split_and_an_oversize_file_sends_nothing(server, tmp_path):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent)
     code = "print(1)\n" * 600
 

@@ -17,7 +17,7 @@ def agent(server, monkeypatch):
     """It answers a number once its chat has seen as many indicators."""
     monkeypatch.setattr(indicators, "SCAN_S", 0.02)
     monkeypatch.setattr(indicators, "DELAY_S", 0.0)
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent)
     channel._typing = replace(channel._typing, refresh_s=0.0)
 

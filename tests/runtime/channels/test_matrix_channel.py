@@ -92,7 +92,7 @@ async def echo(matrix, ctx, message):
 @asynccontextmanager
 async def running(server, handle=echo, **options):
     async with scripted(server) as at:
-        agent = new_agent("bot", guard="available")
+        agent = new_agent("bot")
         matrix = Matrix(agent, at.url, TOKEN, **options)
 
         @matrix.on_message(retention="2h", interrupt="stop")
@@ -109,7 +109,7 @@ async def running(server, handle=echo, **options):
 async def sink_at(answer, **options):
     async with (
         scripted(answer) as at,
-        aclosing(Matrix(new_agent("bot", guard="available"), at.url, TOKEN, **options).sink) as sink,
+        aclosing(Matrix(new_agent("bot"), at.url, TOKEN, **options).sink) as sink,
     ):
         yield sink
 
@@ -304,7 +304,7 @@ async def test_a_refusal_leaves_no_doubt_and_shows_no_token(body, status, is_per
 
 def test_what_cannot_work_is_refused():
     url = "http://127.0.0.1:1"
-    matrix = Matrix(new_agent("bot", guard="available"), url, TOKEN)
+    matrix = Matrix(new_agent("bot"), url, TOKEN)
     for method in (matrix.ask, matrix.approver):
         with pytest.raises(ConfigError, match="next_message"):
             method(None, ROOM)
@@ -312,7 +312,7 @@ def test_what_cannot_work_is_refused():
         matrix.send(None, ROOM, "<b>a</b>" * 4000, markup=True)
     for allow in ("@alice", "#room:here", f"{ALICE},{ME}"):
         with pytest.raises(ConfigError, match="not an id"):
-            Matrix(new_agent("bot", guard="available"), url, TOKEN, allow=allow)
+            Matrix(new_agent("bot"), url, TOKEN, allow=allow)
     with pytest.raises(ConfigError, match="homeserver") as swapped:
-        Matrix(new_agent("bot", guard="available"), TOKEN, url)
+        Matrix(new_agent("bot"), TOKEN, url)
     assert TOKEN not in str(swapped.value)

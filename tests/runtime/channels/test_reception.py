@@ -50,7 +50,7 @@ async def always(message):
 def test_an_allow_that_cannot_work_is_refused(server):
     for allow in ("@ann", "8,9", [None], True, "", always):
         with pytest.raises(ConfigError, match="allow"):
-            server.declare(new_agent("bot", guard="available"), allow=allow)
+            server.declare(new_agent("bot"), allow=allow)
 
 
 UPDATES = {
@@ -143,7 +143,7 @@ def test_discord_takes_its_own_role_as_a_mention_and_reads_forwards(server, tmp_
 
 
 def recorder(server, heard):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
 
     @server.declare(agent).on_message(interrupt=["stop", "/stop"])
     async def record(ctx, message: Message):

@@ -21,7 +21,7 @@ def quick_readers(monkeypatch):
 
 
 def shop(server):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     channel = server.declare(agent)
 
     @channel.on_message(interrupt="stop")

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from tests.agents import new_agent
 
-from actonce import LAN, CallableSink, ConfigError, Effect, ReplicaFailed, SinkUnknown
+from actonce import LAN, CallableSink, ConfigError, ReplicaFailed, SinkUnknown
 from actonce.testing import Harness
 
 
@@ -155,7 +155,7 @@ def test_tasks_rest_behind_those_that_wait_for_an_operator(run_agent, agent):
 
     @agent.task("pay")
     async def pay(ctx, payload):
-        await ctx.effect(Effect("charge", on_doubt="ask"), charge)
+        await ctx.effect("charge", charge)
 
     bot = run_agent(agent, settings=replace(LAN, slots=1))
     tasks = [bot.submit("pay") for _ in range(12)]

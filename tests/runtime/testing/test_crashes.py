@@ -31,24 +31,29 @@ def shop(calls, style="async", *, version=1, can_lookup=True, **options):
         calls[name] += 1
         return f"{name} {version}"
 
+    def charge_card():  # its input must not depend on the version
+        calls["charge"] += 1
+
     async def in_loop(ctx, _):
         call("handler")
         await ctx.post("room", await ctx.step("draft", call, "draft"))
         await ctx.wait_for("approval")
-        await ctx.effect(charge, call, "charge")
+        await ctx.effect(charge, charge_card)
         await ctx.spawn("ship", None, delay="1h")
         await ctx.sleep("1d")
-        await ctx.post("room", f"done {version}")
+        with ctx.may_differ():
+            await ctx.post("room", f"done {version}")
         ctx.memory.counter("orders").add(1)
 
     def in_thread(ctx, _):
         call("handler")
         ctx.post("room", ctx.step("draft", call, "draft"))
         ctx.wait_for("approval")
-        ctx.effect(charge, call, "charge")
+        ctx.effect(charge, charge_card)
         ctx.spawn("ship", None, delay="1h")
         ctx.sleep("1d")
-        ctx.post("room", f"done {version}")
+        with ctx.may_differ():
+            ctx.post("room", f"done {version}")
         ctx.memory.counter("orders").add(1)
 
     agent.task("order", **options)(in_loop if style == "async" else in_thread)
@@ -71,7 +76,6 @@ def test_a_run_lists_its_points(style):
 
 @pytest.mark.parametrize("style", ["async", "sync"])
 @pytest.mark.parametrize("point", POINTS)
-@pytest.mark.modes(replay="lenient")
 def test_a_deploy_at_each_point_repeats_only_an_unrecorded_step(style, point):
     old, new = Counter(), Counter()
     with Harness(shop(old, style)) as bot:
@@ -91,9 +95,8 @@ def test_a_deploy_at_each_point_repeats_only_an_unrecorded_step(style, point):
     assert new["handler"] > 0
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_a_post_in_doubt_is_not_sent_again_until_an_operator_says_so():
-    with Harness(shop(Counter(), can_lookup=False, on_doubt="ask")) as bot:
+    with Harness(shop(Counter(), can_lookup=False)) as bot:
         bot.crash(at="during post room")
         task = bot.submit("order")
         with pytest.raises(AssertionError, match="an effect is in doubt"):

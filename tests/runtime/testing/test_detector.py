@@ -19,7 +19,6 @@ import sys
 import tempfile
 import time
 import uuid
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -34,29 +33,32 @@ from tests.agents import new_agent
 
 from actonce import Agent, CallableSink
 from actonce.channels.merging import taking
+from actonce.features.detector.attempt import watch_handlers
 from actonce.testing import Harness
 
 HERE = Path(__file__)
 CACHE = {}
 
 
-def agent_of(handler, replay="lenient"):
-    agent = new_agent("shop", replay=replay, guard="available", on_doubt=None)
+def agent_of(handler):
+    agent = new_agent("shop")
     agent.task("job", retries=0)(handler)
     return agent
 
 
 @pytest.fixture
 def named(monkeypatch):
-    """The detector's messages in a strict test of an agent or a handler. They stay out of pytest's summary."""
-    records = []
-    monkeypatch.setattr(logging.getLogger("actonce.handlers"), "filters", [records.append])
+    """The detector's messages in a strict test of an agent or a handler, which goes on after each of them."""
+    messages = []
+    monkeypatch.setattr(
+        "actonce.testing.harness.watch_handlers", lambda agent, _: watch_handlers(agent, messages.append)
+    )
 
     def run(handler, payload=None, **options):
-        records.clear()
+        messages.clear()
         with Harness(handler if isinstance(handler, Agent) else agent_of(handler), strict=True, **options) as bot:
             bot.submit("job", payload).result(within="1d")
-        return [text for one in records if "# replay: ok" in (text := one.getMessage())]
+        return list(messages)
 
     return run
 
@@ -182,7 +184,7 @@ def test_a_handler_that_a_channel_has_wrapped_is_watched(named):
     async def job(ctx, message):
         time.time()
 
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.task("job", conversation=lambda message: "ada")(taking(job, merge=1, interrupt=None))
     assert len(named(agent, {"id": "1", "chat": "ada"})) == 1
 
@@ -219,21 +221,16 @@ async def stamp(ctx, payload):
     return time.time() > 0
 
 
-def test_a_strict_test_of_an_exact_agent_fails():
-    with Harness(agent_of(stamp, "exact"), strict=True) as bot, pytest.raises(AssertionError, match="reads the clock"):
+def test_a_strict_test_fails():
+    with Harness(agent_of(stamp), strict=True) as bot, pytest.raises(AssertionError, match="reads the clock"):
         bot.submit("job")
-
-
-def test_a_strict_test_of_a_lenient_agent_passes_with_warnings_as_errors(named):
-    with warnings.catch_warnings(action="error"):
-        assert len(named(stamp)) == 1
 
 
 def test_only_a_strict_harness_watches_and_it_leaves_the_agent_alone(caplog):
     async def job(ctx, payload):
         return [time.time() > 0, sys.getprofile() is None]
 
-    agent = agent_of(job, "exact")
+    agent = agent_of(job)
     with Harness(agent, strict=True):
         pass
     with Harness(agent) as bot:

@@ -32,7 +32,7 @@ def explore_with_bank(agent, drive, **options):
     return explore(agent, scenario, **options)
 
 
-def fallback(agent, **options):
+def fallback(agent, via="effect", **options):
     """It pays by transfer while the card service is down. A retry asks that service again, and finds it up."""
     is_down = []
 
@@ -49,9 +49,9 @@ def fallback(agent, **options):
         try:
             await ctx.step("check", check_card)
         except LookupError:
-            await ctx.effect("transfer", transfer, 40)
+            await getattr(ctx, via)("transfer", transfer, 40)
         else:
-            await ctx.effect("card", pay, 40)
+            await getattr(ctx, via)("card", pay, 40)
 
     def scenario(bot):
         is_down[:] = [True]
@@ -64,15 +64,15 @@ def fallback(agent, **options):
 
 def test_a_second_payment_after_a_repair_is_caught():
     agent = shop(guard="available")
-    scenario = fallback(agent)
+    scenario = fallback(agent, "step", on_changed="adapt")  # a payment must not be a step
     explore_with_bank(agent, scenario, only="crash before return job")
-    story = r'(?s)"repair after effect transfer".*: failed.*operator +retries.*effect card happens.*\[40, 40\]'
+    story = r'(?s)"repair after step transfer".*: failed.*operator +retries.*calls step card.*\[40, 40\]'
     with pytest.raises(AssertionError, match=story):
         explore_with_bank(agent, scenario, faults=["repair"])
 
 
 @pytest.mark.parametrize("options", [{}, {"on_changed": "hold"}])
-def test_an_exact_task_that_stops_after_its_retry_needs_an_operator(options):
+def test_a_task_that_stops_after_its_retry_needs_an_operator(options):
     agent = shop()
     found = explore_with_bank(agent, fallback(agent, **options), faults=["repair"])
     assert found.needed_operator == found.trials == ["repair after effect transfer"]

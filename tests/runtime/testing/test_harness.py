@@ -49,7 +49,7 @@ def agent():
     def never(body, key):
         raise AssertionError("the agent's own sink was called")
 
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.sink("room", CallableSink(never))
     return agent
 
@@ -420,7 +420,7 @@ def test_bad_input_is_refused(run, refunds):
     with pytest.raises(ConfigError):
         bot.skip("-1d")
     with pytest.raises(ConfigError, match="belongs to agent 'bot'"):
-        bot.deploy(new_agent("other", guard="available"))
+        bot.deploy(new_agent("other"))
     with pytest.raises(ConfigError, match="start="):
         Harness(refunds, start="2030-01-07 08:00")
     task.signal("approval", 1)

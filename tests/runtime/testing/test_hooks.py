@@ -162,7 +162,6 @@ class Frozen(Exception):
 @pytest.mark.parametrize("call", ["attempt", "step", "effect"])
 @pytest.mark.parametrize("reaction", ["swallows", "replaces", "yields again", "passes"])
 @pytest.mark.parametrize("is_async", [True, False])
-@pytest.mark.modes(on_doubt=None)
 def test_the_error_of_a_function_stands(run_agent, call, reaction, is_async):
     agent = new_agent("bot")
     calls = Counter()
@@ -183,11 +182,13 @@ def test_the_error_of_a_function_stands(run_agent, call, reaction, is_async):
         calls["fail"] += 1
         raise Frozen(7)
 
+    name = Effect("fail", refusals=Frozen) if call == "effect" else "fail"
+
     async def job_async(ctx, _):
-        return fail() if call == "attempt" else await getattr(ctx, call)("fail", fail)
+        return fail() if call == "attempt" else await getattr(ctx, call)(name, fail)
 
     def job_sync(ctx, _):
-        return fail() if call == "attempt" else getattr(ctx, call)("fail", fail)
+        return fail() if call == "attempt" else getattr(ctx, call)(name, fail)
 
     agent.task("job", retries=0)(job_async if is_async else job_sync)
     with pytest.raises(TaskFailed, match="Frozen"):
@@ -250,10 +251,9 @@ def test_a_step_whose_hook_fails_afterwards_does_not_repeat_its_effect(run_agent
     assert (calls["step"], paid) == (2, [1])
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_an_effect_whose_hook_fails_afterwards_is_in_doubt(run_agent):
     agent, calls = failing_once("effect", "after")
-    with pytest.raises(TaskFailed, match="may or may not have happened"):
+    with pytest.raises(AssertionError, match="an effect is in doubt"):
         run_agent(agent).submit("job", False).result()
     assert calls["pay"] == 1
 

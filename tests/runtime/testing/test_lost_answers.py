@@ -12,9 +12,7 @@ from actonce.testing import Harness
 
 
 def announcer(**options):
-    agent = new_agent(
-        "shop", replay="exact", on_doubt="pause", sinks={"room": CallableSink(print, **options)}, guard="available"
-    )
+    agent = new_agent("shop", sinks={"room": CallableSink(print, **options)})
 
     @agent.task("say", retries=0)
     async def say(ctx, texts):
@@ -31,7 +29,7 @@ async def answer_in_a_thread(virtual_s):
 
 
 def till(effect, charge):
-    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("shop")
 
     @agent.task("pay", retries=0)
     async def pay(ctx, euros):
@@ -120,7 +118,7 @@ def test_the_clock_waits_for_the_lookup_of_a_cancelled_task():
 
 
 def test_the_clock_waits_for_a_call_that_outlasts_its_handler():
-    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("shop")
 
     @agent.task("pay")
     async def pay(ctx, _):

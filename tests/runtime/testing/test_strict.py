@@ -11,7 +11,7 @@ from actonce.testing import Harness
 
 
 def agent_of(handler, runs):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
 
     @agent.task("job", retries=0)
     async def job(ctx, payload):

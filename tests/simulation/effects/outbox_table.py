@@ -8,7 +8,7 @@ from actonce.model.agent import OnDoubt
 
 PAGE = Path(__file__).resolve().parents[3] / "runtime" / "docs" / "internals" / "effects.md"
 POINTS = ("before the intent", "after the intent", "during the send", "after the send", "after the receipt")
-RULES: tuple[OnDoubt, ...] = ("resend", "skip", "ask")
+RULES: tuple[OnDoubt, ...] = ("pause", "skip", "repeat")
 
 
 def documented() -> dict[tuple[str, OnDoubt, str], str]:

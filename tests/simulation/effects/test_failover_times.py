@@ -30,7 +30,7 @@ async def lose_sender(declaration):
             await world.alive()
             return "receipt"
 
-        agent = new_agent("shop", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("shop")
         agent.sink("bank", CallableSink(publish, publish_timeout_s=5, **declaration))
 
         @agent.task("pay")

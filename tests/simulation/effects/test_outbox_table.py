@@ -113,7 +113,7 @@ class Pair(Lab):
         return dies
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = new_agent("kevin", guard="available")
+        agent = new_agent("kevin", guard="available")  # so that either of the two can take over
         agent.sink("room", Sorted(feed, world, self.sort, self.store, self._dies))
 
         @agent.task("reply", on_doubt=self.rule, retries=0)
@@ -205,7 +205,7 @@ def test_the_documented_table_is_complete() -> None:
 def test_an_answer_sends_once_or_not_at_all(point: str, answer: str) -> None:
     before = 1 if point == "after the send" else 0
     expected = {"posted": f"{before} posted", "skip": f"{before} skipped", "resend": f"{before + 1} resent"}
-    assert cell("neither", "ask", point, answer) == expected[answer]
+    assert cell("neither", "pause", point, answer) == expected[answer]
 
 
 # Planted: what the table is there for
@@ -272,10 +272,10 @@ def sent_after(away_s: float, rule: OnDoubt) -> str:
 @pytest.mark.parametrize(
     ("away_s", "rule", "told"),
     [
-        (1.0, "resend", "1 resent"),
-        (1.0, "ask", "1 resent"),
-        (WINDOW_S, "resend", "1 skipped"),
-        (WINDOW_S, "ask", "1 asked"),
+        (1.0, "repeat", "1 resent"),
+        (1.0, "pause", "1 resent"),
+        (WINDOW_S, "repeat", "2 resent"),
+        (WINDOW_S, "pause", "1 asked"),
     ],
 )
 def test_it_is_sent_again_only_while_the_sink_refuses_it(away_s: float, rule: OnDoubt, told: str) -> None:
@@ -284,7 +284,7 @@ def test_it_is_sent_again_only_while_the_sink_refuses_it(away_s: float, rule: On
 
 def test_a_resend_outside_of_the_window_is_found(bug_patch: pytest.MonkeyPatch) -> None:
     bug_patch.setattr(Post, "_is_refused_again", lambda self, doubt, in_s=0.0: self.sink.dedupe_window_s > 0)
-    assert sent_after(WINDOW_S, "resend") == "2 resent"
+    assert sent_after(WINDOW_S, "pause") == "2 resent"
 
 
 # A word is good for one sending
@@ -294,7 +294,7 @@ def resent_and_killed() -> tuple[int, str]:
     """A person says: send it again; whoever does is killed after the send. Requests carried out, and the word."""
 
     async def scenario() -> tuple[int, str]:
-        pair = Pair(Sort(), "ask", "during the send")
+        pair = Pair(Sort(), "pause", "during the send")
         await pair.form()
         pair.ask()
         assert await pair.until(lambda: pair.died and pair.is_over(), 30.0)

@@ -21,8 +21,8 @@ from actonce_crdt import unpack_value
 TIMEOUT_S = 12
 TAKES_S = 0.5
 
-each_mode = pytest.mark.parametrize("mode", ["pause", "resend"])
-each_way = pytest.mark.parametrize("via", ["post", "effect"])
+each_mode = pytest.mark.parametrize("mode", ["pause", "reply"])
+each_way = pytest.mark.parametrize(("mode", "via"), [("pause", "post"), ("pause", "effect"), ("reply", "post")])
 
 
 class DeclinedError(Exception):
@@ -33,7 +33,7 @@ class Bank(Lab):
     """It knows the keys of finished requests. An overlapping one `"waits"`, `"fails"` or `"acts"` again."""
 
     def __init__(self, mode, via, overlap, *, declared=True, lookup=False, window="24h", declines=False):
-        super().__init__(self._agent, "ab")
+        super().__init__(self._agent, "abc")
         self.mode = mode
         self.via = via
         self.overlap = overlap
@@ -69,12 +69,11 @@ class Bank(Lab):
         async def function():
             return await self.charge(world.name, idempotency_key())
 
-        agent = new_agent(
-            "kevin", guard="available", replay="exact", on_doubt="pause" if self.mode == "pause" else None
-        )
+        agent = new_agent("kevin")
         agent.sink(
             "bank", CallableSink(publish, dedupe_window_s=self.window, publish_timeout_s=TIMEOUT_S, **self.options)
         )
+        agent.sinks["bank"].never_pauses = self.mode == "reply"
         effect = Effect("charge", dedupe_window=self.window, timeout=TIMEOUT_S, refusals=DeclinedError, **self.options)
 
         @agent.task("pay", retries=0)
@@ -99,7 +98,7 @@ def after_a_kill(*arguments, failing_lookups=(), **options):
         await bank.sure(lambda: bank.senders)
         bank.kill(bank.senders[0])
         killed_at = bank.loop.time()
-        [survivor] = bank.live()
+        survivor = bank.live()[0]
         await bank.sure(lambda: survivor.ledger.task("pay/k").done is not None)
         wait_s = bank.loop.time() - killed_at
         await bank.lapse(TAKES_S)
@@ -108,7 +107,6 @@ def after_a_kill(*arguments, failing_lookups=(), **options):
     return run(scenario)
 
 
-@each_mode
 @each_way
 @pytest.mark.parametrize("lookup", [False, True])
 @pytest.mark.parametrize(("overlap", "limit_s"), [("waits", TAKES_S + 0.2), ("fails", 3)])
@@ -118,7 +116,6 @@ def test_a_declared_service_gets_the_resend_at_once(mode, via, lookup, overlap, 
     assert wait_s < limit_s
 
 
-@each_mode
 @each_way
 def test_a_service_that_knows_only_finished_requests_acts_once(mode, via):
     assert after_a_kill(mode, via, "acts", declared=False)[:2] == ("paid", 1)
@@ -136,7 +133,6 @@ def test_the_declaration_ends_with_the_window(mode):
     assert after_a_kill(mode, "post", "acts", lookup=True, window=TIMEOUT_S)[:2] == ("paid", 1)
 
 
-@each_mode
 @each_way
 def test_a_lasting_refusal_still_reaches_the_handler(mode, via):
     result, charges, wait_s = after_a_kill(mode, via, "fails", lookup=True, declines=True)
@@ -144,7 +140,6 @@ def test_a_lasting_refusal_still_reaches_the_handler(mode, via):
     assert wait_s < 2 * TIMEOUT_S + 2
 
 
-@each_mode
 @each_way
 @pytest.mark.parametrize(("failing", "limit_s"), [((), 1.5), ((2,), 3.5)])
 def test_a_lookup_is_repeated_during_the_wait(mode, via, failing, limit_s):

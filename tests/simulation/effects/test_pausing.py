@@ -1,4 +1,4 @@
-"""`on_doubt="pause"` against a bank that acts and then fails. Judged by the bank's books and by what handlers saw."""
+"""Pausing, against a bank that acts and then fails. Judged by the bank's books and by what handlers saw."""
 
 import asyncio
 import math
@@ -60,7 +60,7 @@ class Bank(Lab):
         return 7 if self.visible.get(key, math.inf) <= self.loop.time() else []
 
     def _agent(self, world, feed):
-        agent = new_agent("kevin", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("kevin")
         lookup = self.find if self.has_lookup else None
         sink = CallableSink(
             self.charge, lookup=lookup, dedupe_window_s=self.window, publish_timeout_s=3, lookup_lag_s=self.lag_s

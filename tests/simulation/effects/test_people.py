@@ -16,6 +16,7 @@ from tests.simulation.planted import only
 
 from actonce import CallableSink
 from actonce.engine.context import Context
+from actonce.engine.handler.actions import Actions
 from actonce.lab.sim.adopt import Adopted
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Mix
@@ -34,7 +35,7 @@ def payload(number: int) -> int:
 
 def outcome(seed: int, rule: OnDoubt, *, window_s: float = 0.0) -> SeedOutcome:
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
-        agent = new_agent("kevin", on_doubt=None)
+        agent = new_agent("kevin")
         agent.sink("room", FeedSink(feed, world, can_lookup=False, dedupe_window_s=window_s))
         feed.delay_s = (0.01, 0.08)
 
@@ -53,7 +54,7 @@ def outcome(seed: int, rule: OnDoubt, *, window_s: float = 0.0) -> SeedOutcome:
 def test_what_nobody_knows_a_person_looks_up(seeds: range) -> None:
     sometimes: Counter[str] = Counter()
     for seed in seeds:
-        found = outcome(seed, "ask")
+        found = outcome(seed, "pause")
         assert found.violations == [], f"seed {seed}"
         assert found.doubled == 0, f"seed {seed}"
         sometimes.update(found.sometimes)
@@ -64,17 +65,36 @@ def test_what_nobody_knows_a_person_looks_up(seeds: range) -> None:
 def test_what_is_refused_again_is_sent_again(seeds: range) -> None:
     sometimes: Counter[str] = Counter()
     for seed in seeds:
-        found = outcome(seed, "resend", window_s=math.inf)
+        found = outcome(seed, "pause", window_s=math.inf)
         assert (found.violations, found.doubled) == ([], 0), f"seed {seed}"
         sometimes.update(found.sometimes)
     assert sometimes["doubts resent"], sometimes
+
+
+def with_repeats(seed: int, rule: OnDoubt) -> SeedOutcome:
+    found = outcome(seed, rule)
+    assert found.doubled
+    assert not any(branch.startswith("a person said") for branch in found.sometimes)
+    return found
+
+
+def test_the_repeats_that_a_kind_asks_for_are_no_violation() -> None:
+    assert with_repeats(1, "repeat").violations == []
+
+
+@pytest.mark.parametrize("rule", ["pause", "skip"])
+def test_a_repeat_under_another_policy_is_found(rule: OnDoubt, bug_patch: pytest.MonkeyPatch) -> None:
+    bug_patch.setattr(Actions, "_on_doubt", lambda self, sink: "repeat")
+    violations = with_repeats(1, rule).violations
+    assert any(": posted by" in text for text in violations)
+    assert any("needs a majority, posted by" in text for text in violations)
 
 
 @pytest.mark.parametrize("is_channel", [False, True])
 def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_channel: bool) -> None:
     sink = CallableSink(print)
     vars(sink)["never_pauses"] = is_channel
-    agent = new_agent("kevin", replay="exact", on_doubt="pause")
+    agent = new_agent("kevin")
     agent.sink("room", sink)
 
     @agent.task("reply")
@@ -92,7 +112,7 @@ def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_chan
 
 
 def test_a_person_answers_for_a_paused_effect_of_an_agent_without_sinks():
-    agent = new_agent("kevin", replay="exact", on_doubt="pause")
+    agent = new_agent("kevin")
 
     @agent.task("reply")
     async def reply(ctx, number):

@@ -1,4 +1,4 @@
-"""A pausing handler is told that an action has failed only if it has not happened, and that leaves no doubt."""
+"""A handler is told that an action has failed only if it has not happened, and that leaves no doubt."""
 
 import asyncio
 from contextlib import suppress

@@ -16,13 +16,13 @@ from actonce.features.effects.stalls import Stalls
 from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import Doubt
 
-pytestmark = pytest.mark.modes(guard="available", on_doubt=None)
+pytestmark = pytest.mark.modes(guard="available")
 
 SHORT_S = 5.0
 LONG_S = LAN.silent_sender_wait_s + 5.0
 
 
-async def stall(seed, stall_s, *, sent=False, on_doubt="resend", settings=LAN):
+async def stall(seed, stall_s, *, sent=False, on_doubt="skip", settings=LAN):
     """Returns how often the post arrived, and who recorded what about it."""
     arrived = asyncio.Event()
 
@@ -56,7 +56,7 @@ async def stall(seed, stall_s, *, sent=False, on_doubt="resend", settings=LAN):
     return len(mesh.feed.posts), doubts
 
 
-@pytest.mark.parametrize("on_doubt", ["resend", "skip", "ask"])
+@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
 @pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_a_post_that_never_left_is_sent_once(seed, on_doubt):
     posts, doubts = run(lambda: stall(seed, SHORT_S, on_doubt=on_doubt))
@@ -85,12 +85,14 @@ def test_planted_a_sender_that_forgets_the_gate_is_found(bug_patch):
 
 
 @pytest.mark.parametrize("options", [{"can_lookup": True}, {"can_lookup": False, "dedupe_window_s": math.inf}])
-def test_the_receipt_of_a_returning_sender_ends_the_wait_before_a_resend(options):
+@pytest.mark.parametrize("is_reply", [False, True])
+def test_the_receipt_of_a_returning_sender_ends_the_wait_before_a_resend(options, is_reply):
     async def scenario():
         published = asyncio.Event()
 
         class SlowSink(FeedSink):
             publish_timeout_s = 60.0
+            never_pauses = is_reply
 
             async def publish(self, body, key, fence, gate):
                 receipt = await super().publish(body, key, fence, gate)
@@ -101,7 +103,9 @@ def test_the_receipt_of_a_returning_sender_ends_the_wait_before_a_resend(options
             async def lookup(self, key):
                 return None  # the service has not indexed the post yet
 
-        mesh = Mesh(0, "abc", Plan(make_sink=lambda feed, world: SlowSink(feed, world, **options)), LAN)
+        mesh = Mesh(
+            0, "abc", Plan(on_doubt="pause", make_sink=lambda feed, world: SlowSink(feed, world, **options)), LAN
+        )
         await mesh.form()
         key = mesh.key_of("a")
         mesh.ask(key)
@@ -131,7 +135,12 @@ def test_a_receipt_that_returns_with_a_dead_sender_ends_the_skip():
         def skipped():
             return counts.skipped(mesh.engine("b").ledger)
 
-        mesh = Mesh(0, "abc", Plan(make_sink=lambda feed, world: CuttingSink(feed, world, can_lookup=False)), LAN)
+        mesh = Mesh(
+            0,
+            "abc",
+            Plan(on_doubt="skip", make_sink=lambda feed, world: CuttingSink(feed, world, can_lookup=False)),
+            LAN,
+        )
         await mesh.form()
         mesh.ask(mesh.key_of("a"))
         await published.wait()
@@ -159,7 +168,7 @@ def test_a_refusal_on_one_side_says_nothing_of_a_post_on_the_other(epoch_ahead):
                     await anyio.sleep_forever()
                 return receipt
 
-        mesh = Mesh(0, "abc", Plan(make_sink=HangingSink), LAN)
+        mesh = Mesh(0, "abc", Plan(on_doubt="pause", make_sink=HangingSink), LAN)
         await mesh.form()
         key = mesh.key_of("a")
         mesh.ask(key)

@@ -48,7 +48,7 @@ class ModelCall:
 class Crowd(Deployment):
     """One run. `violations` and `figures` judge it after `play`."""
 
-    def __init__(self, *, people, outage_s, retry_for, seed=1, guard="available"):
+    def __init__(self, *, people, outage_s, retry_for, seed=1, guard="majority"):
         super().__init__(self._agent, settings=SETTINGS, seed=seed)
         self.people = [f"person-{number}" for number in range(people)]
         self.outage_s = outage_s
@@ -70,7 +70,7 @@ class Crowd(Deployment):
     # The shop
 
     def _agent(self, world, feed):
-        agent = new_agent(AGENT, guard=self.guard, replay="lenient", on_doubt=None)
+        agent = new_agent(AGENT, guard=self.guard)
         model = Step("model", retries=2)
 
         async def ask(task, text):

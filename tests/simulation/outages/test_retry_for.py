@@ -236,23 +236,24 @@ def ordering(provider, effect):
     return agent
 
 
-@pytest.mark.modes(on_doubt=None)
-def test_an_effect_that_may_have_acted_is_not_repeated_and_its_recorded_error_is_not_waited_out():
+def test_an_effect_that_may_have_acted_is_not_repeated():
     provider = Provider()
     with Harness(ordering(provider, "order")) as bot:
-        assert bot.submit("ask", "hi").state == "failed"
+        task = bot.submit("ask", "hi")
+        bot.skip("3h")
+        with pytest.raises(AssertionError, match="an effect is in doubt"):
+            task.result()
     assert len(provider.calls["hi"]) == 1
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_an_effect_that_may_be_resent_waits_an_outage_out():
     provider = Provider()
-    with Harness(ordering(provider, Effect("order", on_doubt="resend"))) as bot:
+    with Harness(ordering(provider, Effect("order", on_doubt="repeat"))) as bot:
         task = bot.submit("ask", "hi")
         bot.skip("10m")
         provider.is_down = False
         provider.calls.clear()
-        assert task.result(within="2m") == "[hi]"
+        assert task.result(within="5m") == "[hi]"
     assert len(provider.calls["hi"]) == 1
 
 

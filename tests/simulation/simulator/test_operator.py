@@ -8,6 +8,8 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import Effect, EffectFailed, SinkRefused, idempotency_key
+from actonce.features.effects.api import Post
+from actonce.features.effects.pausing import PausingEffect
 from actonce.lab.sim.adopt import Adopted, work_of
 from actonce.lab.sim.operator import Operator
 from actonce.lab.sim.plan import Crash, Partition
@@ -137,7 +139,7 @@ def test_an_unknown_outcome_is_left_to_the_lookup(bank):
 
 @pytest.mark.parametrize(
     ("options", "on_doubt"),
-    [({"dedupe_window": "1h", "dedupe_concurrent": True}, "pause"), ({"on_doubt": "resend", "timeout": 4}, None)],
+    [({"dedupe_window": "1h", "dedupe_concurrent": True}, "pause"), ({"dedupe_window": "1h", "timeout": 4}, "repeat")],
 )
 def test_a_resend_that_is_declared_safe_is_not_doubled(bank, options, on_doubt):
     found = bank.run(bank.charge, Effect("charge", **options), on_doubt=on_doubt)
@@ -145,8 +147,28 @@ def test_a_resend_that_is_declared_safe_is_not_doubled(bank, options, on_doubt):
     assert (found.violations, found.doubled) == ([], 0)
 
 
+@pytest.mark.parametrize(("own", "of_agent"), [("repeat", "pause"), (None, "repeat")])
+def test_a_repeat_that_the_policy_asks_for_is_only_counted(bank, own, of_agent):
+    found = bank.run(bank.charge, Effect("charge", on_doubt=own), on_doubt=of_agent)
+    assert (found.violations, answers(found)) == ([], set())
+    assert found.doubled == bank.repeats > 0
+
+
+@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
+def test_a_planted_repeat_under_another_policy_is_caught(bank, on_doubt, bug_patch):
+    async def resend(post, doubt):
+        return False
+
+    for post_class in (Post, PausingEffect):
+        bug_patch.setattr(post_class, "_is_settled", resend)
+        bug_patch.setattr(post_class, "_is_refused_again", lambda *_: True)
+    violations = bank.run(bank.charge, on_doubt=on_doubt).violations
+    assert any("called by a" in text for text in violations)
+    assert any("performed by a" in text for text in violations)
+
+
 def test_a_repeat_after_a_wrong_lookup_is_counted(bank):
-    found = bank.run(bank.charge, Effect("charge", lookup=lambda key: None, timeout=4), on_doubt=None)
+    found = bank.run(bank.charge, Effect("charge", lookup=lambda key: None, timeout=4), on_doubt="skip")
     assert found.violations == []
     assert found.doubled == bank.repeats > 0
 

@@ -24,7 +24,7 @@ def declaring_sink():
 
 
 def test_the_simulator_keeps_every_property():
-    agent = new_agent("shop", sinks={"bank": declaring_sink()}, guard="available")
+    agent = new_agent("shop", sinks={"bank": declaring_sink()})
     adopted = Adopted(agent)(SimpleNamespace(process=SimpleNamespace(pid=1)), None)
     assert SinkProperties.of(adopted.sinks["bank"]) == DECLARED
 
@@ -66,7 +66,7 @@ def test_attributes_may_be_inherited_computed_set_late_or_absent():
     ids="+".join,
 )
 def test_a_simulated_takeover_settles_a_post_as_its_sink_declares(options):
-    agent = new_agent("shop", guard="majority", replay="exact", on_doubt="pause")
+    agent = new_agent("shop")
     agent.sink("bank", CallableSink(print, **options))
 
     @agent.task("pay", example=40)

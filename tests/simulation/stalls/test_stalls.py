@@ -28,10 +28,10 @@ def test_the_others_go_on_without_a_hung_disk(case):
     run(lambda: stalling.one_disk_hangs(**case))
 
 
-@pytest.mark.modes(on_doubt=None)
 def test_a_post_that_left_as_the_disk_hung_does_not_hold_its_chat_back():
     def without_lookup(agent, world):
         agent.sinks["room"].can_lookup = False
+        agent.sinks["room"].never_pauses = True
 
     async def scenario():
         mesh = Chats(extend=without_lookup)

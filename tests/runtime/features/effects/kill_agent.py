@@ -86,6 +86,6 @@ async def post(ctx: Context, name: str) -> Any:
     return receipt
 
 
-agent.task("resend", placement="primary", on_doubt="resend")(post)
+agent.task("repeat", placement="primary", on_doubt="repeat")(post)
 agent.task("skip", placement="primary", on_doubt="skip")(post)
-agent.task("ask", placement="primary", on_doubt="ask")(post)
+agent.task("pause", placement="primary")(post)

@@ -21,6 +21,8 @@ class Room:
     dedupe_window_s = 0.0
     publish_timeout_s = 1.0
     can_lookup = False
+    never_pauses = False
+    """True makes its posts the replies of a channel."""
 
     def __init__(self, *answers: Json | Exception, known: Json | None = None) -> None:
         self.answers, self.known = list(answers), known
@@ -47,9 +49,9 @@ class Room:
     async def aclose(self) -> None: ...
 
 
-def make_lab(room: Room, names: str = "a", *, on_doubt: OnDoubt = "resend", retries: int = 0) -> Lab:
+def make_lab(room: Room, names: str = "a", *, on_doubt: OnDoubt | None = None, retries: int = 0) -> Lab:
     """`post` posts its payload, once for each part of it; a part [key, body] has a key."""
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.sink("room", room)
 
     @agent.task("post", on_doubt=on_doubt, retries=retries)

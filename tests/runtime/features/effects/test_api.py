@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from dataclasses import replace
+from itertools import chain, repeat
 from typing import Any
 
 import pytest
@@ -102,11 +103,12 @@ def test_an_unknown_end_is_sent_again_while_the_sink_refuses_repeated_keys() -> 
     assert doubt.settled == "resent"
 
 
-@pytest.mark.parametrize(("window_s", "on_doubt"), [(0.0, "resend"), (1.0, "resend"), (math.inf, "skip")])
-def test_an_unknown_end_is_otherwise_given_up_and_listed(window_s: float, on_doubt: OnDoubt) -> None:
+@pytest.mark.parametrize(("window_s", "on_doubt"), [(0.0, None), (1.0, None), (math.inf, "skip")])
+def test_an_unknown_end_is_otherwise_given_up_and_listed(window_s: float, on_doubt: OnDoubt | None) -> None:
     async def scenario() -> None:
         room = Room(SinkUnknown("lost"))
         room.dedupe_window_s = window_s
+        room.never_pauses = on_doubt is None
         ok, result, lab = await attempt(room, ["x", "y"], on_doubt=on_doubt)
         assert (ok, result) == (True, [None, "ok"])
         assert [body for _, body, _ in room.sent] == ["x", "y"]
@@ -128,11 +130,12 @@ def test_an_intent_from_the_future_is_never_sent_again(window_s: float) -> None:
         await lab.form()
         lab.skew("a", 3600.0)
         room.watch = lambda: lab.skew("a", 0.0)
-        await lab.outcome("post", ["x"])
+        lab.put("post", ["x"])
+        await lab.lapse(10)
         assert [body for _, body, _ in room.sent] == ["x"]
         doubt = lab.engine("a").ledger.state.effects[EFFECT].doubt
         assert doubt is not None
-        assert doubt.settled == "skipped"
+        assert doubt.settled == "open"
 
     run(scenario)
 
@@ -141,7 +144,7 @@ def test_no_intent_is_written_while_contact_is_stale() -> None:
     """Whoever has taken the task over meanwhile would find it, and have a doubt where there is none."""
 
     async def scenario() -> None:
-        room, agent, go = Room(), new_agent("kevin", guard="available"), asyncio.Event()
+        room, agent, go = Room(), new_agent("kevin"), asyncio.Event()
         agent.sink("room", room)
 
         @agent.task("waits")
@@ -310,19 +313,20 @@ def test_what_one_sink_may_have_is_not_sent_to_another() -> None:
     async def scenario() -> None:
         one, other = Room(*[SinkUnknown("lost")] * 5), Room()
         one.dedupe_window_s, other.can_lookup = math.inf, True
-        agent, sinks = new_agent("kevin", guard="available"), iter(["one", "other"])
+        agent, sinks = new_agent("kevin"), chain(["one"], repeat("other"))
         agent.sink("one", one)
         agent.sink("other", other)
 
         @agent.task("post", retries=1)
         async def post(ctx: Context, payload: Json) -> Any:
-            return await ctx.post(next(sinks), payload)
+            with ctx.may_differ():
+                return await ctx.post(next(sinks), payload, key="mine")
 
         lab = Lab(agent)
         await lab.form()
         ok, error = await lab.outcome("post", "x")
         assert not ok
-        assert error.startswith(f"KeyReused: effect {EFFECT!r} was meant for sink 'one', which may have it")
-        assert (len(one.sent), other.sent) == (5, [])
+        assert error.startswith("KeyReused: effect 'post/k/mine' was meant for sink 'one', which may have it")
+        assert (len(one.sent), other.sent) == (1, [])
 
     run(scenario)

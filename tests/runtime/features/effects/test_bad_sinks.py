@@ -21,7 +21,6 @@ from tests.simulation.effects.outbox_table import cells
 from actonce import Context, GateClosed, HttpSink, Replica, SinkUnknown
 from actonce.core.errors import TaskFailed
 from actonce.core.settings import LAN
-from actonce.model.agent import OnDoubt
 
 LIMIT_S = 60.0
 GOOD = http(200, b'{"id": 1}', "Content-Type: application/json")
@@ -59,7 +58,7 @@ def documented() -> dict[str, tuple[str, str]]:
 
 
 async def happened(folder: Path) -> dict[str, tuple[str, str]]:
-    agent, names = new_agent("kevin", guard="available"), {f"sink-{index}": what for index, what in enumerate(ANSWERS)}
+    agent, names = new_agent("kevin"), {f"sink-{index}": what for index, what in enumerate(ANSWERS)}
     async with contextlib.AsyncExitStack() as stack:
         for name, what in names.items():
             hang_up = what.startswith(("closes", "answers"))
@@ -67,7 +66,7 @@ async def happened(folder: Path) -> dict[str, tuple[str, str]]:
             limit_s = 0.5 if what == "hangs" else LIMIT_S
             stack.push_async_callback(agent.sink(name, HttpSink(server.url, timeout_s=limit_s)).aclose)
 
-        @agent.task("tell", retries=0)
+        @agent.task("tell", retries=0, on_doubt="skip")
         async def tell(ctx: Context, sink: str) -> Any:
             return await ctx.post(sink, "hello")
 
@@ -95,36 +94,36 @@ def test_a_sink_that_misbehaves(tmp_path: Path) -> None:
     assert {what.replace("`", ""): told for what, told in found.items()} == expected
 
 
-@pytest.mark.parametrize("rule", ["resend", "ask"])
-def test_a_handler_that_posts_after_it_was_cancelled(rule: OnDoubt) -> None:
+@pytest.mark.parametrize(("on_doubt", "is_paused"), [("skip", False), ("pause", False), ("pause", True)])
+def test_a_handler_that_posts_after_it_was_cancelled(on_doubt: str, is_paused: bool) -> None:
     """However it tries: nothing leaves any more."""
 
     async def scenario() -> None:
-        room, raised, agent = Room(), list[str](), new_agent("kevin", guard="available")
-        room.answers = [SinkUnknown("lost")] if rule == "ask" else []
+        room, raised, agent = Room(), list[str](), new_agent("kevin")
+        room.answers = [SinkUnknown("lost")] if is_paused else []
         agent.sink("room", room)
 
-        @agent.task("stubborn", on_doubt=rule, timeout=None)
+        @agent.task("stubborn", on_doubt=on_doubt, timeout=None)
         async def stubborn(ctx: Context, payload: Any) -> None:
             try:
-                if rule == "ask":
+                if is_paused:
                     await ctx.post("room", "first")  # waits for a person, who calls it off
                 await asyncio.Event().wait()
             except (asyncio.CancelledError, GateClosed):
                 for number in range(3):
                     try:
                         await ctx.post("room", "later", key=str(number))
-                    except GateClosed as error:
+                    except (GateClosed, asyncio.CancelledError) as error:
                         raised.append(type(error).__name__)
 
         lab = Lab(agent)
         engine = await lab.form()
         lab.put("stubborn")
-        await lab.sure(lambda: bool(engine.executor.running) and len(room.sent) == (rule == "ask"))
+        await lab.sure(lambda: bool(room.sent if is_paused else engine.executor.running))
         await lab.until(lambda: False, 1.0)
         engine.commands.cancel("stubborn/k", lambda word: None)
         await lab.sure(lambda: len(raised) == 3)
         await lab.until(lambda: False, LAN.retry_wait_max_s)
-        assert [body for _, body, _ in room.sent] == ["first"] * (rule == "ask")
+        assert [body for _, body, _ in room.sent] == ["first"] * is_paused
 
     run(scenario)

@@ -16,6 +16,7 @@ from actonce.core.breaker import FAILURES_MAX
 from actonce.core.errors import NoSuchTask, SinkRefused, SinkUnknown, WrongState
 from actonce.engine.status.reporting import explain, status
 from actonce.features.effects.doubts import Open
+from actonce.features.effects.supplied import RESULT_HINT
 from actonce_crdt import Claim, Doubt, Intent, pack_value
 
 TASK = "post/k"
@@ -23,13 +24,13 @@ TIMEOUT_S = 5.0
 
 WAITS_FOR_A_PERSON = (
     "waits for a person: an effect is in doubt. Check at the sink, then run "
-    f"`actonce doubts resolve {shlex.quote(EFFECT)}` with --posted, --resend or --skip."
+    f"`actonce doubts resolve {shlex.quote(EFFECT)}` with --posted, --resend or --skip. {RESULT_HINT}"
 )
 
 
 async def asking(room: Room, names: str = "ab", parts: Any = ("x",), **options: Any) -> Lab:
     """A mesh in which `post/k` waits for a person."""
-    lab = make_lab(room, names, on_doubt="ask", **options)
+    lab = make_lab(room, names, **options)
     engine = await lab.form()
     engine.agent.tasks["post"] = replace(engine.agent.tasks["post"], timeout_s=TIMEOUT_S)
     lab.put("post", list(parts))
@@ -65,7 +66,8 @@ def test_an_answer_at_any_replica_reaches_whoever_waits(what: str, sent: int, en
         room = Room(SinkUnknown("lost"))
         lab = await asking(room)
         words = answer(lab, name, what)
-        assert await over(lab)
+        assert await over(lab) == (what != "skip")
+        await lab.sure(lambda: bool(words))
         assert words == [{"posted": "posted", "skip": "skipped", "resend": "resend"}[what]]
         assert (len(room.sent), doubt(lab).settled) == (sent, ends)
         assert not list(lab.engine(name).doubts.open())
@@ -79,7 +81,7 @@ def test_nothing_is_sent_and_no_slot_is_taken_while_nobody_answers() -> None:
         lab = await asking(room, "a")
         engine = lab.engine("a")
         assert engine.executor.free == engine.settings.slots
-        assert not await lab.until(lambda: not engine.executor.running, 3 * TIMEOUT_S), "its timeout ran"
+        assert not await lab.until(lambda: lab.state(TASK).done is not None, 3 * TIMEOUT_S), "its timeout ran"
         assert len(room.sent) == 1
         [row] = tasks(engine, None, 10)
         assert row["waits"] == WAITS_FOR_A_PERSON
@@ -124,21 +126,20 @@ def test_a_resend_that_is_refused_is_tried_again_without_a_question() -> None:
         lab = await asking(room)
         answer(lab, "b", "resend")
         assert await over(lab)
-        assert (len(room.sent), doubt(lab).settled) == (4, "resent")
+        assert (len(room.sent), posts(lab.engine("a"), 1)[0]["state"]) == (4, "posted")
 
     run(scenario)
 
 
-def test_a_resend_that_is_refused_for_good_leaves_the_first_doubt() -> None:
-    """The handler fails, since what was sent first may have been done all the same."""
+def test_a_resend_that_is_refused_for_good_leaves_no_doubt() -> None:
+    """By asking for it, the operator has said that the first request did nothing."""
 
     async def scenario() -> None:
         room = Room(SinkUnknown("lost"), SinkRefused("never", permanent=True))
         lab = await asking(room)
         answer(lab, "b", "resend")
         assert not await over(lab)
-        [left] = lab.engine("b").doubts.open()
-        assert (left.key, left.waits, doubt(lab).settled) == (EFFECT, "person", "open")
+        assert (list(lab.engine("b").doubts.open()), doubt(lab).settled) == ([], "refused")
 
     run(scenario)
 
@@ -147,7 +148,7 @@ def test_whoever_takes_over_waits_and_sends_only_what_nobody_has_sent_on_that_wo
     async def scenario() -> None:
         room = Room(SinkUnknown("lost"))
         lab = await asking(room, "abc")
-        [asker] = [engine.me.name for engine in lab.live() if engine.executor.running]
+        [asker] = [engine.me.name for engine in lab.live() if engine.pauses.tasks]
         lab.kill(asker)
         [other, _] = lab.live()
         await lab.sure(lambda: any(engine.doubts.of(TASK) for engine in lab.live()))
@@ -161,7 +162,7 @@ def test_whoever_takes_over_waits_and_sends_only_what_nobody_has_sent_on_that_wo
 
 async def died_sending_again(room: Room, settled: str, epoch: int = 3, intents: int = 1) -> Lab:
     """Its replica is gone, and had written this word in the round after the first."""
-    lab = make_lab(room, on_doubt="ask")
+    lab = make_lab(room)
     ledger = (await lab.form()).ledger
     ledger.write(Claim(TASK, ledger.stamp(), "gone", 3, 1))
     for index in range(intents):
@@ -172,6 +173,7 @@ async def died_sending_again(room: Room, settled: str, epoch: int = 3, intents: 
     return lab
 
 
+@pytest.mark.modes(guard="available")  # under the guard, each claim has its own range of rounds
 def test_a_word_is_good_for_one_sending() -> None:
     """Its replica died while it sent again: the word is used up, and somebody is asked anew."""
 
@@ -304,28 +306,29 @@ def test_what_waits_for_a_sink_that_is_left_alone_is_no_doubt() -> None:
     run(scenario)
 
 
-def test_a_doubt_of_a_task_that_failed_is_listed_and_its_answer_kept_for_a_retry() -> None:
+def test_a_doubt_of_a_task_that_has_ended_is_listed_and_its_answer_kept_for_a_retry() -> None:
     async def scenario() -> None:
-        room = Room(SinkUnknown("lost"), SinkRefused("never", permanent=True))
+        room = Room(SinkUnknown("lost"))
         lab = await asking(room)
-        answer(lab, "a", "resend")
+        lab.engine("a").commands.cancel(TASK, lambda word: None)
         assert not await over(lab)
         answer(lab, "b", "resend")
         await lab.sure(lambda: [one.waits for one in lab.engine("a").doubts.open()] == ["retry"])
         lab.engine("a").commands.retry(TASK, lambda word: None)
         await lab.sure(lambda: lab.state(TASK).reopen is not None)
         assert await over(lab)
-        assert (len(room.sent), doubt(lab).settled) == (3, "resent")
+        assert (len(room.sent), doubt(lab).settled) == (2, "resent")
 
     run(scenario)
 
 
 def test_a_sink_that_cannot_be_asked_at_all_leaves_a_doubt_on_the_list() -> None:
-    """All tries ended unknown: the handler fails, and the list says so."""
+    """All tries of a channel's reply ended unknown: the handler fails, and the list says so."""
 
     async def scenario() -> None:
         room = Room(*[SinkUnknown("lost")] * 99)
         room.dedupe_window_s = 1e9
+        room.never_pauses = True
         lab = make_lab(room)
         await lab.form()
         assert (await lab.outcome("post", ["x"]))[0] is False
@@ -357,7 +360,7 @@ def test_answers_that_make_no_sense() -> None:
         with pytest.raises(NoSuchTask, match="no effect 'post/k/#9'"):
             answer(lab, "a", "skip", "post/k/#9")
         answer(lab, "a", "skip")
-        assert await over(lab)
+        assert not await over(lab)
         with pytest.raises(WrongState, match="is not in doubt: skipped"):
             answer(lab, "a", "skip")
 
@@ -369,12 +372,13 @@ def test_another_attempt_sends_the_body_that_was_recorded_first() -> None:
 
     async def scenario() -> None:
         room = Room(*[SinkRefused("busy")] * 5)
-        agent, bodies = new_agent("kevin", guard="available"), iter(["one", "two"])
+        agent, bodies = new_agent("kevin"), iter(["one", "two"])
         agent.sink("room", room)
 
         @agent.task("odd", retries=1)
         async def odd(ctx: Any, payload: Any) -> Any:
-            return await ctx.post("room", next(bodies))
+            with ctx.may_differ():
+                return await ctx.post("room", next(bodies))
 
         lab = Lab(agent)
         await lab.form()

@@ -199,7 +199,7 @@ def test_what_several_endpoints_promise_together() -> None:
 
 
 def test_a_doubt_at_one_endpoint_is_sent_to_the_next_if_they_share_a_store() -> None:
-    """The kind says resend, and the service refuses repeated keys whichever door they come through."""
+    """The service refuses repeated keys whichever door they come through."""
 
     async def scenario(one_store: bool) -> tuple[int, int, str]:
         doors = Room(LOST), Room()
@@ -208,13 +208,14 @@ def test_a_doubt_at_one_endpoint_is_sent_to_the_next_if_they_share_a_store() -> 
         lab = make_lab(doors[0])
         engine = await lab.form()
         engine.agent.sinks["room"] = Failover(*doors, one_store=one_store)
-        assert (await lab.outcome("post", ["x"]))[0]
+        lab.put("post", ["x"])
+        await lab.lapse(10)
         doubt = engine.ledger.state.effects[EFFECT].doubt
         assert doubt is not None
         return len(doors[0].sent), len(doors[1].sent), doubt.settled
 
     assert run(scenario, True) == (1, 1, "resent")
-    assert run(scenario, False) == (1, 0, "skipped")
+    assert run(scenario, False) == (1, 0, "open")
 
 
 def test_lines_are_not_shared_and_say_what_rests() -> None:
@@ -262,19 +263,22 @@ class Resting(Room):
         return await super().publish(body, key, fence, gate)
 
 
-def test_what_waited_for_an_endpoint_until_its_key_was_forgotten_is_not_sent_again() -> None:
+@pytest.mark.parametrize("is_reply", [False, True])
+def test_what_waited_for_an_endpoint_until_its_key_was_forgotten_is_not_sent_again(is_reply: bool) -> None:
     async def scenario() -> None:
         room = Resting(LOST)
+        room.never_pauses = is_reply
         lab = make_lab(room)
         engine = await lab.form()
         lab.put("post", ["x"])
         await lab.sure(lambda: bool(room.sent))
         for number in range(FAILURES_MAX):
             lab.put("post", ["y"], f"other{number}")
-        assert await lab.until(lambda: not engine.claims.open, 300.0)
+        await lab.lapse(300.0)
+        assert list(engine.claims.open) == ([] if is_reply else ["post/k"])
         assert [key for key, _, _ in room.sent].count(EFFECT) == 1
         doubt = engine.ledger.state.effects[EFFECT].doubt
         assert doubt is not None
-        assert doubt.settled == "skipped"
+        assert doubt.settled == ("skipped" if is_reply else "open")
 
     run(scenario)

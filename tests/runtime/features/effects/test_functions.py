@@ -6,7 +6,7 @@ import pytest
 from tests.runtime.features.steps.scripted import TASK, Script
 
 import actonce
-from actonce import ConfigError, Effect, EffectInDoubt, SinkRefused, SinkUnknown
+from actonce import ConfigError, Effect, EffectFailed, SinkRefused, SinkUnknown
 from actonce.core.sink import RecipientPaused
 from actonce.engine.status.reporting import post_row
 from actonce_crdt import is_dismissed
@@ -38,7 +38,7 @@ class Mailer(Script):
         self.lab.engine("a").doubts.resolve(key, answer, lambda word: None)
 
 
-def test_a_rerun_with_other_arguments_gets_the_first_result_and_says_so(caplog):
+def test_a_rerun_with_other_arguments_stops_the_task():
     script = Mailer()
     texts = iter("ab")
 
@@ -48,11 +48,8 @@ def test_a_rerun_with_other_arguments_gets_the_first_result_and_says_so(caplog):
         await script.crash()
         return found
 
-    with caplog.at_level("WARNING", logger="actonce.handlers"):
-        assert script.run() == (True, "sent a")
+    assert script.run()[1].startswith("StepsChanged")
     assert script.sent == [(KEY, "a")]
-    assert f"effect {KEY} was already called with other arguments" in caplog.text
-    assert "not posted" not in caplog.text
 
 
 def test_a_paused_recipient_costs_no_try():
@@ -91,7 +88,7 @@ def test_a_rerun_gets_the_result():
     [("resend", (True, "sent a"), 2), ("posted", (True, None), 1), ("skip", (False, "EffectFailed"), 1)],
 )
 @pytest.mark.parametrize("in_step", [False, True])
-def test_a_doubt_fails_the_task_until_an_operator_resolves_it(answer, outcome, calls, in_step):
+def test_a_doubt_pauses_the_task_until_an_operator_resolves_it(answer, outcome, calls, in_step):
     script = Mailer()
     key = f"{TASK}/tool/mail#0" if in_step else KEY
 
@@ -103,33 +100,38 @@ def test_a_doubt_fails_the_task_until_an_operator_resolves_it(answer, outcome, c
         return await (ctx.step("tool", tool) if in_step else tool())
 
     async def then():
-        ok, error = await script.outcome()
-        assert (ok, error.partition(":")[0], len(script.sent)) == (False, "EffectInDoubt", 1)
+        await script.lab.lapse(20)
+        assert (script.lab.state(TASK).done, len(script.sent)) == (None, 1)
         assert (script.open_doubts(), script.row(key)["state"]) == ([key], "in doubt")
         script.resolve(key, answer)
-        ok, result = await script.retry()
+        ok, result = await script.outcome()
         return ok, result if ok else result.partition(":")[0]
 
     assert script.run(then) == outcome
     assert script.sent == [(key, "a")] * calls
 
 
-def test_a_caught_doubt_is_replayed_although_it_was_resolved_since():
+def test_an_operators_skip_is_replayed_although_it_was_resolved_otherwise_since():
     script = Mailer()
 
     @script.task()
     async def job(ctx, payload):
         try:
             result = await ctx.effect("mail", script.send_and_die, "a")
-        except EffectInDoubt as error:
-            result = await ctx.step("tell", str, error.key)
+        except EffectFailed:
+            result = await ctx.step("tell", str, "given up")
         if script.crashes == 1:
-            script.resolve(KEY, "resend")
+            script.resolve(KEY, "posted")
             await script.lab.lapse(1)
             await script.crash(times=2)
         return result
 
-    assert script.run() == (True, KEY)
+    async def then():
+        await script.lab.lapse(5)
+        script.resolve(KEY, "skip")
+        return await script.outcome()
+
+    assert script.run(then) == (True, "given up")
     assert len(script.sent) == 1
 
 
@@ -137,7 +139,7 @@ def test_a_caught_doubt_is_replayed_although_it_was_resolved_since():
     ("options", "result", "calls"),
     [
         ({"on_doubt": "skip"}, None, 1),
-        ({"on_doubt": "resend"}, "sent a", 2),
+        ({"on_doubt": "repeat"}, "sent a", 2),
         ({"lookup": lambda key: f"found {key}"}, f"found {KEY}", 1),
         ({"lookup": lambda key: None}, "sent a", 2),
     ],
@@ -153,25 +155,7 @@ def test_policies_and_lookups(options, result, calls):
     assert script.sent == [(KEY, "a")] * calls
 
 
-@pytest.mark.parametrize("declared_on", ["task", "effect"])
-def test_ask_waits_for_an_operator(declared_on):
-    script = Mailer()
-
-    @script.task(on_doubt="ask" if declared_on == "task" else "resend")
-    async def job(ctx, payload):
-        effect = Effect("mail", on_doubt="ask" if declared_on == "effect" else None)
-        return await ctx.effect(effect, script.send_and_die, "a")
-
-    async def then():
-        await script.lab.sure(lambda: script.open_doubts() == [KEY])
-        await script.lab.lapse(20)
-        script.resolve(KEY, "resend")
-        return await script.outcome()
-
-    assert script.run(then) == (True, "sent a")
-
-
-def test_a_caught_error_is_replayed_even_without_a_later_step():
+def test_a_caught_refusal_is_replayed_even_without_a_later_step():
     script = Mailer()
 
     def send():
@@ -180,7 +164,7 @@ def test_a_caught_error_is_replayed_even_without_a_later_step():
     @script.task()
     async def job(ctx, payload):
         try:
-            await ctx.effect("mail", send)
+            await ctx.effect(Effect("mail", refusals=KeyError), send)
         except KeyError as error:
             await script.crash()
             return error.args[0]
@@ -190,7 +174,7 @@ def test_a_caught_error_is_replayed_even_without_a_later_step():
     assert is_dismissed(script.lab.engine("a").ledger.view_of(TASK).effects[KEY]), "no health warning"
 
 
-def test_after_an_uncaught_error_only_an_operator_has_the_function_called_again():
+def test_after_an_unclear_error_only_an_operator_has_the_function_called_again():
     script = Mailer()
 
     def send():
@@ -201,11 +185,10 @@ def test_after_an_uncaught_error_only_an_operator_has_the_function_called_again(
     script.task(retries=2)(lambda ctx, _: ctx.effect("mail", send))
 
     async def then():
-        assert await script.outcome() == (False, "ConnectionResetError: after the request")
-        assert await script.retry() == (False, "ConnectionResetError: after the request")
+        await script.lab.lapse(20)
         assert (script.calls["send"], script.open_doubts()) == (1, [KEY])
         script.resolve(KEY, "resend")
-        return await script.retry()
+        return await script.outcome()
 
     assert script.run(then) == (True, "sent")
 
@@ -221,8 +204,8 @@ def test_a_lookup_overrules_an_error():
     [
         (SinkRefused("busy"), "sent", 2),
         (SinkRefused("no", permanent=True), "EffectFailed", 1),
-        (SinkUnknown("no answer"), "EffectInDoubt", 1),
-        (None, "EffectInDoubt", 1),
+        (SinkUnknown("no answer"), "in doubt", 1),
+        (None, "in doubt", 1),
     ],
 )
 def test_refusals_and_timeouts(error, outcome, calls):
@@ -239,17 +222,21 @@ def test_refusals_and_timeouts(error, outcome, calls):
     async def job(ctx, payload):
         return await ctx.effect(Effect("mail", timeout="1s"), send)
 
-    assert script.run()[1].partition(":")[0] == outcome
+    async def then():
+        await script.lab.lapse(20)
+        return "in doubt" if script.open_doubts() else (await script.outcome())[1].partition(":")[0]
+
+    assert script.run(then) == outcome
     assert script.calls["send"] == calls
 
 
-@pytest.mark.parametrize("on_changed", ["fail", "restart"])
+@pytest.mark.parametrize("on_changed", ["fail", "adapt"])
 def test_parallel_effects_in_another_order(on_changed):
     script = Mailer()
 
     @script.task(on_changed=on_changed)
     async def job(ctx, payload):
-        await ctx.step(f"version {script.crashes}" if on_changed == "restart" else "same", dict)
+        await ctx.step(f"version {script.crashes}" if on_changed == "adapt" else "same", dict)
         texts = "ba" if script.crashes else "ab"
         found = await asyncio.gather(*(ctx.effect("mail", script.send, text) for text in texts))
         await script.crash()
@@ -267,7 +254,7 @@ def test_parallel_effects_whose_arguments_changed_are_not_repeated():
         await asyncio.gather(*(ctx.effect("mail", script.send, f"{text} {script.crashes}") for text in "ab"))
         await script.crash()
 
-    assert script.run() == (True, None)
+    assert script.run()[1].startswith("StepsChanged")
     assert len(script.sent) == 2
 
 

@@ -55,10 +55,11 @@ def test_a_refused_connection_pauses_the_task():
 @pytest.mark.parametrize(
     ("rule", "options", "error", "told", "count"),
     [
-        (None, {}, ConnectionRefusedError(), "EffectInDoubt", 1),
-        *((rule, {"refusals": KeyError}, KeyError(), "KeyError", 1) for rule in ("pause", None)),
-        *((rule, {}, SinkRefused("busy"), "refunded", 2) for rule in ("pause", None)),
-        *((rule, {"dedupe_window": "1h"}, ValueError(), "refunded", 2) for rule in ("pause", None)),
+        ("skip", {}, ConnectionRefusedError(), None, 1),
+        ("repeat", {}, ConnectionRefusedError(), "refunded", 2),
+        *((rule, {"refusals": KeyError}, KeyError(), "KeyError", 1) for rule in ("pause", "skip", "repeat")),
+        *((rule, {}, SinkRefused("busy"), "refunded", 2) for rule in ("pause", "skip", "repeat")),
+        *((rule, {"dedupe_window": "1h"}, ValueError(), "refunded", 2) for rule in ("pause", "repeat")),
     ],
 )
 def test_only_a_declaration_settles_an_error(rule, options, error, told, count):
@@ -87,7 +88,7 @@ class Refund:
     id: int
 
 
-in_worker = new_agent("shop", guard="available")
+in_worker = new_agent("shop")
 
 
 @in_worker.task("refund", executor="process")

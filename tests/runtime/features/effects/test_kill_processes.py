@@ -19,7 +19,7 @@ import pytest
 from tests.processes import Process, replica_of
 from tests.runtime.sinks.relay import CAN_SIGN, Relay, relaying
 from tests.runtime.sinks.test_sink_contract import HttpService
-from tests.simulation.effects.outbox_table import POINTS, documented
+from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
 from actonce.lab.wire import Wire
 from actonce.model.agent import OnDoubt
@@ -37,10 +37,10 @@ SORTS = {
     "callable": "neither",
 }
 SAMPLE: list[tuple[str, OnDoubt]] = [
-    *(("http-asked", "resend"), ("http-once", "skip"), ("nostr", "resend")),
-    *(("file", "ask"), ("callable", "resend"), ("callable", "ask")),
+    *(("http-asked", "skip"), ("http-once", "skip"), ("nostr", "pause")),
+    *(("file", "pause"), ("callable", "repeat"), ("callable", "pause")),
 ]
-EVERY: list[tuple[str, OnDoubt]] = [(sink, rule) for sink in SORTS for rule in ("resend", "skip", "ask")]
+EVERY: list[tuple[str, OnDoubt]] = [(sink, rule) for sink in SORTS for rule in RULES]
 CASES = [SAMPLE, *(pytest.param(EVERY[at : at + 6], marks=pytest.mark.soak) for at in range(0, len(EVERY), 6))]
 Cell = tuple[str, OnDoubt, str]
 
@@ -90,6 +90,12 @@ async def killed(folder: Path, pairs: list[tuple[str, OnDoubt]]) -> dict[Cell, s
 
         victim, at = await start("a", "--new", "--priority", "9")
         _, left = await start("b", "--join", at)
+        await start("c", "--join", at)
+
+        async def all_vote() -> bool:
+            return len((await ask(left, "GET", "/status"))["roster"]["voters"]) == 3
+
+        await sure(all_vote)
         for cell in cells:
             kind, _, key = task_of(cell).partition("/")
             await ask(at, "POST", "/submit", {"kind": kind, "payload": cell[0], "key": key})

@@ -29,7 +29,7 @@ def test_a_post_waits_if_the_gate_closes_while_the_engine_is_told_of_it(monkeypa
     monkeypatch.setattr(Gate, "enter", enter_and_freeze)
     monkeypatch.setattr(Gate, "is_open", is_open_unless_just_frozen)
     sinks = {"room": CallableSink(send)}
-    agent = new_agent("bot", sinks=sinks, guard="available")
+    agent = new_agent("bot", sinks=sinks)
 
     @agent.task("reply")
     async def reply(ctx, payload):

@@ -33,10 +33,10 @@ class Mute(Room):
 @pytest.mark.parametrize("key", [None, "mine"])
 def test_what_took_the_handler_too_long_is_not_made_twice(key: str | None) -> None:
     async def scenario() -> None:
-        room, agent = Mute(), new_agent("kevin", guard="available")
+        room, agent = Mute(), new_agent("kevin")
         agent.sink("room", room)
 
-        @agent.task("post", retries=0)
+        @agent.task("post", retries=0, on_doubt="skip")  # any other policy replays the handler
         async def post(ctx: Context, payload: Json) -> Json:
             with suppress(TimeoutError):
                 await asyncio.wait_for(ctx.post("room", "hello", key=key), 0.5)
@@ -54,7 +54,7 @@ def test_what_was_refused_keeps_its_place() -> None:
     """Else the next attempt takes what followed it for something else, and makes it again."""
 
     async def scenario() -> None:
-        room, agent = Room(*[SinkRefused("busy")] * LAN.effect_attempts_max), new_agent("kevin", guard="available")
+        room, agent = Room(*[SinkRefused("busy")] * LAN.effect_attempts_max), new_agent("kevin")
         agent.sink("room", room)
 
         @agent.task("post", retries=1)
@@ -79,7 +79,7 @@ def test_what_was_refused_keeps_its_place() -> None:
 @pytest.mark.parametrize("key", [None, "sorry"])
 def test_an_apology_is_not_taken_for_the_answer(key: str | None) -> None:
     async def scenario() -> None:
-        room, agent = Room(), new_agent("kevin", guard="available")
+        room, agent = Room(), new_agent("kevin")
         agent.sink("room", room)
 
         @agent.task("post", retries=1)

@@ -39,12 +39,13 @@ class Slow(Room):
         return await super().lookup(key)
 
 
-def test_a_refusal_that_comes_after_its_attempt_says_nothing_of_what_the_next_one_sends() -> None:
+@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
+def test_a_refusal_that_comes_after_its_attempt_says_nothing_of_what_the_next_one_sends(on_doubt: str) -> None:
     async def scenario() -> None:
-        room, agent, early = Slow(), new_agent("kevin", guard="available"), list[asyncio.Task[Any]]()
+        room, agent, early = Slow(), new_agent("kevin"), list[asyncio.Task[Any]]()
         agent.sink("room", room)
 
-        @agent.task("post", retries=1)
+        @agent.task("post", retries=1, on_doubt=on_doubt)
         async def post(ctx: Any, payload: Any) -> Any:
             if ctx.attempt == 1:
                 early.append(asyncio.create_task(ctx.post("room", payload)))  # as a thread does after its time limit
@@ -52,27 +53,27 @@ def test_a_refusal_that_comes_after_its_attempt_says_nothing_of_what_the_next_on
                 raise ValueError("not yet")
             return await ctx.post("room", payload)
 
-        lab = Lab(agent, "ab")
+        lab = Lab(agent, "abc")
         await lab.form()
         lab.put("post", "x")
         await lab.sure(lambda: len(room.sent) == 2)
         [runner] = [engine.me.name for engine in lab.live() if engine.executor.running]
         lab.kill(runner)
-        [other] = lab.live()
-        await lab.sure(lambda: not other.claims.open)
+        assert await lab.done()
         assert len(room.sent) == 2
 
     run(scenario)
 
 
-def test_a_refusal_that_comes_after_the_last_attempt_leaves_nothing_to_ask() -> None:
+@pytest.mark.parametrize(("on_doubt", "error"), [("pause", asyncio.CancelledError), ("skip", GateClosed)])
+def test_a_refusal_that_comes_after_the_last_attempt_leaves_nothing_to_ask(on_doubt: str, error: type) -> None:
     """As to a plain function that had reached its time limit. Nobody sends it any more."""
 
     async def scenario() -> None:
-        room, agent, late = Slow(), new_agent("kevin", guard="available"), list[asyncio.Task[Any]]()
+        room, agent, late = Slow(), new_agent("kevin"), list[asyncio.Task[Any]]()
         agent.sink("room", room)
 
-        @agent.task("post", retries=0)
+        @agent.task("post", retries=0, on_doubt=on_doubt)
         async def post(ctx: Any, payload: Any) -> Any:
             late.append(asyncio.create_task(ctx.post("room", payload)))
             await room.left.wait()
@@ -85,7 +86,7 @@ def test_a_refusal_that_comes_after_the_last_attempt_leaves_nothing_to_ask() -> 
         assert [doubt.key for doubt in doubts.open()] == ["post/k/#1"]
         room.looked.set()
         await lab.sure(lambda: not list(doubts.open()))
-        with pytest.raises(GateClosed):
+        with pytest.raises(error):
             await late[0]
 
     run(scenario)
@@ -106,7 +107,7 @@ class Stuck(Room):
 
 def test_what_was_to_be_sent_again_before_the_lock_went_to_the_other_side_of_a_cut_is_a_doubt() -> None:
     async def scenario() -> None:
-        room, agent = Stuck(SinkRefused("busy")), new_agent("kevin", locks="etcd://simulated", guard="available")
+        room, agent = Stuck(SinkRefused("busy")), new_agent("kevin", locks="etcd://simulated")
         agent.sink("room", room)
 
         @agent.task("post", guard="fenced")

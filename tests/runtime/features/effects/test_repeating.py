@@ -40,6 +40,7 @@ def test_all_posts_wait_once_for_what_an_earlier_holder_of_the_lock_may_have_sen
 def test_nothing_waits_for_a_moment_at_which_its_key_may_be_forgotten() -> None:
     room = Room(SinkUnknown("lost"))
     room.dedupe_window_s = CLOCK_ERROR_S + 1.75 * room.publish_timeout_s
+    room.never_pauses = True
     sent_at = timed(room)
     assert run(attempt, room, ["x", "y"])[:2] == (True, [None, "ok"])
     first, second = sent_at
@@ -81,7 +82,7 @@ def test_a_person_who_answers_while_an_effect_waits_for_its_sink_is_believed(wha
         lab.put("post", ["x"])
         await lab.sure(lambda: bool(room.asked))
         answer(lab, "a", what)
-        assert await over(lab)
+        assert await over(lab) == (what != "skip")
         assert len(room.sent) == sent
 
     run(scenario)

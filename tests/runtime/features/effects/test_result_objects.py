@@ -13,7 +13,7 @@ from actonce.testing import Harness
 IN_A_WORKER = """
 import actonce
 
-agent = actonce.Agent("shop", on_doubt="pause")
+agent = actonce.Agent("shop")
 
 class Payment:
     def to_dict(self):
@@ -49,7 +49,7 @@ class Paid:
 
 def results_of(value, returns=None, **options):
     """Return what the first run and a replay get. Both pass it on to a step."""
-    agent = new_agent("shop", guard="available", **({"on_doubt": None} | options))
+    agent = new_agent("shop", **options)
     seen = []
 
     @agent.task("pay")
@@ -64,8 +64,9 @@ def results_of(value, returns=None, **options):
     return seen
 
 
-def test_fields_are_attributes_in_the_first_run_and_in_a_replay():
-    first, replayed = results_of([Payment()], on_doubt="pause")
+@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
+def test_fields_are_attributes_in_the_first_run_and_in_a_replay(on_doubt):
+    first, replayed = results_of([Payment()], on_doubt=on_doubt)
     assert first == replayed == [Payment().to_dict()]
     assert first[0].lines[0].euros == replayed[0].lines[0].euros == 40
     assert not hasattr(first[0], "api_key")
@@ -76,7 +77,7 @@ def test_fields_are_attributes_in_the_first_run_and_in_a_replay():
     [(Payment(), Paid, Paid("p1")), (Broken(), None, None), (object(), None, None), ({"id": 1}, None, {"id": 1})],
 )
 def test_other_results_keep_their_types(value, returns, expected):
-    results = results_of(value, returns, on_doubt="pause")
+    results = results_of(value, returns)
     assert [(type(result), result) for result in results] == [(type(expected), expected)] * 2
 
 

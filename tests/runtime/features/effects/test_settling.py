@@ -12,13 +12,11 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, Effect, Replica, SinkUnknown, Step, idempotency_key
-from actonce.integrations.effects import effect
 from actonce.storage.sqlite.backup import export_journal, import_journal
 from actonce.storage.sqlite.store import FILE_NAME
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.anyio
-modes = pytest.mark.parametrize("mode", [None, "pause"])
 
 
 @contextlib.asynccontextmanager
@@ -37,9 +35,9 @@ async def listed(replica, path="/doubts"):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mode", "has_lookup"), [(None, True), ("pause", True), ("pause", False)])
+@pytest.mark.parametrize(("mode", "has_lookup"), [("skip", True), ("pause", True), ("pause", False)])
 async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode, has_lookup):
-    agent = new_agent("shop", on_doubt=mode, guard="available", replay="lenient")
+    agent = new_agent("shop", on_doubt=mode)
     rows, calls, told, unlocked = [], [], [], threading.Event()
     asked = threading.Semaphore(0)
 
@@ -71,7 +69,7 @@ async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode
 
 @pytest.mark.slow
 async def test_a_step_that_abandons_its_action_in_a_thread_is_replayed(tmp_path):
-    agent = new_agent("shop", on_doubt="pause", guard="available", replay="lenient")
+    agent = new_agent("shop")
     charges, unlocked = [], threading.Event()
 
     def charge():
@@ -97,7 +95,7 @@ class DeclinedError(Exception):
     pass
 
 
-in_worker = new_agent("shop", on_doubt="pause", guard="available", replay="lenient")
+in_worker = new_agent("shop")
 
 
 @in_worker.task("pay", executor="process")
@@ -129,12 +127,15 @@ async def test_a_worker_process_pauses_too(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mode", "has_lookup"), [(None, True), ("pause", True), ("pause", False)])
+@pytest.mark.parametrize(
+    ("mode", "has_lookup"), [("reply", True), ("pause", True), ("pause", False), ("skip", True), ("skip", False)]
+)
 async def test_a_task_that_was_open_in_a_backup_and_its_child_do_not_act_again(tmp_path, mode, has_lookup):
-    agent = new_agent("shop", guard="majority", on_doubt=mode, replay="lenient")
+    agent = new_agent("shop", on_doubt="skip" if mode == "skip" else "pause")
     booked = []
     lookup = (lambda key: key in booked) if has_lookup else None
     agent.sink("tables", CallableSink(lambda day, key: booked.append(key), lookup=lookup))
+    agent.sinks["tables"].never_pauses = mode == "reply"
 
     @agent.task("book")
     async def book(ctx, day):
@@ -157,43 +158,39 @@ async def test_a_task_that_was_open_in_a_backup_and_its_child_do_not_act_again(t
         await (await replica.submit("book", "Monday")).result()
     async with running(agent, tmp_path / "new") as replica:  # the mark outlasts the founder's process
         await replica.signal("ask/7", "approval", True)
-        if has_lookup:
+        if has_lookup or mode == "skip":
             await (await replica.submit("ask", "Friday", key=7)).result()
         else:
             assert "restored from a backup" in (await listed(replica))[0]["error"]
     assert len(booked) == len(set(booked)) == 3
 
 
-async def test_a_lenient_agent_blocks_only_a_real_repeat_and_lists_it(tmp_path):
-    agent = new_agent("events", guard="available")
-    sent = []
+@pytest.mark.slow
+async def test_an_effect_that_repeats_gets_through_a_restore(tmp_path):
+    agent = new_agent("oncall")
+    pages = []
 
-    @effect
-    async def mail(to):
-        sent.append(to)
-        if to == "bob":
-            raise SinkUnknown("504")
+    @agent.task("alert")
+    async def alert(ctx, _):
+        await ctx.wait_for("alarm")
+        return await ctx.effect(Effect("page", on_doubt="repeat"), lambda: pages.append(idempotency_key()) or "paged")
 
-    @effect
-    async def alert(about):
-        sent.append(f"alert about {about}")
-
-    @agent.task("invite")
-    async def invite(ctx, payload):
-        for send, to in [(mail, "bob"), (alert, "bob"), (mail, "cy"), (mail, "bob")]:
-            with contextlib.suppress(Exception):
-                await send(to)
-
-    async with running(agent, tmp_path) as replica:
-        await (await replica.submit("invite", None)).result()
-        (blocked,) = await listed(replica, "/doubts?skipped=1")
-    assert sent == ["bob", "alert about bob", "cy"]
-    assert (blocked["sink"], blocked["body"]["args"]) == ("effect:mail", ["bob"])
+    async with running(agent, tmp_path / "old") as replica:
+        task = await replica.submit("alert", None, key=7)
+        export_journal(tmp_path / "old" / FILE_NAME, tmp_path / "backup", live=True)
+        await replica.signal("alert/7", "alarm", True)
+        await task.result()
+    (tmp_path / "new").mkdir()
+    import_journal(tmp_path / "new", tmp_path / "backup", agent="oncall", replica="a")
+    async with running(agent, tmp_path / "new") as replica:
+        await replica.signal("alert/7", "alarm", True)
+        assert await replica.handle("alert/7").result() == "paged"
+    assert pages == ["alert/7/page#0"] * 2
 
 
-@modes
-def test_retry_for_waits_out_the_5xx_of_a_sink_that_deduplicates(mode):
-    agent = new_agent("shop", on_doubt=mode, guard="available", replay="lenient")
+@pytest.mark.parametrize("is_reply", [False, True])
+def test_retry_for_waits_out_the_5xx_of_a_sink_that_deduplicates(is_reply):
+    agent = new_agent("shop")
     outage = [SinkUnknown("502")] * 12
 
     async def place(body, key):
@@ -202,6 +199,7 @@ def test_retry_for_waits_out_the_5xx_of_a_sink_that_deduplicates(mode):
         return "ordered"
 
     agent.sink("orders", CallableSink(place, dedupe_window_s=math.inf, publish_timeout_s=1))
+    agent.sinks["orders"].never_pauses = is_reply
 
     @agent.task("buy", retries=0, retry_for="2h")
     async def buy(ctx, item):

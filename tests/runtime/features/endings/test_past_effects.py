@@ -55,7 +55,7 @@ def test_what_happened_is_listed_in_order(fail):
 
 
 @pytest.mark.parametrize("error", [SinkUnknown("no answer"), OSError("reset"), None])
-@pytest.mark.modes(on_doubt=None)
+@pytest.mark.modes(on_doubt="skip")
 def test_a_doubt_is_marked(fail, error):
     async def pay():
         raise error or await asyncio.Event().wait()
@@ -64,7 +64,7 @@ def test_a_doubt_is_marked(fail, error):
     assert [(one.name, one.in_doubt, one.result) for one in failure.effects] == [("pay", True, None)]
 
 
-@pytest.mark.modes(on_doubt=None)
+@pytest.mark.modes(on_doubt="skip")
 def test_a_rerun_gets_the_same_list(fail):
     bot, seen = fail(lambda ctx: ctx.effect("pay", Mock(side_effect=SinkUnknown("no answer"))))
     bot.task("book/1").resolve("posted")
