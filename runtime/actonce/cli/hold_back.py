@@ -21,6 +21,7 @@ import anyio.to_thread
 
 from actonce.cli.client import Client
 from actonce.cli.failure import Failure
+from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.states import OPEN_STATES
 from actonce.model.agent import Agent
@@ -62,10 +63,11 @@ async def _hold_back(agent: Agent, name: str, data: Path) -> list[Held]:
     async with Replica(agent, name=name, data=data, listen="127.0.0.1:0", new=True, witness=True) as replica:
         if cell := await replica.inspect(lambda engine: Queries(engine).cell().slots.cell):
             raise Failure(f"this is a backup of the cell {cell!r}: import it without --hold-back")
+        await replica.settled()
         now = await replica.inspect(lambda engine: Queries(engine).wall())
         for task in await _unfinished_tasks(replica):
             if not await _still_waits(replica, task, now):
-                await replica.cancel(task["task"])
+                await _write_cancellation(replica, task["task"])
                 command = ["actonce", "dead", "retry", task["task"]]
                 held.append(Held(what=f"cancelled a task of {task['submitted']}", command=shlex.join(command)))
         for schedule in [one async for one in _overdue_schedules(replica, now)]:
@@ -75,6 +77,14 @@ async def _hold_back(agent: Agent, name: str, data: Path) -> list[Held]:
             what = f"paused the {schedule['kind']} {json.dumps(schedule['payload'], default=repr)}"
             held.append(Held(what=f"{what}, due at {schedule['next']}", command=shlex.join(command)))
     return held
+
+
+async def _write_cancellation(replica: Replica, task: str) -> None:
+    """Cancel a task. That is on disk once the replica has stopped.
+
+    `Replica.cancel` would wait for an answer from the replica that held the task, which is lost.
+    """
+    await replica.inspect(lambda engine: Commands(engine).write_cancellation(task))
 
 
 async def _unfinished_tasks(replica: Replica) -> list[dict[str, Any]]:

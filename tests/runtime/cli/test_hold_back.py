@@ -15,6 +15,7 @@ from tests.processes import WAIT_S
 
 from actonce import Replica
 from actonce.cli.main import commands
+from actonce.engine.commands import Commands
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -27,7 +28,7 @@ async def actonce(*arguments, stdin=None):
 
 @pytest.fixture
 def agent(tmp_path, monkeypatch):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("ask")
     async def ask(ctx, patience):
@@ -86,10 +87,10 @@ async def test_an_import_that_fails_leaves_no_journal(backup, tmp_path, monkeypa
     assert "not 'ada'" in (await actonce(*IMPORT, "--agent=ada", stdin=backup)).stderr
     assert "--agent" in (await actonce(*IMPORT[:-1], stdin=backup)).stderr
 
-    async def fill_the_disk(*_):
+    def fill_the_disk(*_):
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(Replica, "cancel", fill_the_disk)
+    monkeypatch.setattr(Commands, "write_cancellation", fill_the_disk)
     assert "No space left" in (await actonce(*IMPORT, stdin=backup)).stderr
     assert list((tmp_path / "new").iterdir()) == []
 
