@@ -194,14 +194,7 @@ class HttpApi:
             arguments["body"] = await call.work_on_body(partial(read_body, request, route))
         await enter_place(call, arguments)
         check_reach(call, arguments)
-        try:
-            answer = await _run_handler(call, arguments)
-        except CutOff as error:
-            ways = call.queries.ways_to_a_majority()
-            is_end_user = call.caller.grant is not None  # who can repair nothing
-            if not ways or is_end_user:
-                raise
-            raise CutOff(f"{error}. It waits for a majority of the voters. {ways}") from None
+        answer = await _run_handler(call, arguments)
         if not isinstance(answer, HttpResponse):
             return json_response(200, answer)
         return break_off_if_cut_off(answer, route.errors) if route.holds_drain else answer
@@ -279,3 +272,5 @@ async def _run_handler(call: Call, arguments: dict[str, Any]) -> object:
     except UnknownKind:
         call.require_code()
         raise
+    except CutOff as error:
+        raise CutOff(call.with_ways_on(error)) from None

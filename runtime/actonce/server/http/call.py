@@ -85,6 +85,10 @@ class Call:
         if self.queries.lacks_code():
             raise CutOff.without_code()
 
+    def with_ways_on(self, refusal: object) -> str:
+        """As `Queries.with_ways_on`, except for the holder of an end user's token, who can repair nothing."""
+        return self.queries.with_ways_on(refusal) if self.caller.grant is None else str(refusal)
+
     def refuse_if_cut_off(self, guard: str) -> None:
         """
         Raises:
@@ -132,7 +136,8 @@ class Call:
         if asks_first or self.queries.settings().may_lag:
             with self.until_cut_off(guard):
                 await self.command(partial(self.commands.when_all_known, round_trip=True), cancellable=True)
-        with self.until_cut_off(guard, CutOff.unconfirmed if invites_repeat else partial(NotSettled, _UNKNOWN)):
+        error = CutOff.unconfirmed if invites_repeat else lambda: NotSettled(self.with_ways_on(_UNKNOWN))
+        with self.until_cut_off(guard, error):
             try:
                 yield
             except (KeyReused, WrongState):
