@@ -135,6 +135,8 @@ class _Survey:
         task = state.task
         if task is None or state.done is not None or engine.claims.sleepers.is_asleep(task.key, state):
             return 0.0
+        if engine.pauses.due_in_s(task.key) is not None:
+            return 0.0  # it has begun, and waits for a side effect that is in doubt
         run = engine.executor.committing.get(task.key) or engine.executor.running.get(task.key)
         if run is not None and not run.revoked:
             has_begun = run.has_begun and task.key not in self._lacking_values
