@@ -37,6 +37,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
+from actonce.model.reclaim import RECLAIM
 from actonce.server.dry_run import Checked, check_imported, check_mesh
 from actonce.server.process_exit import end_within
 
@@ -129,7 +130,8 @@ def check(
         agent = load_agent(target)
     for kind in kinds:
         if kind not in agent.tasks:
-            raise click.UsageError(f"--kind {kind}: the agent has only {', '.join(sorted(agent.tasks)) or 'none'}")
+            known = ", ".join(sorted(agent.tasks.keys() - {RECLAIM})) or "none"
+            raise click.UsageError(f"--kind {kind}: the agent has only {known}")
     addresses = [] if backups else _find_replicas(agent, at, secret_file)
     as_cells = CellCheck(agent, cells, per_cell_limits) if cells else None
     if as_cells is not None:

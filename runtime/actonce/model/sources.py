@@ -12,6 +12,7 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
 from actonce.core.naming import Key, check_name, parse_duration_s
 from actonce.model.conversations import KeyFunction, check_key_function
+from actonce.model.reclaim import RECLAIM
 from actonce.model.webhooks import Webhook, make_webhook
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -238,10 +239,11 @@ class SourceDeclarations:
         """
         wanted = {f"poll {one.name!r}": one.kind for one in self.polls.values()}
         wanted |= {f"webhook {one.path!r}": one.kind for one in self.webhooks.values()}
+        handled = {kind: spec for kind, spec in self.tasks.items() if spec.poll is None and kind != RECLAIM}
         for what, kind in sorted(wanted.items()):
-            spec = self.tasks.get(kind)
-            if spec is None or spec.poll is not None:
-                known = ", ".join(sorted(name for name, one in self.tasks.items() if one.poll is None)) or "none"
+            spec = handled.get(kind)
+            if spec is None:
+                known = ", ".join(sorted(handled)) or "none"
                 raise ConfigError(f"{what}: the agent has no handler for {kind!r}; it has: {known}")
             if str(spec.placement) == "local":
                 raise ConfigError(f"{what}: {kind!r} is placed 'local': what comes in twice would be two tasks")

@@ -11,6 +11,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status import counts, waits
 from actonce.engine.status.steps import Steps, slices
 from actonce.features.waits.signals import SIGNAL
+from actonce.model.reclaim import RECLAIM
 from actonce.tasks.throughput import INTERVAL_S
 
 
@@ -69,8 +70,9 @@ def activity(engine: Engine) -> Steps[Activity]:
 
 
 def kinds(engine: Engine) -> list[str]:
-    """The task kinds that the agent declares or the archive holds, sorted."""
-    return sorted({kind for kind, _ in engine.ledger.archive.head.rows if kind}.union(engine.agent.tasks))
+    """The task kinds that the program declares or the archive holds, sorted."""
+    archived = {kind for kind, _ in engine.ledger.archive.head.rows if kind}
+    return sorted(archived | (engine.agent.tasks.keys() - {RECLAIM}))
 
 
 def _count_signal_waits(engine: Engine) -> Steps[int]:
