@@ -105,19 +105,19 @@ def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | No
 @click.option(
     "--accept-differences",
     is_flag=True,
-    help="Continue although finished side effects had other input, or are left out. Only for exact replay.",
+    help="Continue although finished side effects had other input, or are left out.",
 )
 @click.option(
     "--same",
     multiple=True,
     metavar="FINISHED",
-    help="Let this finished side effect stand in place of the new one. Only for exact replay. Repeatable.",
+    help="Let this finished side effect stand in place of the new one. Repeatable.",
 )
 @click.option(
     "--unrelated",
     multiple=True,
     metavar="FINISHED",
-    help="Send the new side effect, since it does not repeat this finished one. Only for exact replay. Repeatable.",
+    help="Send the new side effect, since it does not repeat this finished one. Repeatable.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @cell_option
@@ -146,8 +146,8 @@ def retry(
     ones, which may have run already: name those explicitly. If you name tasks, retry a failed child before its parent,
     and a task before those that have it in `after=`.
 
-    A task of an agent with `replay="exact"` fails before it sends anything that could replace a finished side effect,
-    and its error gives the commands that go on. With the default options, changed code may make a side effect again.
+    A task fails before it sends anything that could replace a finished side effect, and its error gives the commands
+    that go on.
 
     FINISHED is the id of a side effect, or the name of a sink, an effect or a kind. An id answers for the new side
     effect that the error has shown. A name answers for all finished side effects of that name.

@@ -27,8 +27,8 @@ def doubts() -> None:
     """List and resolve in-doubt effects.
 
     An effect is in doubt when an error or a crash has left its outcome unknown, and the service cannot tell whether it
-    arrived. A task with on_doubt="pause" or "ask" waits for your decision. The other rules resolve most cases
-    automatically, and skip the rest. You can still resend a skipped effect.
+    arrived. Its task then waits for your decision. With on_doubt="skip", the effect is skipped instead, and you can
+    still resend it. With on_doubt="repeat", it is sent again until the service answers.
     """
 
 
@@ -53,7 +53,7 @@ def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: 
     if rows and on_terminal() and not as_json:
         _print_blocks(rows, (*columns, *DETAILS, "cell"))
         return
-    has_errors = any(row.get("paused_by_error") for row in rows)  # for any other agent, scripts keep their columns
+    has_errors = any(row.get("paused_by_error") for row in rows)
     if has_errors and "cell" not in rows[0]:  # scripts find the cell by its position from either end
         columns = (*columns, *DETAILS)
     print_rows(rows, columns, as_json)
@@ -71,7 +71,7 @@ def _print_blocks(rows: list[dict[str, Any]], names: tuple[str, ...]) -> None:
 @click.option("--posted", is_flag=True, help="It happened. The handler continues.")
 @click.option("--result", metavar="JSON", help="With --posted: what the call returns to the handler, as its receipt.")
 @click.option("--resend", is_flag=True, help="It did not happen, or a duplicate is harmless. Send it once more.")
-@click.option("--skip", is_flag=True, help='Give it up. With on_doubt="pause", the call raises.')
+@click.option("--skip", is_flag=True, help="Give it up. If a handler waits for it, the call raises EffectFailed.")
 @click.option("--all-skipped", is_flag=True, help="Apply to the newest 10,000 effects of `doubts list --skipped`.")
 @click.option("--sink", metavar="NAME", help="With --all-skipped: only the effects of this sink.")
 @cell_option
@@ -93,8 +93,8 @@ def resolve(
     Any replica takes the answer for EFFECT. An answer covers one send: if that also ends in doubt, you are asked again.
     A skipped effect is resent with its recorded body and key, also after its task has finished.
 
-    Without --result, `ctx.effect` returns None. `ctx.post` returns {"confirmed_by": "operator"} in an agent with
-    on_doubt="pause". If the task fails on that, run this command again with --result, and then `actonce dead retry`.
+    Without --result, `ctx.effect` returns None, and `ctx.post` returns {"confirmed_by": "operator"}. If the task fails
+    on that, run this command again with --result, and then `actonce dead retry`.
     Add --from STEP to the retry if a finished step has made the call. You can correct a wrong result in the same way,
     unless the handler has since finished a step or made a side effect.
 
@@ -103,8 +103,8 @@ def resolve(
     puts the effect in doubt again.
 
     If two operators give conflicting answers, the one that sends nothing wins, unless the resend has already begun. The
-    other command fails with WrongState (HTTP 409), and says what has happened instead. Without a guard, each side of a
-    partition confirms its own answer.
+    other command fails with WrongState (HTTP 409), and says what has happened instead. With guard="available", each
+    side of a partition confirms its own answer.
     """
     answers = [name for name, is_given in (("posted", posted), ("resend", resend), ("skip", skip)) if is_given]
     if len(answers) != 1:

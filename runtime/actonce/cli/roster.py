@@ -22,9 +22,10 @@ from actonce.core.errors import RosterRefused
 def roster(context: click.Context, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Show or change the replicas that vote.
 
-    A task with guard="majority" runs only where a majority of the voters agrees, so three voters survive the loss of
-    one, and five the loss of two. Unless a replica runs with --roster or --no-autopilot, members become voters and
-    absent voters are removed automatically. A voter that you remove returns only with `add`, or on a new data folder.
+    By default, a task runs only where a majority of the voters agrees, so three voters survive the loss of one, and
+    five the loss of two. Of two replicas, only one votes. Unless a replica runs with --roster or --no-autopilot,
+    members become voters and absent voters are removed automatically. A voter that you remove returns only with `add`,
+    or on a new data folder.
     """
     if context.invoked_subcommand is None:
         _show(Client(at, secret_file).get("/roster"), as_json)
@@ -64,8 +65,8 @@ def recover(yes: bool, at: str, secret_file: Path | None, as_json: bool) -> None
     sides act, and tasks that need a majority can run twice. The new roster has the replica that you ask, and the live
     members that bear a voter's name.
 
-    In a mesh without a roster, the command creates the first one. Run it if `actonce roster` shows none when you deploy
-    your first guarded kind.
+    In a mesh without a roster, the command creates the first one. Such a mesh does that by itself once most of its
+    replicas have met, so you need this only if they are lost.
     """
     client = Client(one_address(at, "roster recover"), secret_file)
     facts = client.get("/roster")
@@ -85,7 +86,7 @@ def _risk(lost: list[str]) -> list[str]:
         f"This gives up the votes of {', '.join(lost)} without the consent of a majority.",
         "If they are only cut off, both sides act: tasks can run twice, and quotas can be exceeded.",
         "Work that only they had recorded is forgotten, and its effects may be sent again.",
-        'Known tasks look their next effects up first. With on_doubt="pause", they may wait in `actonce doubts list`.',
+        "Known tasks look their next effects up first, and may then wait in `actonce doubts list`.",
     ]
 
 

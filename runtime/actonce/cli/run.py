@@ -221,7 +221,8 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     "--new",
     is_flag=True,
     help="Bootstrap a new mesh instead of waiting for one. Use it only for the first start of one replica, and start "
-    "the others with --join. Keep it out of restart scripts: after a loss of data it would create a second mesh.",
+    "the others with --join. It cannot go with --join, except for the URL of a NATS broker. Keep it out of restart "
+    "scripts: after a loss of data it would create a second mesh. --bootstrap-expect can stay in them.",
 )
 @click.option(
     "--slots",
@@ -384,8 +385,8 @@ class RunCommand(SectionedOptions, EnvFileCommand):
 @click.option(
     "--roster",
     metavar="NAME,NAME,...",
-    help='The replicas that vote on tasks with guard="majority"; the same on all replicas. Each is added '
-    "automatically when it joins. A removed voter returns only with `actonce roster add`.",
+    help="The replicas that vote on who runs a task; the same on all replicas. Each is added automatically when it "
+    "joins. A removed voter returns only with `actonce roster add`.",
 )
 @click.option(
     "--no-autopilot",

@@ -132,15 +132,16 @@ class Replica(Operations[Handle]):
                 its connections.
             secret: shared by all replicas of the agent. Trailing line breaks are ignored. Without a secret, only
                 loopback addresses are allowed. With one, links are encrypted.
-            new: bootstrap a new mesh. Set it on one replica only; it is ignored once that replica has acted.
+            new: bootstrap a new mesh. Set it on one replica only; it is ignored once that replica has acted. It cannot
+                go with `join`, except for the URL of a broker.
             bootstrap_expect: in place of `new`, and the same on all replicas: bootstrap a mesh when this many replicas
                 with empty journals have met, unless one exists. `join` must then list all of them, this one included,
                 or be a DNS name for them. They become the first voters.
             settings: heartbeat and failure detection timing. Use the same on all replicas.
             traits: this replica's weight, priority and region: see `placement` of `Agent.task`.
-            roster: names of the replicas that vote on tasks with guard="majority". They are added automatically, one
-                at a time, as they join, and are never removed automatically. A removed voter returns only with
-                `actonce roster add`. Without it, all members vote: see `Settings.autopilot`.
+            roster: names of the replicas that vote on who runs a task. They are added automatically, one at a time, as
+                they join, and are never removed automatically. A removed voter returns only with `actonce roster add`.
+                Without it, all members vote, or one of two: see `Settings.autopilot`.
             witness: vote, but run no handlers.
             follow: only hold the document and pass it on; no member waits for this replica. `submit`, `control` and
                 all other writes raise NotAMember, which names a member to use. Any number of replicas may follow.

@@ -16,8 +16,8 @@ const SITUATIONS = {
 
 /** A dry run runs no handler, so this is all that can be said about a retry beforehand. */
 export const RETRY_CAVEAT =
-  'With replay="exact", a task fails before it sends anything that could replace a finished side effect, ' +
-  "unless an operator has allowed that. With the default options, changed code may make a side effect again.";
+  "A task fails before it sends anything that could replace a finished side effect, " +
+  "unless an operator has allowed that.";
 
 function actionTitle({ id, type, target, state }) {
   const what = h("span", null, `${TYPES[type]} `, h("code", null, target));
