@@ -6,7 +6,9 @@ import json
 import os
 import re
 import sys
+from functools import partial
 
+import httpx
 from tests.release.program import CURRENT
 
 from actonce.lab.processes import Child
@@ -106,6 +108,17 @@ class Terminal(Child):
 def replica_of(folder, name, *arguments):
     """A replica of the folder's bot.py, on a port that the system chooses."""
     return Process(folder, "run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json", *arguments)
+
+
+def await_voters(count, addresses):
+    """Wait until each of these processes, which are given with their addresses, is ready and knows so many voters."""
+    for process, address in addresses.items():
+        process.until(f"{count} voters", partial(_has_voters, address, count), WAIT_S)
+
+
+def _has_voters(address, count):
+    voters = httpx.get(f"http://{address}/roster", timeout=WAIT_S).json().get("voters", ())
+    return len(voters) == count and httpx.get(f"http://{address}/readyz", timeout=WAIT_S).is_success
 
 
 class Replicas(contextlib.ExitStack):

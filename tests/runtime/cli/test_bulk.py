@@ -16,7 +16,7 @@ COMMANDS = ("dead retry", "dead drop", "cancel")
 
 
 def make_agent(_):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
 
     @agent.task("ship")
     async def ship(ctx, payload):

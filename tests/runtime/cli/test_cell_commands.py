@@ -31,7 +31,7 @@ STAYS = next(key for key in "abcdefgh" if slot_of(key) < 120)
 
 
 def make_agent(_):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
 
     @agent.task("ship")
     async def ship(ctx, payload):

@@ -16,7 +16,7 @@ from actonce.cli.chat_screen import AnswerPrinter
 from actonce.cli.main import commands
 from actonce.lab.processes import free_port
 
-agent = new_agent("kevin", guard="available")
+agent = new_agent("kevin")
 agent.chat("reply")
 draft_seen = threading.Event()
 

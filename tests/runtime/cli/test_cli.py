@@ -128,7 +128,7 @@ class Asked:
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("echo")
     async def echo(ctx: Context, value: Any) -> Any:
@@ -147,7 +147,7 @@ def make_agent() -> Agent:
 
     agent.sink("room", CallableSink(lost, publish_timeout_s=0.1))
 
-    @agent.task("tell", on_doubt="ask")
+    @agent.task("tell")
     async def tell(ctx: Context, value: Any) -> Any:
         return await ctx.post("room", value)
 
@@ -245,7 +245,7 @@ async def test_doubts(asked: Asked) -> None:
     assert refused.stderr == "actonce: no effect 'tell/k/#2' is known here: see `actonce doubts list`\n"
     answer = await asked("doubts", "resolve", "tell/k/#1", "--posted")
     assert answer.stdout == "tell/k/#1 counts as posted\n"
-    assert await handle.result(WAIT_S) is None
+    assert await handle.result(WAIT_S) == {"confirmed_by": "operator"}
     assert await asked.json("doubts", "list") == []
     assert [row["settled"] for row in await asked.json("doubts", "list", "--all")] == ["posted"]
     assert "in doubt: posted" in (await asked("doubts", "resolve", "tell/k/#1", "--resend")).stderr

@@ -17,7 +17,7 @@ AGENT = """
 from actonce import Agent
 agent = Agent("kevin")
 
-@agent.task("speak", guard="majority")
+@agent.task("speak")
 async def speak(ctx, payload):
     print("a handler speaks")
     return 42
@@ -140,7 +140,7 @@ def test_a_replica_that_cannot_start_stops_the_others(folder, port):
 STAMPS = """
 import time
 from actonce import Agent
-agent = Agent("kevin", replay="exact")
+agent = Agent("kevin")
 
 @agent.task("speak", executor={!r})
 async def speak(ctx, payload):

@@ -26,7 +26,7 @@ def test_a_wrong_result_is_a_usage_error(arguments, message):
 
 @pytest.mark.anyio
 async def test_an_operator_reads_the_error_as_text_and_gives_a_result(tmp_path, monkeypatch):
-    agent = new_agent("shop", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("shop")
 
     async def charge(euros):
         raise TimeoutError("[red]no\x1b[2J\tanswer\n")

@@ -23,7 +23,7 @@ def options_of(monkeypatch, tmp_path):
     """Runs the command up to the point at which it would make the replica, and returns its keywords."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "here")
-    monkeypatch.setattr(run_module, "load_agent", lambda target: new_agent(target, guard="available"))
+    monkeypatch.setattr(run_module, "load_agent", lambda target: new_agent(target))
     given = {}
 
     def record(agent, **options):

@@ -83,8 +83,7 @@ def test_run_and_drain(folder: Path) -> None:
         assert process.event("leaving")["running"] == ["wait/k"]
         flag.touch()
         status, out, err = process.ended()
-    (only_warning,) = err.splitlines()
-    assert (status, "has the default options" in only_warning) == (0, True)
+    assert (status, err) == (0, "")
     assert json.loads(out.splitlines()[-1]) == {"event": "left", "replica": "a"}
     with replica_of(folder, "a") as process:
         at = process.event("listening")["address"]

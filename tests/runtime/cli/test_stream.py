@@ -19,7 +19,7 @@ EVENTS = ["Hel", "lo\x1b[2J\x9b", {"tool": "a\nb"}]
 
 
 async def printed(handler, folder, *flags):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.task("talk", retries=1)(handler)
     with anyio.fail_after(WAIT_S):
         async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as replica:

@@ -11,7 +11,7 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.sdk.trace import TracerProvider
 from tests.agents import new_agent
-from tests.processes import SOURCES, replica_of
+from tests.processes import SOURCES, await_voters, replica_of
 
 from actonce import Replica, SyncClient
 from actonce.cli.telemetry import exporter_names, exporting_spans
@@ -116,8 +116,12 @@ def test_the_trace_of_a_client_survives_a_kill(receiver, tmp_path, monkeypatch):
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "50")
     with replica_of(tmp_path, "a", "--new", "--log-level", "info") as a:
         addresses = [a.event("listening")["address"]]
-        with replica_of(tmp_path, "b", "--join", addresses[0], "--log-level", "info") as b:
+        with (
+            replica_of(tmp_path, "b", "--join", addresses[0], "--log-level", "info") as b,
+            replica_of(tmp_path, "c", "--join", addresses[0], "--witness") as witness,
+        ):
             addresses.append(b.settled())
+            await_voters(3, {a: addresses[0], b: addresses[1], witness: witness.settled()})
             with SyncClient(addresses, timeout_s=WAIT_S) as client:
                 with TracerProvider().get_tracer("caller").start_as_current_span("request") as request:
                     handle = client.submit("reply", "hello", key="k")
@@ -150,7 +154,7 @@ def test_the_trace_of_a_client_survives_a_kill(receiver, tmp_path, monkeypatch):
 
 @pytest.mark.anyio
 async def test_an_embedded_replica_stores_the_current_span(tmp_path):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("reply")
     async def reply(ctx, payload):

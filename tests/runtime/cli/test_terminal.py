@@ -118,7 +118,7 @@ def test_kept_colours_let_nothing_else_through(monkeypatch):
 
 
 def test_the_logs_of_an_embedded_replica(tmp_path, caplog):
-    Replica(new_agent("pond", guard="available"), name="a", data=tmp_path)
+    Replica(new_agent("pond"), name="a", data=tmp_path)
     log = logging.getLogger("actonce.sources")
     log.warning("plain %s", "text")
     log.warning("quoted %s", HOSTILE, exc_info=ValueError(HOSTILE))

@@ -133,7 +133,7 @@ def test_a_refusal_of_long_ago_ends_nobody() -> None:
     """Who slept has to settle anew, and may have no network yet. It had refused `b`, whose disk was lost."""
 
     async def scenario() -> None:
-        lab = Lab(new_agent("kevin", guard="available"))
+        lab = Lab(new_agent("kevin"))
         watched = Watched(lab.start("a"))
         reason = "name taken: a replica called 'b' with another journal is live, or was a moment ago"
         watched.engine.views.denied("b:7420", reason)
@@ -163,7 +163,7 @@ class Busy(Watched):
 
 def test_a_handler_that_blocks_for_seconds_does_not_silence_a_replica_for_minutes() -> None:
     async def scenario() -> None:
-        lab = Lab(new_agent("kevin", guard="available"))
+        lab = Lab(new_agent("kevin"))
         busy, began_s = Busy(lab), lab.loop.time()
         with make_screen("a", as_json=False) as screen:
             await watch(cast(Replica, busy), screen, cast(Stop, busy), ())
@@ -183,7 +183,7 @@ def test_who_tells_what_a_leaving_replica_waits_for_raises_nothing_when_it_fails
     """Whoever entered the replica gets that error, and `actonce run` would end with the traceback of a group."""
 
     async def scenario() -> None:
-        broken = Broken(Lab(new_agent("kevin", guard="available")).start("a"))
+        broken = Broken(Lab(new_agent("kevin")).start("a"))
         with make_screen("a", as_json=False) as screen:
             await watch_leaving(cast(Replica, broken), screen)
 

@@ -29,7 +29,7 @@ SECRET = b"0123456789abcdef\n"
 
 
 def make_agent():
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("echo")
     async def echo(ctx, value):

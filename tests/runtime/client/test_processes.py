@@ -16,7 +16,7 @@ WAIT_S = 90
 AGENT = """
 import asyncio, os
 from actonce import Agent
-agent = Agent("kevin")
+agent = Agent("kevin", guard="available")  # a client must get past two lost replicas of three
 
 async def appears(path):
     while not os.path.exists(path):

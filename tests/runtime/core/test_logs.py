@@ -25,7 +25,7 @@ def lines():
 
 @pytest.mark.anyio
 async def test_records_name_their_task_and_replica(lines, tmp_path):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("async")
     async def in_loop(ctx, payload):

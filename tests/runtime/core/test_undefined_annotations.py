@@ -140,9 +140,9 @@ def test_a_payload_whose_own_type_is_undefined_is_plain_with_a_warning(shop, cap
 
 def test_a_function_with_the_wrong_parameters_is_refused(shop):
     with pytest.raises(ConfigError, match="called with ctx and payload"):
-        new_agent("bot", guard="available").task("reply")(shop.one_argument)
+        new_agent("bot").task("reply")(shop.one_argument)
     with pytest.raises(ConfigError, match="conversation="):
-        new_agent("bot", guard="available").task("reply", conversation=shop.load)(shop.load)
+        new_agent("bot").task("reply", conversation=shop.load)(shop.load)
     with pytest.raises(ConfigError, match="cannot be a sink's"):
         CallableSink(shop.one_argument)
 

@@ -6,8 +6,9 @@ from dataclasses import replace
 import httpx
 import pytest
 from tests.agents import new_agent
+from tests.runtime.server.test_replica import sees
 
-from actonce import LAN, CallableSink, Replica, SinkRefused, TaskFailed
+from actonce import LAN, CallableSink, Effect, Replica, SinkRefused, TaskFailed
 from actonce.core.url_keys import mask_url_keys
 from actonce.features.steps.errors import pack_error, rebuild_error
 
@@ -56,7 +57,7 @@ def test_a_recorded_error_has_no_key_and_is_caught_as_before(error):
 
 @pytest.mark.anyio
 async def test_no_key_reaches_the_disk_or_the_log(tmp_path, caplog):
-    agent = new_agent("weather", guard="available")
+    agent = new_agent("weather")
 
     def fail(*args):
         raise status_error()
@@ -69,14 +70,24 @@ async def test_no_key_reaches_the_disk_or_the_log(tmp_path, caplog):
     @agent.task("ask", retries=1)
     async def ask(ctx, way):
         try:
-            await (ctx.post("feed", 1) if way == "post" else getattr(ctx, way)("forecast", fail))
+            if way == "post":
+                await ctx.post("feed", 1)
+            elif way == "step":
+                await ctx.step("forecast", fail)
+            else:
+                await ctx.effect(Effect("forecast", on_doubt=way), fail)
         finally:
             await ctx.step("after", lambda: None)
 
     settings = replace(LAN, retry_wait_s=0.001)
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True, settings=settings) as replica:
-        for way in ("step", "effect", "post"):
+        for way in ("step", "skip", "post"):
             with pytest.raises(TaskFailed, match=r"api_key=\*\*\*"):
                 await (await replica.submit("ask", way)).result(60)
+        await replica.submit("ask", "pause")
+        await sees(replica, lambda engine: bool(engine.doubts.open()))
+        async with httpx.AsyncClient(trust_env=False) as http:
+            [doubt] = (await http.get(f"http://{replica.address}/doubts")).json()
+        assert "api_key=***" in doubt["error"]
     assert not [file for file in tmp_path.rglob("*") if file.is_file() and KEY.encode() in file.read_bytes()]
     assert KEY not in caplog.text

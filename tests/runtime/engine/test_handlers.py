@@ -41,7 +41,7 @@ def cached(function: Callable[..., Any]) -> Callable[..., Any]:
 
 @pytest.mark.parametrize(("decorator", "result"), [(timed, "said"), (cached, "cached")])
 def test_an_async_handler_below_a_decorator(decorator: Callable[..., Any], result: str) -> None:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("echo")
     @decorator
@@ -56,7 +56,7 @@ def test_an_async_handler_below_a_decorator(decorator: Callable[..., Any], resul
     assert run(scenario) == (True, result)
 
 
-agent = new_agent("tools", guard="available")
+agent = new_agent("tools")
 agent.sink("room", CallableSink(lambda body, key: [key, body]))
 
 
@@ -127,7 +127,7 @@ async def test_what_the_threads_of_a_pool_write_to_memory_at_once_all_counts(tmp
 @pytest.mark.parametrize(("what", "why"), [("late", "timed out after 5 s"), ("cancelled", "awaits what was cancelled")])
 def test_the_log_says_where_a_handler_was_cut_off(what: str, why: str, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.WARNING, logger="actonce.handlers")  # the simulator turns it down for its process
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("ask", retries=0, timeout=5.0)
     async def ask(ctx: Context, payload: Any) -> None:

@@ -99,7 +99,7 @@ def cases() -> Iterator[tuple[str, Call, list[Any]]]:
 
 
 def make_agent(refused: list[str], went_well: set[str]) -> Agent:
-    agent = new_agent("clumsy", guard="available")
+    agent = new_agent("clumsy")
     agent.quota("llm", 1_000_000, "1m", tokens=1_000_000)
 
     @agent.task("next")

@@ -14,7 +14,7 @@ from actonce_crdt import Waiting
 
 
 def shop():
-    agent = new_agent("shop", replay="exact", on_doubt="pause")
+    agent = new_agent("shop")
 
     async def publish(body, key):
         """A sync function would run in a thread, which virtual time does not wait for."""

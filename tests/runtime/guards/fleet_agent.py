@@ -13,7 +13,7 @@ def record(number):
         calls.write(f"{number} {time.monotonic()}\n")
 
 
-@agent.task("pay", guard="majority")
+@agent.task("pay")
 async def pay(ctx, number):
     async with ctx.quota("llm"):
         record(number)

@@ -13,7 +13,7 @@ agent = Agent("payer")
 agent.sink("room", HttpSink(f"{FEED}/posts", lookup_url=f"{FEED}/posts/by-key/{{key}}", timeout_s=1.0))
 
 
-@agent.task("pay", guard="majority", retries=20, timeout="1m")
+@agent.task("pay", retries=20, timeout="1m")
 async def pay(ctx: Context, order: dict[str, Any]) -> None:
     """Post the order."""
     await ctx.post("room", order)

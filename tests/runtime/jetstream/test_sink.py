@@ -136,7 +136,7 @@ async def test_a_work_queue_gets_new_posts_but_none_in_doubt(bench, tmp_path):
         raise SinkUnknown("no answer")
 
     sink.publish = lose_the_answer
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.sink("jobs", sink)
 
     @agent.task("send")

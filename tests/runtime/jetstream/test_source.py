@@ -35,7 +35,7 @@ def replica_of(agent, folder, **options):
 
 def listening(server, *, hold=None, **options):
     """An agent, and the queue of what its handler has seen."""
-    agent = new_agent("kevin.bot", guard="available")
+    agent = new_agent("kevin.bot")
     seen = asyncio.Queue()
     JetStreamSource(agent, server.url("inbox"), kind="chat", **{"partitions": 2} | options)
 
@@ -179,7 +179,7 @@ async def test_of_two_meshes_with_one_number_only_one_reads(server, tmp_path, mo
 
 async def test_status_names_an_unreachable_server_without_the_password(server, tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(source, "PATIENCE_S", 0.0)
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.task("chat")(lambda ctx, payload: None)
     JetStreamSource(agent, server.url("inbox", credentials="me:sesame"), kind="chat")
     server.kill()
@@ -194,4 +194,4 @@ async def test_status_names_an_unreachable_server_without_the_password(server, t
 )
 def test_invalid_options(options):
     with pytest.raises(ConfigError, match=f"{next(iter(options))}="):
-        JetStreamSource(new_agent("kevin", guard="available"), "nats://127.0.0.1/inbox", kind="chat", **options)
+        JetStreamSource(new_agent("kevin"), "nats://127.0.0.1/inbox", kind="chat", **options)

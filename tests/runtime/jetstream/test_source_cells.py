@@ -21,7 +21,7 @@ def test_a_stream_is_handled_once_and_in_order_during_a_split(tmp_path):
     histories = queue.Queue()
 
     def bot(cells):
-        agent = new_agent("bot", guard="available")
+        agent = new_agent("bot")
         JetStreamSource(agent, cells.nats.url("inbox"), kind="chat", partitions=2)
 
         @agent.task("chat")
@@ -56,7 +56,7 @@ def test_a_home_cell_reads_its_share_of_a_stream_and_refuses_only_a_split(tmp_pa
     heard = queue.Queue()
 
     def bot(cells):
-        agent = new_agent("bot", guard="available")
+        agent = new_agent("bot")
         agent.task("chat")(lambda ctx, text: heard.put(text))
         JetStreamSource(agent, cells.nats.url("inbox"), kind="chat", partitions=2, meshes=2)
         return agent
@@ -75,7 +75,7 @@ def test_a_home_cell_reads_its_share_of_a_stream_and_refuses_only_a_split(tmp_pa
 
 @pytest.mark.parametrize(("cells", "cures"), [(1, []), (2, ["leave out mesh= and meshes="])])
 def test_the_check_names_a_shared_stream_if_there_is_to_be_a_split(cells, cures):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     JetStreamSource(agent, "nats://127.0.0.1/inbox", kind="chat", meshes=2)
     check = CellCheck(agent, cells, per_cell_limits=False)
     check.run([], "", None)

@@ -57,14 +57,14 @@ def test_credentials_are_not_repeated(url: str) -> None:
 def test_reports_of_crashes_hold_no_secrets() -> None:
     """Those who collect them show the variables of each frame."""
     url = "nats://me:sesame@host"
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.lock(url)
     setup = Setup(agent, "a", Path("unused"), "127.0.0.1:0", (), None, b"sesame", new=False, settings=LAN)
     assert "sesame" not in f"{setup!r} {parse_lock_url(url)!r}"
 
 
 def fenced_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.task("pay", guard="fenced")(lambda ctx, payload: None)
     return agent
 

@@ -62,7 +62,7 @@ def test_both_sides_need_a_trusted_certificate(kind, tmp_path):
             assert await read(locks) is not None
 
         async def fenced():
-            agent = new_agent("kevin", guard="available")
+            agent = new_agent("kevin")
             agent.lock(server.url, tls=server.tls)
             agent.task("pay", guard="fenced")(lambda ctx, payload: "paid")
             async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True) as replica:
@@ -88,7 +88,7 @@ def test_etcd_with_users_explains_why_it_refuses_a_common_name(tmp_path):
 
 def test_a_missing_file_is_refused_at_the_declaration(tmp_path):
     with pytest.raises(ConfigError, match="cannot be read"):
-        new_agent("kevin", guard="available").lock("etcd://127.0.0.1", tls=Tls(ca=tmp_path / "missing"))
+        new_agent("kevin").lock("etcd://127.0.0.1", tls=Tls(ca=tmp_path / "missing"))
 
 
 @pytest.mark.parametrize(

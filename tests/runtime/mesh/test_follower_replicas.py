@@ -28,7 +28,7 @@ QUICK = dataclasses.replace(LAN, pulse_s=0.2)
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.quota("llm", 60, "1m")
 
     @agent.task("reply")

@@ -24,7 +24,7 @@ from actonce_transports import ABOUT_BYTES_MAX, FRAME_BYTES_MAX, NAME_BYTES_MAX,
 
 
 def make_agent(name: str = "kevin") -> Agent:
-    agent = new_agent(name, guard="available")
+    agent = new_agent(name)
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:

@@ -17,8 +17,6 @@ from tests.test_tidy import ROOT, headings
 
 from actonce import Replica
 
-pytestmark = pytest.mark.modes(guard="available")
-
 RULES = ROOT / "runtime/deploy/alerts.yml"
 RUNBOOK = "runtime/docs/operations/runbook.md"
 ALERTS = re.findall(r"- alert: (\w+)", RULES.read_text())

@@ -81,14 +81,14 @@ async def test_records_may_change_and_a_failed_lookup_changes_nothing(zone):
 )
 def test_options_that_cannot_found_a_mesh_are_refused(options, message, tmp_path):
     with pytest.raises(ConfigError, match=message):
-        Replica(new_agent("kevin", guard="available"), data=tmp_path, **options)
+        Replica(new_agent("kevin"), data=tmp_path, **options)
 
 
 def test_host_names_become_distinct_valid_names(monkeypatch, tmp_path):
     names = []
     for given in ("Web-1.Example", "a b", "a+b", "x" * 70 + "1", "x" * 70 + "2", "_", ""):
         monkeypatch.setattr(socket, "gethostname", lambda given=given: given)
-        names.append(Replica(new_agent("kevin", guard="available"), data=tmp_path).name)
+        names.append(Replica(new_agent("kevin"), data=tmp_path).name)
     assert names[0] == "web-1.example"
     assert len(set(names)) == len(names)
 
@@ -103,14 +103,14 @@ def test_the_journal_keeps_the_name_when_the_host_is_renamed(tmp_path):
     make_journal(tmp_path / "before")[0].close()
     make_journal(tmp_path / "foreign", agent="other")[0].close()
     assert default_folder(tmp_path, "kevin") == tmp_path / "before"
-    assert Replica(new_agent("kevin", guard="available"), data=tmp_path / "before").name == "before"
+    assert Replica(new_agent("kevin"), data=tmp_path / "before").name == "before"
     make_journal(tmp_path / "second")[0].close()
     assert default_folder(tmp_path, "kevin") == tmp_path / host_name()
 
 
 def test_an_unreadable_journal_leaves_the_name_to_the_host(tmp_path):
     (tmp_path / store.FILE_NAME).write_bytes(b"not a journal" * 100)
-    assert Replica(new_agent("kevin", guard="available"), data=tmp_path).name == host_name()
+    assert Replica(new_agent("kevin"), data=tmp_path).name == host_name()
 
 
 @pytest.mark.parametrize(("later", "kept"), [([], b"second"), ([Row(VIEW, b"view")], b"")])

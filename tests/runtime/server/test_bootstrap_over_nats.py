@@ -21,9 +21,9 @@ def broker(tmp_path):
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_four_replicas_found_one_mesh_of_three_voters(broker, tmp_path):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
-    @agent.task("pay", guard="majority")
+    @agent.task("pay")
     async def pay(ctx, amount):
         return amount
 

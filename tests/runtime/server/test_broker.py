@@ -21,7 +21,7 @@ def anyio_backend():
 
 
 def echo_agent():
-    agent = new_agent("kevin.bot", guard="available")
+    agent = new_agent("kevin.bot")
     agent.task("echo")(lambda ctx, payload: payload)
     return agent
 

@@ -26,7 +26,7 @@ class Reply:
 
 
 def make_agent(has_split, was_stopped):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("chat", conversation=lambda message: message["chat"])
     async def chat(ctx, message) -> Reply:

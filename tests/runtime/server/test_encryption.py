@@ -32,7 +32,7 @@ WAIT_S = 60
 
 
 def replica(folder, name="a", **options):
-    agent = new_agent("pond", guard="available")
+    agent = new_agent("pond")
 
     @agent.task("echo")
     async def echo(ctx, payload):

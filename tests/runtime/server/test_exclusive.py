@@ -30,7 +30,7 @@ wait
 """
 """Exits with status 0 on SIGTERM. Its child has left the process group, and holds the lock until SIGKILL."""
 
-agent = new_agent("ops", guard="majority", replay="lenient", on_doubt=None)
+agent = new_agent("ops")
 
 
 @agent.task("serve", executor="process", exclusive=True, timeout=None, retries=0)
@@ -137,13 +137,13 @@ async def serving(command="exec ./gateway.sh", declared=agent):
 @pytest.mark.parametrize(
     ("options", "cure"),
     [
-        ({"exclusive": True, "guard": "majority"}, "executor='process'"),
-        ({"exclusive": True, "executor": "process"}, "guard='majority'"),
+        ({"exclusive": True}, "executor='process'"),
+        ({"exclusive": True, "executor": "process", "guard": "available"}, "guard='majority'"),
         ({"exclusive": "5s"}, "True or False"),
     ],
 )
 def test_a_declaration_that_cannot_be_exclusive_is_refused(options, cure):
-    declared = new_agent("ops", guard="available")
+    declared = new_agent("ops")
     for declare, first in ((declared.task, "serve"), (declared.cron, "@daily"), (declared.every, "1h")):
         with pytest.raises(ConfigError, match=cure):
             declare(first, **options)(serve)
@@ -174,7 +174,7 @@ async def test_a_program_that_its_supervisor_stops_has_neither_succeeded_nor_fai
 @pytest.mark.slow
 async def test_a_fenced_daemon_runs_only_while_its_lock_service_answers(machines, short_waits):
     locks = Locks()
-    fenced = new_agent("ops", guard="fenced", replay="lenient", on_doubt=None)
+    fenced = new_agent("ops", guard="fenced")
     fenced.lock(locks)
     fenced.task("serve", executor="process", exclusive=True, timeout=None, retries=0)(serve)
     async with serving(declared=fenced):

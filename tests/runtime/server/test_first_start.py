@@ -15,7 +15,7 @@ from actonce_crdt import Document, Json
 
 
 def agent_of() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.quota("model", requests=100)
 
     @agent.task("reply")

@@ -13,7 +13,7 @@ from actonce.server.dry_run import check_mesh
 
 pytestmark = pytest.mark.slow
 
-agent = new_agent("bot", guard="available")
+agent = new_agent("bot")
 spawned = threading.Event()
 
 

@@ -20,6 +20,7 @@ from tests.agents import new_agent
 from tests.marks import require
 from tests.processes import Process
 from tests.runtime.server import hosted_agent
+from tests.runtime.server.test_replica import sees
 
 from actonce import (
     ConfigError,
@@ -66,8 +67,8 @@ async def test_a_worker_process_runs_the_hooks_in_the_folder_of_the_start(tmp_pa
                 "effect c",
                 "effect <lambda>",
             ]
-        with pytest.raises(TaskFailed, match="may or may not have happened"):
-            await outcome(replica, "pay")
+        unsure = await replica.submit("pay", None)
+        await sees(replica, lambda engine: bool(engine.doubts.of(unsure.id)))
         with pytest.raises(TaskFailed, match="ZeroDivisionError"):
             await outcome(replica, "divide")
     assert last_error(caplog).exc_info[0] is ZeroDivisionError
@@ -83,7 +84,7 @@ def test_a_hook_that_a_worker_does_not_find_is_an_error():
 
 
 async def test_relative_paths_outlast_a_change_of_the_working_folder(tmp_path, monkeypatch):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     agent.sink("file", FileSink("posts.jsonl"))
     posted = asyncio.Event()
     polled = []
@@ -169,9 +170,9 @@ async def test_a_forked_child_does_not_keep_a_dialed_connection_open():
 
 
 async def test_a_second_replica_on_one_folder_is_told_what_to_do(tmp_path):
-    async with replica_of(new_agent("bot", guard="available"), tmp_path):
+    async with replica_of(new_agent("bot"), tmp_path):
         with pytest.raises(JournalInUse, match=r"several workers.*actonce run"):
-            await replica_of(new_agent("bot", guard="available"), tmp_path).__aenter__()
+            await replica_of(new_agent("bot"), tmp_path).__aenter__()
 
 
 @pytest.mark.slow
@@ -206,7 +207,7 @@ def enabled_loggers():
 
 
 async def test_the_record_of_a_failure_has_its_exception_even_after_dictconfig(tmp_path, caplog, enabled_loggers):
-    agent = new_agent("bot", guard="available")
+    agent = new_agent("bot")
     error = ValueError("no such account at https://bank.example/?api_key=0123456789abcdef")
 
     @agent.task("fail", retries=0)
@@ -228,5 +229,5 @@ async def test_the_record_of_a_failure_has_its_exception_even_after_dictconfig(t
 
 async def test_a_logger_that_was_disabled_by_name_stays_so(tmp_path, monkeypatch):
     monkeypatch.setattr(logging.getLogger("actonce.handlers"), "disabled", True)
-    async with replica_of(new_agent("bot", guard="available"), tmp_path):
+    async with replica_of(new_agent("bot"), tmp_path):
         assert logging.getLogger("actonce.handlers").disabled

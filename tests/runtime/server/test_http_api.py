@@ -48,7 +48,7 @@ class Api:
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:
@@ -233,6 +233,7 @@ def test_the_pages() -> None:
 def test_health_and_readiness() -> None:
     async def scenario() -> None:
         api = await api_of("ab")
+        await api.lab.sure(lambda: not api.lab.engine("a").autopilot.is_joining)
         assert await api.ask("GET", "/healthz") == (200, {"ok": True})
         assert (await api.ask("GET", "/readyz"))[0] == 200
         await api.ask("POST", "/control", {"mode": "halt"}, headers=JSON)

@@ -15,7 +15,7 @@ SECRET = b"a secret of the mesh"
 
 
 def replica(folder, name="a", **options):
-    agent = new_agent("pond", guard="available")
+    agent = new_agent("pond")
 
     @agent.task("echo")
     async def echo(ctx, payload):
@@ -61,7 +61,7 @@ async def test_a_replica_joins_by_url_but_never_in_clear_where_tls_was_asked_for
 
 
 async def test_a_ttl_beyond_all_time_keeps_the_value(tmp_path):
-    agent = new_agent("pond", guard="available")
+    agent = new_agent("pond")
 
     @agent.task("keep")
     async def keep(ctx, payload):

@@ -20,7 +20,7 @@ LARGEST = PAYLOAD_BYTES_MAX - 5
 
 @pytest.mark.anyio
 async def test_large_values_pass_through_the_api_http_and_webhooks(tmp_path):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.webhook("events", kind="echo")
 
     @agent.task("echo")
@@ -88,6 +88,8 @@ def test_a_survivor_finishes_a_task_of_32_mib(tmp_path):
         (tmp_path / "agent.py").write_text(AGENT)
         rig.start("a", "--new", "--preset=laptop")
         rig.start("b", "--preset=laptop", join="a")
+        rig.start("c", "--preset=laptop", "--witness", join="ab")
+        rig.until("three voters", lambda: len((rig.get("c", "/roster") or {}).get("voters", ())) == 3)
         rig.wait_for_route("/readyz")
         command = [*CURRENT.command, "submit", "flip", "-", "--key=k", f"--at=127.0.0.1:{rig.ports['a']}"]
         subprocess.run(command, input=json.dumps(text), text=True, env=CURRENT.environment(), timeout=90, check=True)
@@ -99,7 +101,7 @@ def test_a_survivor_finishes_a_task_of_32_mib(tmp_path):
         finally:
             rig.processes.update({name: process for name, process in processes.items() if process.poll() is None})
         assert killed.exists()
-        (survivor,) = rig.processes
+        (survivor,) = rig.processes.keys() - {"c"}
         answer = rig.outcome("flip/k")
         assert hashlib.sha256(answer["result"].encode()).digest() == hashlib.sha256(text[::-1].encode()).digest()
         assert len((tmp_path / "steps").read_text().split()) == 1

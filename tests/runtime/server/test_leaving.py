@@ -195,7 +195,7 @@ async def test_a_goodbye_between_two_links_is_repeated_on_the_second(tmp_path):
 
 
 async def test_leaving_does_not_wait_for_another_attempt(tmp_path: Path) -> None:
-    agent, begun, go = new_agent("kevin", guard="available"), asyncio.Event(), asyncio.Event()
+    agent, begun, go = new_agent("kevin"), asyncio.Event(), asyncio.Event()
 
     @agent.task("fails")
     async def fails(ctx: Context, payload: Any) -> None:

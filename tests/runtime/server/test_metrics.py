@@ -14,7 +14,7 @@ from actonce_transports import HttpRequest
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.quota("llm", limit=2, per="1m", tokens=100)
 
     @agent.task("call")
@@ -34,7 +34,7 @@ def test_what_is_counted() -> None:
         assert before['actonce_quota_held{limit="llm/tokens"}'] == 100
         for number in range(3):
             lab.put("call", key=str(number))
-        await lab.sure(lambda: engine.quotas.pools["llm"].waiting == 1)
+        await lab.sure(lambda: engine.quotas.pools["llm"].waiting == engine.ledger.tasks.open_count() == 1)
         found = await scrape(engine)
         assert found['actonce_quota_in_use{limit="llm/requests"}'] == 2
         assert found['actonce_quota_calls_waiting{quota="llm"}'] == 1

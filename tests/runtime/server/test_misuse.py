@@ -31,7 +31,7 @@ pytestmark = pytest.mark.anyio
 WAIT_S = 20
 
 
-agent = new_agent("clumsy", guard="available")
+agent = new_agent("clumsy")
 
 
 @agent.task("echo")
@@ -149,14 +149,14 @@ async def test_who_reads_the_log_sees_why_an_effect_was_given_up(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.WARNING, logger="actonce.handlers")
-    one = new_agent("clumsy", guard="available")
+    one = new_agent("clumsy")
 
     async def publish(body: Any, key: str) -> Any:
         raise NameError("name 'chanel' is not defined")
 
     one.sink("room", CallableSink(publish))
 
-    @one.task("tell")
+    @one.task("tell", on_doubt="skip")
     async def tell(ctx: Context, payload: Any) -> Any:
         return await ctx.post("room", payload)
 
@@ -170,7 +170,7 @@ async def test_who_reads_the_log_sees_why_an_effect_was_given_up(
 async def test_what_a_sink_did_is_done_whatever_it_returns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """As the object that a chat library makes of a message."""
     caplog.set_level(logging.WARNING, logger="actonce.handlers")
-    one, sent = new_agent("clumsy", guard="available"), list[str]()
+    one, sent = new_agent("clumsy"), list[str]()
 
     async def publish(body: Any, key: str) -> Any:
         sent.append(body)
@@ -267,11 +267,11 @@ class Half:
 )
 def test_declarations_that_can_never_work(declare: Callable[[Any], object], sentence: str) -> None:
     with pytest.raises(ConfigError, match=sentence):
-        declare(new_agent("clumsy", guard="available"))
+        declare(new_agent("clumsy"))
 
 
 async def test_many_schedules_and_too_many_kinds(tmp_path: Path) -> None:
-    one = new_agent("busy", guard="available")
+    one = new_agent("busy")
     for number in range(1_000):
         one.every("1h", name=f"schedule-{number:04}")(echo)
     async with replica(tmp_path, agent=one) as running:
@@ -288,7 +288,7 @@ async def test_an_object_whose_call_is_async(tmp_path: Path) -> None:
         async def __call__(self, ctx: Context, payload: Any) -> Any:
             return payload
 
-    one = new_agent("objects", guard="available")
+    one = new_agent("objects")
     one.task("echo")(Echo())
     async with replica(tmp_path, agent=one) as running:
         assert await (await running.submit("echo", "said")).result(WAIT_S) == "said"

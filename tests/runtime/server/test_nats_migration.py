@@ -31,7 +31,8 @@ async def test_two_rolling_restarts_move_a_mesh_to_the_broker(tmp_path):
     results = {}
 
     async def serve(name, join, started, stop):
-        options = {"listen": addresses[name], "join": join, "new": not running and not results, "settings": WAN}
+        is_first = not running and not results
+        options = {"listen": addresses[name], "join": [] if is_first else join, "new": is_first, "settings": WAN}
         async with replica(tmp_path, name, **options) as made:
             started.set_result(made)
             await stop.wait()

@@ -47,7 +47,7 @@ def test_every_reference_resolves_and_names_are_unique():
 
 def make_agent():
     """Its tasks give every listing a row. The names are the examples of the description."""
-    agent = new_agent("described", guard="available")
+    agent = new_agent("described")
     agent.quota("llm", 1000, "1m")
     agent.chat("reply", manage=True)
     agent.webhook("github", kind="reply", id_field="id")

@@ -19,6 +19,7 @@ from tests.release.rig import Rig
 from tests.runtime.harness import Lab, run
 from tests.runtime.server import process_agent
 from tests.runtime.server.process_agent import Price, agent, posts
+from tests.runtime.server.test_replica import sees
 
 from actonce import LAN, CallRefused, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
 from actonce.server.process import attempt
@@ -196,8 +197,8 @@ async def test_a_crash_is_a_failed_attempt_and_leaves_its_effect_in_doubt(tmp_pa
     async with start(tmp_path) as replica:
         assert await result(replica, "crash", str(tmp_path), key="1") == 1
         assert "was killed by SIGSEGV" in "".join((await replica.explain("crash/1"))["story"])
-        with pytest.raises(TaskFailed, match="may or may not have happened"):
-            await result(replica, "crash-in-effect", str(tmp_path / "charged"), key="1")
+        await replica.submit("crash-in-effect", str(tmp_path / "charged"), key="1")
+        await sees(replica, lambda engine: engine.pauses.due_in_s("crash-in-effect/1") == math.inf)
         assert "exited with status 3" in "".join((await replica.explain("crash-in-effect/1"))["story"])
     assert (tmp_path / "step").read_text() == (tmp_path / "charged").read_text() == "x"
     assert "Segmentation fault" in capsys.readouterr().err
@@ -234,7 +235,9 @@ def test_a_worker_ends_with_a_lost_claim_and_with_its_killed_replica(tmp_path):
         rig.until("a", lambda: (rig.get("a", "/status") or {}).get("acting"))
         rig.submit("hang/1", server.getsockname()[1])
         with next_worker() as first:
-            rig.start("b", join="a")
+            rig.start("b", "--priority=9", join="a")
+            rig.until("b's vote", lambda: [voter["name"] for voter in rig.get("a", "/roster")["voters"]] == ["b"])
+            rig.wait_for_route("/readyz")
             rig.until("b", lambda: rig.get("b", "/explain/hang%2F1") and rig.get("b", "/status")["acting"])
             rig.processes["a"].send_signal(signal.SIGSTOP)
             with next_worker() as second:
@@ -287,7 +290,7 @@ def test_a_script_that_embeds_a_replica(tmp_path, guard, expected):
 
 @pytest.mark.anyio
 async def test_a_handler_that_no_worker_could_import_is_refused_at_the_start(tmp_path):
-    local = new_agent("kevin", guard="available")
+    local = new_agent("kevin")
     local.every("1h", name="tidy", executor="process")(lambda ctx, payload: None)
     with pytest.raises(ConfigError, match="top level of a Python file"):
         await start(tmp_path, local).__aenter__()

@@ -42,7 +42,7 @@ class Work:
     """An agent whose handlers and sink write down what they do."""
 
     def __init__(self, name: str = "kevin") -> None:
-        self.agent = new_agent(name, guard="available")
+        self.agent = new_agent(name)
         self.posts: list[str] = []
         self.attempts: list[int] = []
         self.begun, self.go = asyncio.Event(), asyncio.Event()
@@ -290,7 +290,7 @@ async def test_retries_and_timeouts(tmp_path: Path) -> None:
 @pytest.mark.slow
 async def test_a_plain_handler_that_timed_out_posts_no_more(tmp_path: Path) -> None:
     """Its thread cannot be stopped, and goes on when the next attempt is done."""
-    agent, posts, go, ended = new_agent("kevin", guard="available"), list[int](), threading.Event(), threading.Event()
+    agent, posts, go, ended = new_agent("kevin"), list[int](), threading.Event(), threading.Event()
 
     async def publish(body: Any, key: str) -> None:
         posts.append(body)
@@ -315,7 +315,7 @@ async def test_a_plain_handler_that_timed_out_posts_no_more(tmp_path: Path) -> N
 
 
 async def test_an_error_in_no_alphabet_is_still_an_error(tmp_path: Path) -> None:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("bad", retries=1)
     async def bad(ctx: Context, payload: Any) -> None:

@@ -66,7 +66,7 @@ def request(line, body=b"", token=None, content_type="application/json"):
 
 
 async def start(table):
-    lab = Lab(new_agent("greeter", guard="available"), "a")
+    lab = Lab(new_agent("greeter"), "a")
     await lab.form()
     api = HttpApi(lab.engine("a"), SECRET, table=table)
 

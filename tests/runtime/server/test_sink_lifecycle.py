@@ -52,7 +52,7 @@ class Stuck(Room):
 
 
 def agent_of(**sinks: Room) -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     for name, sink in sinks.items():
         agent.sink(name, sink)
 

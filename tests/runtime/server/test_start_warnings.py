@@ -1,10 +1,9 @@
-"""What a replica says at its start about the default options, and about sink settings that cannot help."""
+"""What a replica says at its start about sink settings that cannot help."""
 
 import logging
 import math
 from unittest.mock import AsyncMock, Mock
 
-import msgpack
 import pytest
 from tests.agents import new_agent
 
@@ -28,37 +27,9 @@ def warnings_about(sink):
 
 
 @pytest.mark.anyio
-async def test_an_agent_with_the_default_options_logs_one_line(tmp_path, caplog):
-    (line,) = await logged_at_start(Agent("shop"), tmp_path, caplog)
-    assert 'Pass guard="majority", replay="exact" and on_doubt="pause"' in line
-    assert "\n" not in line
-
-
-@pytest.mark.anyio
-async def test_a_witness_has_no_agent_to_advise(tmp_path, caplog):
-    assert await logged_at_start(Agent("shop"), tmp_path, caplog, witness=True) == []
-
-
-@pytest.mark.parametrize(
-    "option",
-    [{"guard": "majority"}, {"replay": "exact"}, {"on_doubt": "pause"}, {"guard": "available"}, {"replay": "lenient"}],
-    ids=str,
-)
-def test_naming_any_option_silences_the_line(option):
-    assert list(start_warnings(Agent("shop", **option))) == []
-
-
-def test_a_later_assignment_names_an_option():
-    agent = Agent("shop")
-    agent.replay = "exact"
-    assert list(start_warnings(agent)) == []
-
-
-def test_the_defaults_are_plain_text():
-    agent = Agent("shop")
-    packed = msgpack.packb([agent.guard, agent.replay], strict_types=True)
-    assert msgpack.unpackb(packed) == ["available", "lenient"]
-    assert agent == Agent("shop", guard="available", replay="lenient")
+@pytest.mark.parametrize("is_witness", [False, True])
+async def test_a_plain_agent_starts_without_a_warning(is_witness, tmp_path, caplog):
+    assert await logged_at_start(Agent("shop"), tmp_path, caplog, witness=is_witness) == []
 
 
 def test_a_key_in_the_path_of_a_lookup_is_named_without_the_url():

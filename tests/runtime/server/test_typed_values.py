@@ -16,7 +16,7 @@ from actonce.engine.status.partition_report import canonical
 from actonce.lab.sim.adopt import left_out, work_of
 
 WAIT_S = 60
-agent = new_agent("shop", guard="available")
+agent = new_agent("shop")
 agent.webhook("scans", kind="scan", id_header="X-Id")
 
 
@@ -103,7 +103,7 @@ async def test_bad_lines_of_a_file_go_to_the_dead_letters(tmp_path):
     file = tmp_path / "scans.jsonl"
     good = b'"data": "", "price": 1}'
     file.write_bytes(b'{"torn\n\xff\n{}\n{"id": 1}\n{"id": "\\ud83d", %b\n{"id": 2, %b\n' % (good, good))
-    reader = new_agent("reader", guard="available")
+    reader = new_agent("reader")
     reader.task("scan", conversation=lambda scan: str(scan.price))(scan)
     reader.poll("1s", kind="scan", name="scans")(follow_jsonl(file, id_field="id"))
     async with (

@@ -23,7 +23,7 @@ def message(number, *urls):
 
 
 async def test_a_chat_goes_on_beyond_the_limits_of_a_request_and_of_a_payload(tmp_path):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.chat("reply", history="client")
     seen = []
 
@@ -55,7 +55,7 @@ async def test_a_chat_goes_on_beyond_the_limits_of_a_request_and_of_a_payload(tm
 
 
 async def test_uploads_queue_for_memory_while_one_user_reads_none_of_their_answers(tmp_path):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.chat("reply", history="client")
 
     @agent.task("reply")

@@ -28,7 +28,7 @@ SIGNING = "a signing secret"
 
 
 def make_agent(**hooks):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     for path, options in hooks.items():
         agent.webhook(path, kind="event", **options)
 
@@ -93,7 +93,7 @@ def test_the_conversation_of_a_signed_event_may_depend_on_its_headers():
 
     async def scenario():
         options = {"signature": "github", "secret": SIGNING, "headers": "X-GitHub-Event", "conversation": conversation}
-        agent = new_agent("kevin", guard="available")
+        agent = new_agent("kevin")
         agent.webhook("hub", kind="event", **options)
         keys = []
 

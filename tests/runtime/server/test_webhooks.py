@@ -35,7 +35,7 @@ EVENTS, PLAIN = Webhook("orders", "order", None), Webhook("issues", "order", "x-
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.webhook("orders", kind="order")
     agent.webhook("hub/issues", kind="order", id_header="X-Delivery")
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from actonce import Agent, Replica
 
-agent = Agent("kevin", replay="exact")
+agent = Agent("kevin")
 
 
 @agent.task("echo")

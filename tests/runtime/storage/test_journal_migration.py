@@ -45,7 +45,7 @@ def finished_task(number, payload):
 
 
 def replica_on(folder):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("reply")
     async def reply(ctx, payload):

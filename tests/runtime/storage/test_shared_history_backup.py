@@ -13,7 +13,7 @@ from actonce.storage.sqlite import maintenance
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_every_turn_reads_whole_after_a_restore(tmp_path):
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     agent.chat("reply", history="client")
     payloads = {}
 

@@ -111,7 +111,7 @@ class Flaky:
     """Fails until it is told not to."""
 
     def __init__(self) -> None:
-        self.agent, self.fails, self.attempts = new_agent("kevin", guard="available"), True, list[int]()
+        self.agent, self.fails, self.attempts = new_agent("kevin"), True, list[int]()
         self.agent.task("flaky", retries=1)(self.flaky)
         self.agent.task("parent", timeout=5.0, retries=0)(self.parent)
         self.agent.task("plain", retries=0)(self.plain)
@@ -255,7 +255,7 @@ def test_children(what: str, outcome: tuple[bool, Any]) -> None:
 
 def test_a_polled_source_is_no_child() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", guard="available")
+        agent = new_agent("kevin")
 
         @agent.task("parent", retries=0)
         async def parent(ctx: Context, payload: Json) -> None:
@@ -276,7 +276,7 @@ def test_a_polled_source_is_no_child() -> None:
 
 def test_a_source_that_was_called_off_while_nobody_declared_it_goes_on_when_it_is_back() -> None:
     async def scenario() -> None:
-        agent, calls = new_agent("kevin", guard="available"), list[Any]()
+        agent, calls = new_agent("kevin"), list[Any]()
 
         @agent.task("entry")
         async def entry(ctx: Context, payload: Json) -> None: ...
@@ -303,7 +303,7 @@ def test_a_source_that_was_set_aside_is_begun_again_by_itself() -> None:
     """It never killed a process: before its function is called, all know that it is not to be counted."""
 
     async def scenario() -> None:
-        agent, calls = new_agent("kevin", guard="available"), list[Any]()
+        agent, calls = new_agent("kevin"), list[Any]()
 
         @agent.task("entry")
         async def entry(ctx: Context, payload: Json) -> None: ...
@@ -330,7 +330,7 @@ def test_a_source_that_was_set_aside_is_begun_again_by_itself() -> None:
 
 def test_a_child_is_of_no_kind_that_stays_where_it_was_submitted() -> None:
     async def scenario() -> None:
-        agent = new_agent("kevin", guard="available")
+        agent = new_agent("kevin")
 
         @agent.task("here", placement="local")
         async def here(ctx: Context, payload: Json) -> None: ...

@@ -26,7 +26,7 @@ async def act(body, key):
 
 agent.sink("room", CallableSink(act))
 
-@agent.task("talks")
+@agent.task("talks", on_doubt="skip")
 async def talks(ctx: Context, count: int) -> None:
     for number in range(count):
         await ctx.post("room", os.getpid())

@@ -32,7 +32,7 @@ def test_the_time_limit_stands_still_while_there_is_no_majority(what: str, gone_
         agent, go, attempts = new_agent("kevin"), asyncio.Event(), list[int]()
         agent.sink("room", Room())
 
-        @agent.task("pay", guard="majority", retries=0, timeout=LIMIT_S)
+        @agent.task("pay", retries=0, timeout=LIMIT_S)
         async def pay(ctx: Context, payload: Json) -> Any:
             attempts.append(ctx.attempt)
             if what == "end of a step":

@@ -19,7 +19,7 @@ from actonce_crdt import Done, unpack_value
 
 
 def make_agent() -> Agent:
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
 
     @agent.task("echo")
     async def echo(ctx: Context, payload: Any) -> Any:

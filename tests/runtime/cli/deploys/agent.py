@@ -9,7 +9,7 @@ import contextlib
 import os
 from dataclasses import dataclass
 
-from actonce import Agent, CallableSink, NonRetryable
+from actonce import Agent, CallableSink, Effect, NonRetryable
 
 # faults: import time
 LARGE = "blob " * 5000
@@ -111,7 +111,7 @@ async def remember(ctx, _):
     ctx.memory.text("notes").append("hello")
 
 
-@agent.task("rich", on_changed="restart")
+@agent.task("rich")
 async def rich(ctx, large):
     print("printed by a handler")
     ctx.emit("begun")
@@ -125,7 +125,7 @@ async def rich(ctx, large):
     await ctx.gather(await ctx.spawn("ship", large, key="large"))
     await ctx.effect("charge", trace, "effect charge")
     with contextlib.suppress(ZeroDivisionError):
-        await ctx.effect("divide", divmod, 1, 0)
+        await ctx.effect(Effect("divide", on_doubt="skip"), divmod, 1, 0)
     with contextlib.suppress(ZeroDivisionError):
         await ctx.step("divide again", divmod, 1, 0)
     await ctx.wait_for("first")

@@ -73,8 +73,8 @@ def test_an_inserted_post_or_step_is_found_with_its_line(shop):
     assert findings["order/1"]["why"] == (
         f"a new post to 'desk' comes before 'order/1/#1', which is recorded: {CURE}; the task would be held"
     )
-    assert findings["rich/1"]["why"].endswith("the task would restart")
-    assert findings["timed/1"]["why"].endswith("the task would fail")
+    for task in ("rich/1", "timed/1"):
+        assert findings[task]["why"].endswith("the task would fail")
     for task, code in {"order/1": "policy", "heavy/1": "policy", "chat/1": "moderate", "branches/1": "early"}.items():
         file, line = findings[task]["where"].split(":")
         assert (file, code in lines[int(line) - 1]) == ("new.py", True), task
@@ -84,10 +84,11 @@ def test_a_patch_passes_and_a_late_child_does_not(shop):
     assert shop.verdicts("patch", "late") == dict.fromkeys(PLAIN, "diverges")
 
 
-def test_a_policy_that_lets_new_work_go_first_fails_the_check(shop):
-    (shop.folder / "lenient.py").write_text(source("late").replace('task("plain")', 'task("plain", on_changed="keep")'))
-    done = shop.run("check", "lenient.py:agent", "--kind=plain")
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "open tasks: 4 (unsure 4)")
+def test_a_late_child_fails_the_check_even_if_its_kind_adapts(shop):
+    adapting = source("late").replace('task("plain")', 'task("plain", on_changed="adapt")')
+    (shop.folder / "late.py").write_text(adapting)
+    done = shop.run("check", "late.py:agent", "--kind=plain")
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "open tasks: 4 (diverges 4)")
 
 
 def test_a_step_that_the_policy_adapts_to_passes_the_check(shop):

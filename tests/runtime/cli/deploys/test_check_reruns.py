@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 
 async def test_such_tasks_fit(tmp_path):
-    agent = new_agent("notes", replay="exact", on_doubt="pause", guard="available")
+    agent = new_agent("notes")
     reached = asyncio.Semaphore(0)
 
     async def hang_up():

@@ -14,7 +14,7 @@ from actonce import Replica
 @pytest.mark.slow
 def test_the_check_fails_until_the_schedules_of_a_removed_kind_are_deleted(tmp_path):
     (tmp_path / "bot.py").write_text("from actonce import Agent\nagent = Agent('assistant')\n")
-    agent = new_agent("assistant", replay="exact", guard="available", on_doubt=None)
+    agent = new_agent("assistant")
 
     @agent.task("remind")
     async def remind(ctx, text):

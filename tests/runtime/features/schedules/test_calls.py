@@ -24,7 +24,7 @@ HI = Reminder("hi")
 
 
 def harness(chat, **settings):
-    agent = new_agent("assistant", guard="available")
+    agent = new_agent("assistant")
     agent.sink("room", FileSink("unused.jsonl"))
     agent.task("chat", conversation=lambda message: "ada")(chat)
 
@@ -127,7 +127,7 @@ def test_occurrences_behind_a_waiting_turn_are_no_messages(overlap, runs):
 
 
 def test_occurrences_obey_a_concurrency_limit():
-    agent = new_agent("reports", guard="available")
+    agent = new_agent("reports")
 
     @agent.task("remind", concurrency=Concurrency(1, key=lambda payload: payload["user"]))
     async def remind(ctx, payload):

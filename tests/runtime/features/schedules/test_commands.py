@@ -24,7 +24,7 @@ from actonce import Agent
 agent = Agent("assistant")
 agent.task("remind")(lambda ctx, payload: payload)
 agent.task("report", placement="primary")(lambda ctx, payload: payload)
-agent.task("pay", guard="majority")(lambda ctx, payload: payload)
+agent.task("pay", guard="available")(lambda ctx, payload: payload)
 
 @agent.task("chat", conversation=lambda message: "ada")
 async def chat(ctx, message):

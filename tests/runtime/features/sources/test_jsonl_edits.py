@@ -209,7 +209,7 @@ async def test_a_replica_gives_the_retention_of_the_kind(path, tmp_path, monkeyp
     windows = []
     read_on = jsonl.read_on
     monkeypatch.setattr(jsonl, "read_on", lambda *given, **more: windows.append(given[-1]) or read_on(*given, **more))
-    agent = new_agent("pond", guard="available")
+    agent = new_agent("pond")
     agent.task("order", retention="1h")(lambda ctx, order: order["id"])
     agent.poll("1s", kind="order", name="orders")(follow_jsonl(path, "id"))
     path.write_text('{"id": 1}')

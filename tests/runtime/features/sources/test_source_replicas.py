@@ -25,7 +25,7 @@ class Sources:
     """What two replicas of one agent hear, poll and get, and what their handlers did."""
 
     def __init__(self, folder: Path) -> None:
-        self.agent = new_agent("kevin", guard="available")
+        self.agent = new_agent("kevin")
         self.heard, self.cancelled = Counter[str](), Counter[str]()
         self.done: list[str] = []
         self.came, self.deaf = asyncio.Event(), asyncio.Event()

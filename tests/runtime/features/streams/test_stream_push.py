@@ -23,7 +23,7 @@ class Talk:
     def __init__(self):
         self.words = asyncio.Queue()
         self.pushed = []
-        self.agent = new_agent("kevin", guard="available")
+        self.agent = new_agent("kevin")
 
         @self.agent.task("talk", conversation=lambda payload: "ada")
         async def talk(ctx, payload):

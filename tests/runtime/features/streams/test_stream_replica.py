@@ -25,7 +25,7 @@ TEXTS = ["one\n\nevent: end\ndata: {}\n\n", "\r\x1b[2J\x85\u2028", {"größe": [
 
 @asynccontextmanager
 async def serving(handler, folder):
-    agent = new_agent("kevin", guard="available")
+    agent = new_agent("kevin")
     agent.task("talk")(handler)
     headers = {"authorization": f"Bearer {http_token(SECRET)}"}
     with anyio.fail_after(WAIT_S):

@@ -1,4 +1,4 @@
-"""An agent turns exact while tasks are open, on a real process: what `actonce check` predicts, and what happens."""
+"""Tasks whose input varies in a replay, on a real process: what `actonce check` predicts, and what happens."""
 
 import pytest
 from tests.runtime.cli.deploys import shop as shops
@@ -11,9 +11,9 @@ AGENT = """
 import uuid
 from actonce import Agent, CallableSink
 
-REPLAY = "lenient"
-# exact: REPLAY = "exact"
-agent = Agent("kit", replay=REPLAY)
+QUESTION = "Pay?"
+# reword: QUESTION = "Pay now?"
+agent = Agent("kit")
 agent.sink("desk", CallableSink(lambda body, key: None))
 
 
@@ -41,7 +41,7 @@ def ticket(ctx, varying):
 
 @agent.task("late")
 async def late(ctx, payload):
-    await ctx.post("desk", "Pay" + "?" * len(REPLAY))
+    await ctx.post("desk", QUESTION)
     await ctx.wait_for("approval")
     await ctx.effect("ship", len, "tea")
     await ctx.sleep("1d")
@@ -61,11 +61,11 @@ def test_check_predicts_which_tasks_stop_and_the_flag_lets_them_go_on(tmp_path, 
         shop.submit("late/1")
         shop.signal("late/1")
         shop.await_wait("late/1", "sleep")
-        verdicts = {task: verdict for task, verdict in shop.verdicts("exact").items() if verdict != "differs"}
+        verdicts = {task: verdict for task, verdict in shop.verdicts("reword").items() if verdict != "differs"}
         assert verdicts.pop("late/1") == "unsure"
         assert verdicts == {"ticket/1": "diverges", "ticket/2": "diverges", "ticket/question": "asks"}
 
-        shop.deploy("exact", names=["a"])
+        shop.deploy("reword", names=["a"])
         for task in tasks:
             shop.signal(task)
         assert shop.outcome("ticket/log")["result"] == "approved"
