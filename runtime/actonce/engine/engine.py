@@ -186,6 +186,8 @@ class Engine(Parts):
                 if not run.revoked and not self.outbox.is_sending(run):
                     self.executor.hand_on(run)
         is_idle = self.executor.idle and self.streams.idle and self.fenced.idle
+        if not is_idle:
+            self.quotas.expect_to_part()
         # Hand the quota permits over before waiting for answers, because the turns behind those may need the permits.
         has_handed_over = is_idle and self.quotas.leave() and self.autopilot.may_exit()
         if has_handed_over and (is_interrupted or not is_answering()) and self.copies.may_exit():

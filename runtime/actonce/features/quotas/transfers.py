@@ -94,6 +94,10 @@ class Transfers:
                 account.empty()
         return True
 
+    def announce_all(self, resource_state: ResourceState) -> None:
+        """Announce a transfer of all leased permits, so that `part` may make it without waiting."""
+        self._announce(resource_state, resource_state.account.held)
+
     def part(self, resource_state: ResourceState) -> None:
         """Transfer the permits that no handler holds. Recently used ones are marked late."""
         resource_state.seal_free()
