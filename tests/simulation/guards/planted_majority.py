@@ -182,9 +182,9 @@ def begun_unread(patch: Patch) -> None:
 def read_taken_for_kept(patch: Patch) -> None:
     """An intent counts as kept by a voter that has read it, though it may not be on that voter's disk."""
 
-    def count(self: Majority, version: Version, clock: int, others: Mapping[int, int]) -> int:
+    def count(self: Majority, kind: str, clock: int, others: Mapping[int, int]) -> int:
         found = 0
-        for voter in version.voters:
+        for voter in self._electorate.version.voters:
             peer = self._electorate.peer(voter)
             if voter == self._electorate.me:
                 found += self._ledger.durable_clock >= clock

@@ -197,6 +197,6 @@ def test_the_survivor_of_two_voters_says_that_a_witness_is_missing():
         await lab.form()
         await lab.sure(lambda: len(lab.engine("a").electorate.in_reach()) == 2)
         lab.kill("b")
-        await lab.sure(lambda: any("--witness" in fact for fact in reporting.degraded(lab.engine("a"))))
+        await lab.sure(lambda: any("actonce witness" in fact for fact in reporting.degraded(lab.engine("a"))))
 
     run(scenario)

@@ -321,7 +321,8 @@ def test_a_mesh_that_begins_with_the_document_of_a_lost_one_has_its_rights(monke
         assert (await lab.outcome("do"))[0]
         assert lab.loop.time() - began > 10.0, "they may have been used when the others were lost"
         lab.start("b")
-        await lab.sure(lambda: lab.all_see(2))
+        await lab.sure(lambda: lab.all_see(2) and lab.all_act())
+        await anyio.sleep(0.5)  # b gets its lease
         for engine in lab.live():
             assert quota_report.quotas(engine)["warnings"] == []
             assert engine.quotas.founders == [lab.engine("a").quotas.holder]

@@ -99,7 +99,8 @@ def test_no_process_may_use_a_right_earlier_than_a_window_after_the_response() -
         (60, 10.0, LATENCY_S, 0.9),
         pytest.param(20, 2.0, LATENCY_S, 0.9, marks=pytest.mark.soak),
         pytest.param(20, 1.0, LATENCY_S, 0.86, marks=pytest.mark.soak),
-        (20, 1.0, (0.001, 0.003), 0.95),
+        pytest.param(20, 1.0, (0.001, 0.003), 0.95, marks=pytest.mark.modes(guard="available")),
+        (20, 1.0, (0.001, 0.003), 0.9),  # under a lease, a majority must know of each transfer first
     ],
 )
 def test_moving_demand_gets_most_of_it(limit: int, per: float, one_way_s: tuple[float, float], share: float) -> None:
@@ -280,7 +281,7 @@ def test_a_giver_that_crashes_has_not_kept_what_it_gave(hasty: bool, monkeypatch
     monkeypatch.setattr(Disk, "crash", lose_all)
 
     async def scenario() -> list[str]:
-        agent = new_agent("kevin")
+        agent = new_agent("kevin", guard="available")  # a lease would hide the fault, since it announces each transfer
         agent.quota("llm", 12, 2.0)
         lab = Lab(agent, "ab")
         await lab.form("a")

@@ -51,6 +51,7 @@ def test_a_follower_that_has_read_nothing_yet_says_nothing_of_rights() -> None:
 @pytest.mark.seeds(quick=[1], soak=range(2, 50))
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @pytest.mark.parametrize("is_together", [False, True], ids=["one by one", "together"])
+@pytest.mark.modes(guard="available")  # with the guard, the survivors of a single voter do not act
 def test_survivors_have_permits_if_the_founder_is_killed_as_soon_as_they_act(seed, names, is_together) -> None:
     work = Work(limit=30, per="1m")
     survivors = names[1:]

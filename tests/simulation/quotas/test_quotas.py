@@ -207,6 +207,7 @@ def test_who_leaves_while_handlers_wait_takes_no_rights_along() -> None:
     run(scenario)
 
 
+@pytest.mark.modes(guard="available")  # under a lease, only a drain has the time to announce a transfer
 def test_what_a_replica_gives_away_as_it_ends_is_not_taken_there() -> None:
     """Handlers may run on, and one that keeps its event loop busy must not delay that."""
     work = quick(10, 2.0)

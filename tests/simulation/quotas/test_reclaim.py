@@ -47,6 +47,7 @@ async def lab_of(names: str = "abc") -> Lab:
     await lab.form()
     await lab.sure(lambda: all(engine.electorate.votes for engine in lab.live()))
     await lab.sure(lambda: all(held(lab, name) == LIMIT // len(names) for name in names))
+    await lab.sure(lambda: all(engine.quotas.pools["llm"].until > lab.loop.time() for engine in lab.live()))
     lab.loop.create_task(PermitMonitor(lab).run()).add_done_callback(lambda task: None)
     return lab
 

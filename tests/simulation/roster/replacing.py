@@ -40,7 +40,8 @@ class Fleet(Lab):
         self.paid = 0
 
     def _agent(self, world, feed):
-        agent = new_agent("kevin", guard=self.guard)
+        # Only an agent without the guard has quotas without a lease. Its task may still have the guard.
+        agent = new_agent("kevin", guard="available" if self.reclaim is None else self.guard)
         agent.sink("room", self.sink(feed, world))
         agent.quota("llm", LIMIT, WINDOW_S, flight=0.5, reclaim=self.reclaim)
 

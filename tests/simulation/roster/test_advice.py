@@ -144,8 +144,9 @@ def test_two_replicas_and_one_disk_lost(operator, disk):
         operator.lose_disk("b")
     else:
         operator.call(fleet.kill, "b")
-    assert operator.advice("minority side") == ["actonce roster recover"]
-    assert [QUOTED.findall(text) for text in operator.warnings("actonce ")] == [["actonce roster recover"]]
+    ways_on = ["actonce roster recover", "actonce witness"]
+    assert operator.advice("`actonce roster recover`") == ways_on
+    assert [QUOTED.findall(text) for text in operator.warnings("actonce ")] == [ways_on]
     assert operator.type("actonce healthcheck").exit_code == 1
     for answer in ("n\n", ""):
         declined = operator.type("actonce roster recover", answer=answer)
@@ -153,7 +154,7 @@ def test_two_replicas_and_one_disk_lost(operator, disk):
         assert "gives up the votes of b" in declined.stderr
         assert "tasks can run twice" in declined.stderr
         assert "nothing was changed" in declined.stderr
-    operator.follow("minority side")
+    operator.follow("minority side", ways_on[:1])
     operator.follow("held by b, which is gone")
     operator.pays()
     assert fleet.voters() == fleet.running()
@@ -162,17 +163,18 @@ def test_two_replicas_and_one_disk_lost(operator, disk):
     assert "nothing to recover" in operator.type("actonce roster recover --yes").stderr
 
 
-def test_a_mesh_without_a_roster(operator):
+def test_a_mesh_without_a_roster_lacks_most_of_its_replicas(operator):
     fleet = operator.form(guard="available", reclaim=None)
+    for _ in range(9):  # so that each has a log
+        operator.pays()
     fleet.guard = "majority"
-    for name in "abc":
+    for name in "bca":
         operator.do(fleet.leave(name))
-        fleet.nodes[name].join = tuple(fleet.running())
-        operator.call(fleet.start, name)
-        operator.do(anyio.sleep(0.5))
+    operator.call(fleet.start, "a")
+    operator.wait(lambda: operator.warnings("no roster is known"))
     assert not fleet.is_ready("a")
     operator.follow("no roster is known")
-    operator.wait(lambda: fleet.voters() == list("abc"))
+    operator.wait(lambda: fleet.voters() == ["a"])
     operator.pays()
 
 

@@ -32,7 +32,7 @@ def test_it_takes_the_vote_the_permits_and_the_founder_role_and_clears_the_statu
         assert fleet.permits() == LIMIT
         assert Queries(fleet.engine("b")).quotas()["founders"] == ["b"]
         await fleet.sure(lambda: all("a" not in engine.membership.peers for engine in fleet.live()))
-        assert fleet.warnings("c") == []
+        assert [warning.partition(".")[0] for warning in fleet.warnings("c")] == ["only b votes"]
         assert (await retire(fleet, "a", at="c")).permits == {}
 
     run(scenario)
