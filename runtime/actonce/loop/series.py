@@ -22,7 +22,7 @@ NAME_CHARS = 12
 FIRST, LATER = 0, -1
 """The numbers of the calls among a task's agent runs. The adapters count theirs from 1."""
 FIRST_PLACE, ASIDE_PLACE = "first turn", "aside"
-"""The places of the marks. Any other call has `OWED_PLACE`, so that no exact replay ends without it."""
+"""The places of the marks. Any other call has `OWED_PLACE`, so that no replay ends without it."""
 MODEL_STEP, NATIVE_STEP = "model", "model response"
 
 NOT_ALONE = (

@@ -105,7 +105,7 @@ class Call(_Stored, frozen=True, tag="call"):
     pauses: int = 0
     """Times that `interrupt` has ended it."""
     doubt: str = ""
-    """The key of its effect, if that was left in doubt."""
+    """The key of its effect, if a release before 1.0 has left that in doubt and gone on."""
     writes: Ref | None = None
     """What it has written to the state through its config, beside its result."""
     slot: tuple[str, int, tuple[bytes, ...], str, int] | None = None
