@@ -56,7 +56,7 @@ model = ChatOpenAI(model="scripted", stream_usage=True).bind_tools(TOOLS)
 def build(node):
     builder = StateGraph(MessagesState)
     builder.add_node("model", node)
-    builder.add_node("tools", ToolNode(TOOLS, handle_tool_errors=actonce.EffectInDoubt))
+    builder.add_node("tools", ToolNode(TOOLS))
     builder.add_edge(START, "model")
     builder.add_conditional_edges("model", tools_condition)
     builder.add_edge("tools", "model")

@@ -78,7 +78,7 @@ def turn(handler, *, crash_at=None, wait=None):
             answered += 1
         try:
             result = task.result()
-        except TaskFailed as error:
+        except (TaskFailed, AssertionError) as error:  # the latter says what an open turn waits for
             result = error
         outcome = (result, final_text(task.events()), answered, sorted(ACTIONS))
         with contextlib.suppress(AssertionError):  # parallel nodes may share a step, so a point may not come
@@ -87,9 +87,9 @@ def turn(handler, *, crash_at=None, wait=None):
 
 
 def crash_everywhere(handler, *, may_stop=None):
-    """The outcome of an uninterrupted turn. Every other gives the same, or fails with the text `may_stop`."""
+    """The outcome of an uninterrupted turn. Every other gives the same, or stops with the text `may_stop`."""
     expected, points = turn(handler)
-    assert not isinstance(expected[0], TaskFailed), expected[0]
+    assert not isinstance(expected[0], Exception), expected[0]
     if expected[2]:
         assert turn(handler, wait="1d")[0] == expected
     counts = Counter(re.match(r"\w+ \w+", point)[0] for point in points)

@@ -51,7 +51,7 @@ def lg(monkeypatch):
 @pytest.fixture
 async def turn(tmp_path):
     """Runs a function as the next turn of one conversation, with retries if it raises `Crash`."""
-    agent = new_agent("graphs", guard="available")
+    agent = new_agent("graphs")
     agent.quota("llm", 1000, "1m", tokens=100_000)
     bodies = []
 
@@ -390,13 +390,36 @@ async def test_an_effect_that_outlasts_its_node_is_not_repeated_by_the_next_turn
     assert sent == ["mail"]
 
 
-async def test_an_effect_in_doubt_is_not_repeated_by_a_later_turn(lg, turn):
+async def test_a_skipped_effect_is_not_repeated_by_a_later_turn(lg, turn):
     sent = []
+
+    @lg.effect(on_doubt="skip")
+    def send():
+        sent.append("mail")
+        raise actonce.SinkUnknown("no answer")
+
+    def node(state):
+        return {"log": [send(), lg.interrupt("?")]}
+
+    graph = lg.durable(chain(lg, Counter(), ("node", node)))
+    await turn(lambda ctx: graph.invoke({"log": []})["log"])
+    assert await turn(lambda ctx: graph.invoke(lg.Command(resume="ok"))) == {"log": [None, "ok"]}
+    assert sent == ["mail"]
+
+
+async def test_an_effect_that_a_stored_thread_holds_as_in_doubt_is_not_repeated_by_a_later_turn(lg, turn, monkeypatch):
+    calls = require("actonce.integrations.langgraph.calls")
+    sent = []
+
+    def finish_as_0_9_0(call, result, *, answers):
+        run, root = call._run, call._checkpoints[""]
+        key = f"{run.context.task}/send#0"
+        run.add(calls.Call(thread=run.thread.id, checkpoint=root, key=call.key, result=None, doubt=key))
+        raise actonce.EffectInDoubt("no answer", key)
 
     @lg.effect
     def send():
         sent.append("mail")
-        raise actonce.SinkUnknown("no answer")
 
     def node(state):
         with pytest.raises(actonce.EffectInDoubt):
@@ -404,7 +427,9 @@ async def test_an_effect_in_doubt_is_not_repeated_by_a_later_turn(lg, turn):
         return {"log": [lg.interrupt("?")]}
 
     graph = lg.durable(chain(lg, Counter(), ("node", node)))
-    await turn(lambda ctx: graph.invoke({"log": []})["log"])
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(calls.NodeCall, "finish", finish_as_0_9_0)
+        await turn(lambda ctx: graph.invoke({"log": []})["log"])
     assert await turn(lambda ctx: graph.invoke(lg.Command(resume="ok"))) == {"log": ["ok"]}
     assert sent == ["mail"]
 

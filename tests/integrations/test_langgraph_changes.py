@@ -63,7 +63,7 @@ def failing(name):
 def catching(state):
     for name in "ab":
         with pytest.raises(ValueError, match=name):
-            effect(failing)(name)
+            effect(refusals=ValueError)(failing)(name)
 
 
 def each(function):
@@ -102,7 +102,7 @@ PLACES = {
 }
 
 
-STOPS = {"failed effects": "EffectInDoubt", "tasks": "during a @task", "caller of tasks": "during a @task"}
+STOPS = {"failed effects": "an effect is in doubt", "tasks": "during a @task", "caller of tasks": "during a @task"}
 """The note of a failed effect is a step during that effect."""
 
 
@@ -270,9 +270,9 @@ def test_middleware_keeps_its_changes_its_limit_and_the_usage():
 PANEL = {}
 
 
-def test_an_exact_agent_keeps_changes_to_a_part_of_the_context_that_a_global_dict_holds_too():
+def test_changes_are_kept_in_a_part_of_the_context_that_a_global_dict_holds_too():
     graph = durable(chain(lambda state: get_runtime().context.items[0].items.append("tea")).compile())
-    agent = new_agent("shop", replay="exact", guard="available", on_doubt=None)
+    agent = new_agent("shop")
 
     @agent.task("job", conversation=lambda payload: "ada")
     async def job(ctx, payload):
@@ -298,7 +298,7 @@ def test_an_effect_returns_the_content_and_the_artifact_of_its_tool(crash):
         return "written", {"bytes": 5}
 
     graph = durable(chain(ToolNode([write])).compile())
-    agent = new_agent("files", guard="available")
+    agent = new_agent("files")
 
     @agent.task("write", conversation=lambda path: path)
     async def write_file(ctx, path: str) -> list:

@@ -41,7 +41,7 @@ def inbox(*allowed):
 @contextlib.contextmanager
 def chat_with(graph, *, is_sync=False, approve=True):
     graph = durable(graph, stream=True, approve=approve)
-    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
+    agent = new_agent("shop")
     agent.chat("reply", history="client")
 
     async def reply(ctx, message):

@@ -170,7 +170,7 @@ async def abatch(graph):
 
 
 def agent_for(way, graph):
-    agent = new_agent("ways", guard="available")
+    agent = new_agent("ways")
 
     async def run(ctx, _):
         return await way(graph)
@@ -236,7 +236,7 @@ def test_an_unsupported_way_raises(way, message):
 def test_a_log_stream_is_refused_in_the_first_run(way):
     builder = StateGraph(MessagesState).add_node("model", lambda _: {"messages": [("ai", "hello")]})
     graph = durable(builder.add_edge(START, "model").compile())
-    agent = new_agent("logs", guard="available")
+    agent = new_agent("logs")
 
     @agent.task("turn", retries=0)
     async def turn(ctx, _):

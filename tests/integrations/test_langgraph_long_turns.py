@@ -16,7 +16,7 @@ class BadRequest(Exception):
     status_code = 400
 
 
-def handbook(*, is_sync=False, modes=None):
+def handbook(*, is_sync=False):
     """Return an agent, and the list of what its model has read. Page 9 is refused by the handbook's own server."""
     graphs, prebuilt = require("langgraph.graph"), require("langgraph.prebuilt")
     messages = require("langchain_core.messages")
@@ -54,7 +54,7 @@ def handbook(*, is_sync=False, modes=None):
     async def async_reply(ctx, message):
         return (await assistant.ainvoke({"messages": [("user", message["text"])]}))["messages"][-1].content
 
-    agent = new_agent("assistant", **(modes or {}))
+    agent = new_agent("assistant")
     agent.chat("reply")
     agent.task("reply", conversation=lambda message: "ada", retries=0)(reply if is_sync else async_reply)
     return agent, read
@@ -65,9 +65,9 @@ def states_after(agent, *texts):
         return [bot.submit("reply", {"chat": "ada", "text": text}).state for text in texts]
 
 
-@pytest.mark.parametrize(("is_sync", "modes"), [(False, {}), (False, {"guard": "available"}), (True, {})])
-def test_the_next_message_gets_its_answer(is_sync, modes):
-    agent, read = handbook(is_sync=is_sync, modes=modes)
+@pytest.mark.parametrize("is_sync", [False, True])
+def test_the_next_message_gets_its_answer(is_sync):
+    agent, read = handbook(is_sync=is_sync)
     assert states_after(agent, "Hello", "Search all", "Never mind", "Hello?") == ["done", "failed", "done", "done"]
     assert read[-1].count("This call has run to its end") == 6
 

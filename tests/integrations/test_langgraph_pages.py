@@ -1,4 +1,4 @@
-"""A page on a guarded, exact agent with `history="client"`: it edits, regenerates and approves, live and reopened."""
+"""A page on an agent with `history="client"`: it edits, regenerates and approves, live and reopened."""
 
 from typing import Any
 
@@ -51,7 +51,7 @@ async def buy(item: str) -> str:
 async def open_page():
     """The handler is that of the example, and the graph is the clerk."""
     source = (DOCS.parent / "examples" / "integrations" / "langgraph_editable.py").read_text()
-    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
+    agent = new_agent("shop")
     graph = durable(create_agent(Clerk(lines=[]), [buy]), stream=True, approve=True)
     exec(source[source.index("agent.chat(") :], {"agent": agent, "graph": graph, "Context": Context, "Any": Any})
     lab = Lab(agent, "abc", SETTINGS, roster=tuple("abc"))

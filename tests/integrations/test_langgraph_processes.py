@@ -55,11 +55,11 @@ def test_no_finished_call_repeats_and_the_history_is_whole(mesh):
 def check_turn(mesh, kind, boundary):
     chat = f"{kind} {boundary}"
     mesh.run(kind, {"chat": chat, "text": "hello"})
-    result, counts = mesh.run(kind, {"chat": chat, "text": "work"}, kill_at=boundary)
     is_in_doubt = boundary == "send_mail"
+    confirms = "seen in the outbox" if is_in_doubt else None
+    result, counts = mesh.run(kind, {"chat": chat, "text": "work"}, kill_at=boundary, confirms=confirms)
     assert counts == Counter(TURN if is_in_doubt else [*TURN, boundary]), chat
-    mail = result["messages"][-2][1]
-    assert ("may or may not have happened" in mail) if is_in_doubt else (mail == "sent to ada")
+    assert result["messages"][-2] == ["tool", confirms or "sent to ada"]
 
     later, _ = mesh.run(kind, {"chat": chat, "text": "hello"})
     assert later["messages"] == [*result["messages"], ["human", "hello"], ["ai", "Hello."]]

@@ -9,7 +9,6 @@ from tests.agents import new_agent
 pytest.importorskip("langgraph")
 
 from langgraph.graph import START, StateGraph
-from tests.marks import others_soak
 
 from actonce import Step, current_context
 from actonce.integrations.langgraph import Store, durable
@@ -46,7 +45,7 @@ async def blank(store, notes):
         await store.aput(NOTES, key, {"text": ""})
 
 
-def make_agent(layout, read, remove, replay):
+def make_agent(layout, read, remove):
     async def load(state):
         return {"notes": await read(Store())}
 
@@ -66,7 +65,7 @@ def make_agent(layout, read, remove, replay):
 
     nodes = [load, summarise, tidy] if layout == "three nodes" else [whole]
     graph = durable(StateGraph(State).add_sequence(nodes).add_edge(START, nodes[0].__name__).compile())
-    agent = new_agent("notes", replay=replay, guard="available", on_doubt=None)
+    agent = new_agent("notes")
 
     @agent.task("digest")
     async def digest(ctx, _):
@@ -83,13 +82,12 @@ def make_agent(layout, read, remove, replay):
     return agent
 
 
-@pytest.mark.parametrize("replay", others_soak(["exact", "lenient"], but=["exact"]))
 @pytest.mark.parametrize("fault", ["crash", "wait"])
 @pytest.mark.parametrize(("read", "remove"), [(search, delete), (search, blank), (get, delete)])
 @pytest.mark.parametrize("layout", ["one node", "three nodes", "no graph"])
-def test_a_digest_of_the_store_keeps_what_a_calm_run_keeps(run_agent, layout, read, remove, fault, replay):
+def test_a_digest_of_the_store_keeps_what_a_calm_run_keeps(run_agent, layout, read, remove, fault):
     def kept(is_calm):
-        bot = run_agent(make_agent(layout, read, remove, replay))
+        bot = run_agent(make_agent(layout, read, remove))
         bot.submit("note", {"first": "old"})
         newer = {"first": "corrected", "second": "new"}
         if fault == "crash":

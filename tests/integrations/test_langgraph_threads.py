@@ -51,7 +51,7 @@ LABELLER = durable(build(checkpointer=InMemorySaver()))
 @pytest.fixture
 def turn():
     """Runs a function as a sync handler. Its attribute `bot` is the harness."""
-    agent = new_agent("threads", guard="available")
+    agent = new_agent("threads")
     bodies = []
     for kind in ("chat", "other"):
         agent.task(kind, retries=0)(lambda ctx, index: bodies[index](ctx))
@@ -264,7 +264,7 @@ def test_an_import_that_cannot_be_right_fails(turn, monkeypatch):
 async def test_a_client_reads_a_thread_before_its_import_after_it_and_after_a_deletion(tmp_path, monkeypatch):
     monkeypatch.setattr("actonce.engine.status.memory.PAGE_BYTES", 1)
     graph = durable(paused_app())
-    agent = new_agent("threads", guard="available")
+    agent = new_agent("threads")
     large = os.urandom(200_000)
 
     @agent.task("chat")

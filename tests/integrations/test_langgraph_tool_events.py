@@ -42,7 +42,7 @@ def graph_of(tools, calls, **node_options):
 def events_of(graph, *, crash_at=None, answer=True, **options):
     """The values of a turn's events without its deltas, and its crash points."""
     graph = durable(graph, **{"stream": True, "approve": True, **options})
-    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
+    agent = new_agent("shop")
 
     @agent.task("chat", retries=0)
     async def chat(ctx, _):

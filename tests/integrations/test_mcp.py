@@ -20,7 +20,7 @@ GUIDE = blocks(DOCS / "howto" / "client.md")
 AGENT = """
 from actonce import Agent, Context
 
-agent = Agent("shop", guard="majority", replay="exact", on_doubt="pause")
+agent = Agent("shop")
 
 
 @agent.task("refund")

@@ -338,7 +338,7 @@ def test_the_guide_keeps_the_agent_and_the_context_across_turns(run_agent):
     booking = kit.agent(["", "book"], [kit.tool(book)], name="booking")
     triage = kit.agent(["transfer_to_booking"], [], name="triage", handoffs=[booking])
     trip = require("pydantic").create_model("Trip", seats=(int, 0))
-    agent = new_agent("app", guard="available")
+    agent = new_agent("app")
     [code] = [block[1] for block in blocks(DOCS / "howto" / "openai-agents.md") if "last_agent" in block[1]]
     exec(
         code,

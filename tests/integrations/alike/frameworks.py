@@ -148,23 +148,21 @@ def pydantic_ai(script, tools, *, asks=(), tool_options=None, capabilities=(), *
 FRAMEWORKS = [langgraph, openai_agents, pydantic_ai]
 
 
-def strict_agent(handler, **options):
-    agent = new_agent("shop", guard="majority", replay="exact", on_doubt=None)
+def chat_agent(handler, **options):
+    agent = new_agent("shop")
     agent.task("reply", conversation=lambda message: message["chat"], **options)(handler)
     return agent
 
 
-def run_turn(answer, *crashes, retries=0):
-    """The turn's answer or error, and the crash points that it has passed."""
+def run_turn(answer):
+    """The turn's answer or error."""
 
     async def reply(ctx, message):
         return await answer(message["text"])
 
-    with Harness(strict_agent(reply, retries=retries)) as bot:
-        for point in crashes:
-            bot.crash(at=point)
+    with Harness(chat_agent(reply, retries=0)) as bot:
         task = bot.submit("reply", {"chat": "ada", "text": "Buy it."})
         try:
-            return task.result(within="1h"), bot.points
+            return task.result(within="1h")
         except actonce.TaskFailed as error:
-            return str(error), bot.points
+            return str(error)

@@ -20,7 +20,6 @@ import actonce
 from actonce.integrations.effects import effect
 
 AGAIN = "That failed. Try again."
-GIVEN_UP = (actonce.EffectInDoubt, KeyError)
 
 
 class Till:
@@ -52,7 +51,7 @@ def insisting(tool="charge"):
     """A model that tries until it succeeds, each time with other arguments."""
 
     def script(answers):
-        assert len(answers) < 5, "the run goes on after a refused repeat"
+        assert len(answers) < 5, "the run goes on without end"
         return Reply("Paid.") if answers[-1:] == ["charged"] else Reply(calls=[(tool, {"euros": 40 + len(answers)})])
 
     return script
@@ -84,12 +83,12 @@ def tool_node(till, handler):
     return langgraph(insisting(), [], node=node)
 
 
-def with_retry(till, **options):
-    return langgraph(insisting(), [], node=own_node(langchain_tool(till.charge).with_retry(**options).ainvoke))
+def with_retry(till):
+    return langgraph(insisting(), [], node=own_node(langchain_tool(till.charge).with_retry().ainvoke))
 
 
-def with_fallbacks(till, **options):
-    tool = langchain_tool(till.charge).with_fallbacks([langchain_tool(till.charge_elsewhere)], **options)
+def with_fallbacks(till):
+    tool = langchain_tool(till.charge).with_fallbacks([langchain_tool(till.charge_elsewhere)])
     return langgraph(insisting(), [], node=own_node(tool.ainvoke))
 
 
@@ -139,24 +138,6 @@ def subagent(till):
     return langgraph(insisting("pay"), [pay], middleware=[middleware().ToolRetryMiddleware(jitter=False)])
 
 
-def named_but_passed_on(till):
-    """The function that names the error does not stop it."""
-
-    async def charge(euros: int) -> str:
-        try:
-            return await till.charge(euros)
-        except actonce.EffectInDoubt:
-            await actonce.current_context().step(actonce.Step("log", key=euros), asyncio.sleep, 1)
-            raise
-
-    return langgraph(insisting(), [charge], middleware=[middleware().ToolErrorMiddleware(lambda *_: AGAIN)])
-
-
-def named_as_not_to_retry(till):
-    retry = middleware().ToolRetryMiddleware(retry_on=lambda error: not isinstance(error, actonce.EffectInDoubt))
-    return langgraph(insisting(), [till.charge], middleware=[middleware().ToolErrorMiddleware(lambda *_: AGAIN), retry])
-
-
 # OpenAI Agents
 
 
@@ -191,10 +172,10 @@ def model_retry(till):
     return pydantic_ai(insisting(), [charge])
 
 
-def error_hook(till, handles=Exception, **tool_options):
+def error_hook(till, **tool_options):
     class Hook(require("pydantic_ai.capabilities").AbstractCapability):
         async def on_tool_execute_error(self, ctx, *, error, **call):
-            raise require("pydantic_ai").ModelRetry(AGAIN) if isinstance(error, handles) else error
+            raise require("pydantic_ai").ModelRetry(AGAIN)
 
     return pydantic_ai(insisting(), [till.charge], capabilities=[Hook()], tool_options=tool_options)
 
@@ -244,28 +225,6 @@ def loop_around_the_run(till, framework):
     return twice
 
 
-def named_in_a_tool(till, framework):
-    async def charge(euros: int) -> str:
-        try:
-            return await till.charge(euros)
-        except actonce.EffectInDoubt:
-            return AGAIN
-
-    return framework(insisting(), [charge])
-
-
-def named_around_the_run(till, framework):
-    answer = framework(insisting(), [till.charge])
-
-    async def twice(text):
-        try:
-            return await answer(text)
-        except GIVEN_UP:
-            return await answer("Buy it, please.")
-
-    return twice
-
-
 def own_timeout(till, framework):
     async def charge(euros: int) -> str:
         with contextlib.suppress(TimeoutError):
@@ -273,10 +232,6 @@ def own_timeout(till, framework):
         return AGAIN
 
     return framework(insisting(), [charge])
-
-
-def annotated_handler(error: actonce.EffectInDoubt) -> str:
-    return AGAIN
 
 
 def for_each_framework(*builders):
@@ -287,18 +242,17 @@ def by_name(*builders):
     return {one.__name__: one for one in builders}
 
 
-UNNAMED = {
+CATCHING = {
     "ToolRetryMiddleware": partial(with_middleware, make=lambda: middleware().ToolRetryMiddleware(jitter=False)),
     "ToolErrorMiddleware": partial(with_middleware, make=lambda: middleware().ToolErrorMiddleware(lambda *_: AGAIN)),
     "handle_tool_errors=True": partial(tool_node, handler=True),
     "handle_tool_errors=ActonceError": partial(tool_node, handler=actonce.ActonceError),
     **by_name(with_retry, with_fallbacks, retry_policy, node_error_handler, handle_tool_error, catch_all_in_a_node),
-    **by_name(subagent, named_but_passed_on, named_as_not_to_retry),
-    **by_name(failure_function, agent_as_tool, model_retry, error_hook, delegation),
+    **by_name(subagent, failure_function, agent_as_tool, model_retry, error_hook, delegation),
     "error_hook, durable=False": partial(error_hook, durable=False),
     **for_each_framework(catch_all_in_a_tool, loop_in_a_tool, loop_around_the_run),
 }
-"""None of these names `EffectInDoubt` where the error stops."""
+"""Each would let its model or its own code try again after an error of the charge."""
 
 TIMEOUTS = {
     "node": partial(retry_policy, timeout=5),
@@ -308,14 +262,4 @@ TIMEOUTS = {
     ),
     "Tool": lambda till: pydantic_ai(insisting(), [till.charge], tool_options={"timeout": 5}),
     **for_each_framework(own_timeout),
-}
-
-NAMED = {
-    "handle_tool_errors": partial(tool_node, handler=actonce.EffectInDoubt),
-    "annotated handler": partial(tool_node, handler=annotated_handler),
-    "retry_on": partial(with_middleware, make=lambda: middleware().ToolRetryMiddleware(retry_on=GIVEN_UP)),
-    "with_retry": partial(with_retry, retry_if_exception_type=GIVEN_UP),
-    "with_fallbacks": partial(with_fallbacks, exceptions_to_handle=GIVEN_UP),
-    "error_hook": partial(error_hook, handles=actonce.EffectInDoubt),
-    **for_each_framework(named_in_a_tool, named_around_the_run),
 }

@@ -185,7 +185,7 @@ class Desk:
                 finally:
                     failing.cancel()
 
-        agent = new_agent("desk", guard="majority", replay="exact", on_doubt="pause")
+        agent = new_agent("desk")
         agent.task("reply", conversation=lambda message: message["chat"], retries=0, on_changed="adapt")(reply)
         history = {"history": "client", "pass_turn_ids": True} if self.loop is own_loop else {}
         agent.chat("reply", interrupt_approvals=True, **history)

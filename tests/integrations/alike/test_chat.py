@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, langgraph, openai_agents, pydantic_ai, strict_agent
+from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, chat_agent, langgraph, openai_agents, pydantic_ai
 from tests.marks import require
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
@@ -14,7 +14,7 @@ from actonce.integrations.effects import effect
 from actonce.lab.sim.loop import VirtualLoop
 from actonce.testing import Harness
 
-pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
+pytestmark = pytest.mark.slow
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS)
 
 REPLIES = [
@@ -74,7 +74,7 @@ class Desk:
 
             return await self.answer(message["text"], approve=True if self.price is None else approve)
 
-        agent = strict_agent(reply, retries=0)
+        agent = chat_agent(reply, retries=0)
         agent.chat("reply")
         return agent
 

@@ -324,8 +324,8 @@ def test_a_retry_policy_does_not_wait_for_a_stream_that_was_left(bank):
     assert result_of(in_node(node, retry_policy=RETRY)) == 1
 
 
-def test_a_default_agent_may_go_on_with_other_threads_in_an_operators_retry(bank):
-    agent = new_agent("shop", guard="available")
+def test_an_operators_retry_that_goes_on_with_other_threads_stops(bank):
+    agent = new_agent("shop")
 
     @agent.task("work", conversation=lambda _: "desk", retries=0)
     async def work(ctx, _):
@@ -334,8 +334,10 @@ def test_a_default_agent_may_go_on_with_other_threads_in_an_operators_retry(bank
             bank.fail_once()
 
     with Harness(agent) as bot:
-        bot.submit("work").retry()
-    assert bank.paid == PEOPLE
+        task = bot.submit("work")
+        task.retry()
+        assert_stopped(task, "would start over")
+    assert bank.paid == ["ann"]
 
 
 def test_a_loop_over_ids_never_gives_one_the_thread_of_another(bank):
@@ -390,7 +392,7 @@ def test_a_payment_may_pass_one_that_waits_for_its_semaphore(bank):
 
 
 @pytest.mark.parametrize("setting", ["chat", "chat of 0.7.0", "conversation", "model that has read the calls"])
-def test_an_operators_retry_in_a_default_agent_does_not_pay_twice(bank, setting, monkeypatch):
+def test_an_operators_retry_does_not_pay_twice(bank, setting, monkeypatch):
     if setting == "chat of 0.7.0":
         pack = Record.pack
         monkeypatch.setattr(Record, "pack", lambda record: setattr(record, "debt", None) or pack(record))
@@ -406,7 +408,7 @@ def test_an_operators_retry_in_a_default_agent_does_not_pay_twice(bank, setting,
 
     tools = ToolNode([tool("pay", description="Pay.")(bank.pay)])
     graph = durable(StateGraph(MessagesState).add_sequence([model, tools, answer]).add_edge(START, "model").compile())
-    agent = new_agent("shop", guard="available")
+    agent = new_agent("shop")
     if setting != "conversation":
         agent.chat("reply")
 
@@ -418,9 +420,6 @@ def test_an_operators_retry_in_a_default_agent_does_not_pay_twice(bank, setting,
         turn = bot.submit("reply", {"text": "Pay."})
         bot.submit("reply", {"text": "Hello?"}).result()
         turn.retry()
-        if has_read:
+        with pytest.raises(TaskFailed, match="has gone on"):
             turn.result()
-        else:
-            with pytest.raises(TaskFailed, match="has gone on"):
-                turn.result()
     assert bank.paid == ["ann"]

@@ -41,20 +41,20 @@ def test_a_pydantic_agent_without_the_capability_gets_a_warning(how, is_warned, 
     async def answer(text):
         return await (actonce.current_context().step("ask", ask, text) if how == "in a step" else ask(text))
 
-    assert run_turn(answer)[0] == "success (no tool calls)"
+    assert run_turn(answer) == "success (no tool calls)"
     assert ["'desk' records nothing" in text for text in warnings()] == [True] * is_warned
 
 
 @pytest.mark.parametrize("name", ["send_mail", "sendmail"])
 def test_a_name_in_effects_that_is_no_tool_gets_a_warning(name, warnings):
-    assert run_turn(openai_agents(greet, [send_mail], effects=[name]))[0] == "Hello."
+    assert run_turn(openai_agents(greet, [send_mail], effects=[name])) == "Hello."
     typo = "effects=['sendmail'] protects nothing: the tools of agent 'shop' are ['send_mail']"
     assert warnings() == ([] if name == "send_mail" else [typo])
 
 
 @pytest.mark.parametrize("framework", [openai_agents, pydantic_ai])
 def test_a_list_of_nodes_as_stream_gets_a_warning(framework, warnings):
-    assert run_turn(framework(greet, [], stream=["shop"]))[0] == "Hello."
+    assert run_turn(framework(greet, [], stream=["shop"])) == "Hello."
     assert ["counts as True" in text for text in warnings()] == [True]
 
 

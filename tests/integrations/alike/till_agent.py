@@ -9,7 +9,7 @@ from tests.integrations.model_server import report, report_async
 import actonce
 from actonce.integrations.effects import effect
 
-agent = actonce.Agent("shop", replay="exact")
+agent = actonce.Agent("shop")
 
 
 @effect
@@ -27,10 +27,7 @@ def assistant(framework):
 
 @agent.task("reply", conversation=lambda framework: framework, retries=0)
 async def reply(ctx, framework):
-    try:
-        return await assistant(framework)("Buy it.")
-    except actonce.EffectInDoubt:
-        return "in doubt"
+    return await assistant(framework)("Buy it.")
 
 
 @effect
@@ -40,10 +37,8 @@ def charge_without_an_answer():
 
 
 @agent.task("in-a-worker", executor="process", retries=0)
-def in_a_worker(ctx, names_it):
-    caught = actonce.EffectInDoubt if names_it else Exception
-    for _ in range(2):
-        try:
-            charge_without_an_answer()
-        except caught:
-            continue
+def in_a_worker(ctx, _):
+    try:
+        return charge_without_an_answer()
+    except Exception:
+        return charge_without_an_answer()

@@ -1,16 +1,15 @@
 """Three apps on real processes: what a week's edits do to a waiting user, and whether the install matters.
 
-    python -m tests.integrations.deploys [edits] [installs] [--policy default|adapt] [--exact] [--only TEXT]
+    python -m tests.integrations.deploys [edits] [installs] [--policy default|adapt] [--only TEXT]
 
 It tries the Actonce that this Python imports. Exit status: 1 if a run is WRONG, or if unchanged code harms a task.
 
 `edits` deploys each of 40 model-written edits while tasks wait, and counts the users who are unharmed, asked again or
-stopped. Of those edits, 33 leave every user unharmed or asked again by default, and 36 with `"adapt"`. With `--exact`
-and `"adapt"`, 34 do. `installs` runs each app from a folder, a wheel and a zip, with a restart at every wait.
+stopped. Of those edits, 34 leave every user unharmed or asked again with `"adapt"`. `installs` runs each app from a
+folder, a wheel and a zip, with a restart at every wait.
 """
 
 import argparse
-import os
 import sys
 import tempfile
 from collections import Counter
@@ -89,15 +88,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.integrations.deploys", description=__doc__.split("\n")[0])
     parser.add_argument("trials", nargs="*", metavar="edits|installs", help="by default both")
     parser.add_argument("--policy", choices=POLICIES, help="by default both")
-    parser.add_argument("--exact", action="store_true", help='declare the agents with replay="exact"')
     parser.add_argument("--only", default="", help="only the rows whose app and name hold this text")
     parser.add_argument("--folder", type=Path, help="a new folder in which journals and logs stay")
     options = parser.parse_args()
     if not set(options.trials) <= set(TRIALS):
         parser.error(f"the trials are {' and '.join(TRIALS)}")
 
-    if options.exact:
-        os.environ["REPLAY"] = "exact"
     print(f"Actonce {actonce.__version__} in {Path(actonce.__file__).parent}")
     passed = []
     with tempfile.TemporaryDirectory() as temporary:

@@ -65,16 +65,14 @@ def test_a_tools_own_500_is_no_outage(server):
     assert answer(agent_with([offering(server)], SEARCH)) == ["The tool has failed, and has changed nothing."]
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}], ids=["pausing", "older"])
+@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
 @pytest.mark.parametrize("fault", [404, 429, "ConnectError"])
-def test_a_call_that_has_not_reached_its_tool_is_sent_again(server, fault, modes):
+def test_a_call_that_has_not_reached_its_tool_is_sent_again(server, fault, on_doubt):
     if fault == "ConnectError":
         fault = server.httpx.ConnectError("refused")
     server.faults["send_mail"] = [fault] * 7  # more than an effect's own tries
-    assert answer(agent_with([offering(server, effects=[Effect("send_mail", atomic=False)])], SEND, **modes)) == [
-        "Done."
-    ]
-    assert server.ran == ["send_mail"]
+    agent = agent_with([offering(server, effects=[Effect("send_mail", atomic=False)])], SEND, on_doubt=on_doubt)
+    assert (answer(agent), server.ran) == (["Done."], ["send_mail"])
 
 
 def test_no_check_comes_between_a_429_and_the_next_try(server):
@@ -113,10 +111,19 @@ def test_a_call_that_may_have_reached_its_tool_stays_in_doubt(server, fault):
         assert (turn.result(within="2m"), server.ran) == (["Found."], [])
 
 
-def test_a_lost_answer_is_a_doubt_in_an_agent_that_does_not_pause(server):
+@pytest.mark.parametrize(
+    ("on_doubt", "told", "ran"), [("skip", "may have done", []), ("repeat", "Done.", ["send_mail"])]
+)
+def test_a_tool_inherits_the_policy_of_its_kind_for_a_lost_answer(server, on_doubt, told, ran):
+    agent = new_agent("shop")
+
+    @agent.task("reply", conversation=lambda _: "ada", retries=0, on_doubt=on_doubt)
+    async def reply(ctx, _):
+        async with offering(server)(ctx) as tools:
+            return await turn_of(ctx, tools, SEND)
+
     server.faults["send_mail"] = [server.httpx.ReadError("reset")]
-    with pytest.raises(TaskFailed, match="may or may not have happened"):
-        answer(agent_with([offering(server)], SEND, guard="available"))
+    assert (told in answer(agent), server.faults["send_mail"], server.ran) == (True, [], ran)
 
 
 def then(action):
@@ -262,16 +269,15 @@ async def directly(ctx, tools, *calls):
 
 
 @pytest.mark.parametrize("turn", [turn_of, directly])
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}], ids=["pausing", "older"])
 @pytest.mark.parametrize("is_down_first", [False, True])
-def test_finished_calls_keep_their_outcomes_if_an_optional_server_comes_or_goes(is_down_first, modes, turn):
+def test_finished_calls_keep_their_outcomes_if_an_optional_server_comes_or_goes(is_down_first, turn):
     require("mcp")
     odd = {"type": "object", "properties": {"$filter": {"type": "string"}}}
     server = Server(search=odd, send_mail=odd)
     search, send = ("search", {"_filter": "a"}), ("send_mail", {"_filter": "b"})
     if is_down_first:
         server.go_down()
-    agent = agent_with([offering(server, optional=True)], search, send, WAIT, search, send, turn=turn, **modes)
+    agent = agent_with([offering(server, optional=True)], search, send, WAIT, search, send, turn=turn)
     with Harness(agent, strict=True) as bot:
         task = bot.submit("reply")
         rerun(bot, server, is_down=not is_down_first)
@@ -295,10 +301,13 @@ def test_a_call_in_doubt_keeps_its_outcome_between_two_outages_of_an_optional_se
     assert (DOWN in first, later, server.ran) == (True, ["Went.", "Found."], [])
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}], ids=["pausing", "older"])
-@pytest.mark.parametrize("options", [{"on_doubt": "resend"}, {"dedupe_window": "1h"}], ids=["resend", "dedupe"])
-def test_only_a_new_call_of_an_effect_that_resends_is_reported_as_not_run(server, options, modes):
-    agent = agent_with([offering(server, effects=[Effect("send_mail", **options)], optional=True)], SEND, **modes)
+@pytest.mark.parametrize(
+    ("on_doubt", "window"), [("pause", None), ("pause", "1h"), ("skip", None), ("skip", "1h"), ("repeat", "1h")]
+)
+def test_only_a_new_call_of_an_effect_is_reported_as_not_run(server, window, on_doubt):
+    """Without a window, "repeat" gives up this promise: its handler may get the refusal of a later request."""
+    effect = Effect("send_mail", dedupe_window=window, on_doubt=on_doubt)
+    agent = agent_with([offering(server, effects=[effect], optional=True)], SEND)
     server.go_down()
     assert "has not run" in answer(agent)[0]
 

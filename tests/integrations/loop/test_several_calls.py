@@ -316,7 +316,7 @@ def calling(office, *calls):
     async def handler(ctx, _):
         return [await office.ask(ctx, "pay 1", prompt=prompt, pays=prompt.startswith("Pay")) for prompt in calls]
 
-    agent = new_agent("office", guard="majority", replay="exact", on_doubt="pause")
+    agent = new_agent("office")
     agent.task("job", retry_for="2h")(handler)
     return agent
 
@@ -370,7 +370,7 @@ def test_a_retry_need_not_repeat_the_calls_that_have_followed_an_outage(run_agen
             return await clerk.ask(ctx, "pay 1", pays=True)
         return await run_turn(ctx, "pay 1", client=down, model="spare", prompt="Help.")
 
-    agent = new_agent("office", guard="majority", replay="exact", on_doubt="pause")
+    agent = new_agent("office")
     agent.task("job", retry_for="10m")(handler)
     job = run_agent(agent).submit("job", "")
     with suppress(TaskFailed):

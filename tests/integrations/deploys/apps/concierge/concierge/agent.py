@@ -3,7 +3,7 @@ from concierge import llm, models, outside, pricing, prompts, services, settings
 
 models.set_up()
 
-agent = Agent("concierge", **settings.AGENT_OPTIONS)
+agent = Agent("concierge")
 agent.sink("mail", CallableSink(outside.publish))
 agent.sink("crm", CallableSink(outside.publish))
 agent.chat("reply")

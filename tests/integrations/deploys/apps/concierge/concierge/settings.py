@@ -4,7 +4,6 @@ import django
 from django.conf import settings
 
 MODEL = "gpt-4o-mini"
-AGENT_OPTIONS = {"replay": os.environ["REPLAY"]} if "REPLAY" in os.environ else {}
 TASK_OPTIONS = {"on_changed": os.environ["ON_CHANGED"]} if "ON_CHANGED" in os.environ else {}
 
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "hotel.db"}})

@@ -5,7 +5,7 @@ from openai.types.chat import ChatCompletionMessageFunctionToolCall
 from actonce import Agent, CallableSink, Context
 from payables import llm, outside, prompts, settings, tools
 
-agent = Agent("payables", **settings.AGENT_OPTIONS)
+agent = Agent("payables")
 agent.sink("slack", CallableSink(outside.publish))
 
 

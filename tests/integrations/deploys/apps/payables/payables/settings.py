@@ -2,5 +2,4 @@ import os
 
 MODEL = "gpt-4o"
 MAX_ROUNDS = 8
-AGENT_OPTIONS = {"replay": os.environ["REPLAY"]} if "REPLAY" in os.environ else {}
 TASK_OPTIONS = {"on_changed": os.environ["ON_CHANGED"]} if "ON_CHANGED" in os.environ else {}

@@ -9,7 +9,7 @@ from refund_desk import db, outside, pricing, services, settings, texts
 log = logging.getLogger(__name__)
 db.set_up()
 
-agent = Agent("refund-desk", **settings.AGENT_OPTIONS)
+agent = Agent("refund-desk")
 agent.sink("mail", CallableSink(outside.publish))
 agent.sink("desk", CallableSink(outside.publish))
 agent.sink("warehouse", CallableSink(outside.publish))
