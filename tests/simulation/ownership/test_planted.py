@@ -63,9 +63,23 @@ async def killed_far_away(point: int) -> Mesh:
     return await killed_at(point, 0.05, seed=2)
 
 
-async def killed_while_one_peer_lags(point: int) -> Mesh:
-    """With this seed, only one survivor has read the victim's last update at some of the points."""
-    return await killed_at(point, seed=4)
+async def killed_while_one_peer_lags(seed: int) -> Mesh:
+    """b dies after only c has read that its tasks are done. a must read that from c before it takes any over."""
+    mesh = Mesh(seed, "abc", Plan(work_s=(0.0, 0.0)))
+    mesh.network.delay_s = (0.002, 0.004)
+    await mesh.form()
+    keys = [mesh.key_of("b", nth=nth) for nth in range(5)]  # the next to own some of them is a
+    mesh.feed.on_publish = lambda *_: mesh.network.cut({"b"}, {"a"})
+    for key in keys:
+        mesh.ask(key, "b")
+    ledger = mesh.engine("c").ledger
+    assert await mesh.until(lambda: any(ledger.task(f"reply/{key}").done for key in keys), SETTLE_S), mesh.story()
+    mesh.feed.on_publish = lambda *_: None
+    mesh.network.drop("b", "a")
+    mesh.kill("b")
+    mesh.network.heal()
+    assert await mesh.quiet(), mesh.story()
+    return mesh
 
 
 async def older_journal(seed: int) -> Mesh:
@@ -212,7 +226,7 @@ PLANTED: list[tuple[Patch, Scenario, int]] = [
     (a_first_view_of_oneself, cold_start, 3),
     (settled_on_any_word, hearsay, 0),
     (intent_not_adopted, heard_by_one, 0),
-    (no_flush, killed_while_one_peer_lags, 34),
+    (no_flush, killed_while_one_peer_lags, 1),
     (no_acknowledgement_of_intents, killed_far_away, 9),
     (gossip_before_journal, killed_at, 1),
 ]
@@ -224,7 +238,7 @@ def test_a_rule_taken_out_is_missed(patch, scenario, shows, catch, bug_patch):
     catch(shows, lambda trial: faults(scenario, [trial]))
 
 
-CLEAN: list[Scenario] = [paused_at_the_gate, older_journal, cold_start, hearsay, heard_by_one]
+CLEAN: list[Scenario] = [paused_at_the_gate, older_journal, cold_start, hearsay, heard_by_one, killed_while_one_peer_lags]
 
 
 @pytest.mark.parametrize("scenario", CLEAN, ids=lambda it: it.__name__)
@@ -232,6 +246,6 @@ def test_with_all_rules_nothing_goes_wrong(scenario: Scenario) -> None:
     assert faults(scenario, range(5)) == []
 
 
-@pytest.mark.parametrize("scenario", [killed_at, killed_far_away, killed_while_one_peer_lags])
+@pytest.mark.parametrize("scenario", [killed_at, killed_far_away])
 def test_with_all_rules_nothing_goes_wrong_at_any_point(scenario: Scenario) -> None:
     assert faults(scenario, POINTS) == []

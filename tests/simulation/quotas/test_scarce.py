@@ -35,18 +35,18 @@ FAULTS = (
     (limited.estimate_given_back, "", 1),
     (limited.minted_on_join, "", 9),
     (limited.late_taken_for_fresh, "few", 10),
-    (limited.used_too_early_after_a_crash, "one", 4),
     (planted_leases.given_unannounced, "leased", 1),
     (planted_leases.kept_by_who_returns, "leased", 1),
     (planted_leases.reclaimed_too_early, "leased", 5),
 )
 """Short runs miss the other planted bugs. `test_reclaim.py` and `test_limits.py` catch those."""
-SHOWN_WITHOUT_GUARD = pytest.param(
-    (limited.jumps_believed, "budget", 20), marks=[pytest.mark.slow, pytest.mark.modes(guard="available")]
-)
+SHOWN_WITHOUT_GUARD = [
+    pytest.param(fault, marks=[pytest.mark.slow, pytest.mark.modes(guard="available")])
+    for fault in ((limited.jumps_believed, "budget", 20), (limited.used_too_early_after_a_crash, "one", 4))
+]
 
 
-@pytest.mark.parametrize("fault", [*first_is_quick(FAULTS), SHOWN_WITHOUT_GUARD], ids=lambda fault: fault[0].__name__)
+@pytest.mark.parametrize("fault", [*first_is_quick(FAULTS), *SHOWN_WITHOUT_GUARD], ids=lambda fault: fault[0].__name__)
 def test_a_fault_is_found(fault, catch, bug_patch, monkeypatch):
     plant, limits, shows = fault
     plant(bug_patch)
