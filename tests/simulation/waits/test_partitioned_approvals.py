@@ -184,10 +184,12 @@ def test_a_question_that_cannot_be_sent_again_stops_the_task():
 
 
 def test_a_takeover_asks_nobody_again():
-    """The post differs in every run, and the dead replica returns with a wait that nobody had read."""
+    """A post differs in every run, and the dead replica returns with a wait that nobody had read."""
 
     async def with_the_time(ctx, draft):
-        await ctx.post("chat", [ctx.task, f"{draft} at {office.lab.loop.time()}"])
+        with ctx.may_differ():
+            await ctx.post("chat", [ctx.task, f"{draft} at {office.lab.loop.time()}"])
+        await ctx.post("chat", [ctx.task, "Send it?"])
         if not owners:
             owners.append(office.lab.state(ctx.task).claim.claimant[0])
             office.lab.isolate(owners[0])
@@ -207,7 +209,7 @@ def test_a_takeover_asks_nobody_again():
         await office.answer(True, "first")
 
     owners = []
-    office = Office(with_the_time, LOADED)
+    office = Office(with_the_time, LOADED, on_doubt="skip")  # the receipts die with the replica
     run(scenario)
     assert len(office.sent("mail", "mail/0")) == 1
 

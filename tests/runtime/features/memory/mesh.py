@@ -19,7 +19,7 @@ Body = Callable[[MemoryView], Any]
 
 class MemoryLab(Lab):
     def __init__(self, names: str = "a", settings: Settings = EAGER_ARCHIVE, agent: Agent | None = None) -> None:
-        self.agent = agent or new_agent("kevin", guard="available")
+        self.agent = agent or new_agent("kevin", guard="available")  # both sides of a split write
         self._bodies: list[Body] = []
         self._keys = count()
 
