@@ -13,15 +13,10 @@ from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.breaker import FAILURES_MAX
-from actonce.core.errors import SinkRefused, SinkUnknown
+from actonce.core.errors import SinkRefused
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce_crdt import Json
-
-
-async def mute(body: Json, key: str) -> None:
-    raise SinkUnknown("lost")
-
 
 NARROW = dataclasses.replace(LAN, slots=1)
 HOUR_S = 3600.0
