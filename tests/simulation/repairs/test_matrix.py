@@ -52,7 +52,7 @@ def test_a_cell_of_each_fault_is_right(cell, tmp_path):
     assert matrix.run(tmp_path, *cell, reads=True) + matrix.run(tmp_path, *cell, reads=False) == []
 
 
-@pytest.mark.parametrize("cell", [PAID_TWICE_IN_0_8_0[0], *PAID_TWICE_IN_0_8_0[5:7]], ids=", ".join)
+@pytest.mark.parametrize("cell", [PAID_TWICE_IN_0_8_0[index] for index in (1, 5, 7)], ids=", ".join)
 def test_a_second_payment_is_caught_without_the_rule(cell, tmp_path, monkeypatch):
     monkeypatch.setattr(Repairs, "blockers", lambda self, operation: [])
     assert "twice" in matrix.run(tmp_path, *cell, reads=True)[0]

@@ -23,7 +23,7 @@ import pytest
 from pydantic import SecretStr
 from tests.simulation.replay.deploying import release
 
-from actonce import Step, TaskFailed
+from actonce import Effect, Step, TaskFailed
 from actonce.engine.status import reporting
 from actonce.testing import Harness
 
@@ -37,7 +37,7 @@ class Status(Enum):
 class Order:
     status: Status = Status.NEW
     total: Decimal = Decimal(0)
-    updated: datetime = field(default_factory=lambda: datetime.now(UTC))  # replay: ok
+    updated: datetime = datetime(2027, 1, 4, tzinfo=UTC)
     lines: list = field(default_factory=list)
     other: object = None
     _private: object = None
@@ -444,9 +444,9 @@ def test_a_generator_that_a_step_keeps_in_a_private_attribute_is_no_cache():
 def test_a_file_is_left_alone():
     async def job(ctx, payload):
         log = io.StringIO()
-        await ctx.step("first", print, "a", file=log)
+        await ctx.step("first", print, "a", file=log)  # replay: ok
         await ctx.sleep("1h")
-        await ctx.step("second", print, "b", file=log)
+        await ctx.step("second", print, "b", file=log)  # replay: ok
         return log.getvalue()
 
     with Harness(release(job), strict=True) as bot:
@@ -473,7 +473,7 @@ async def reserve_async():
 @pytest.mark.parametrize("function", [reserve, reserve_async])
 @pytest.mark.parametrize(
     ("call", "name"),
-    [("step", "a"), ("step", Step("a", timeout=5, retries=1)), ("effect", "a")],
+    [("step", "a"), ("step", Step("a", timeout=5, retries=1)), ("effect", Effect("a", refusals=SoldOut))],
     ids=["step", "timed", "effect"],
 )
 def test_a_frozen_error_reaches_the_handler_with_its_attributes(function, call, name):

@@ -135,8 +135,13 @@ def post(ctx, order):
     return ctx.post("out", bool(order.attachment or order._parts))
 
 
-def test_a_mail_leaves_with_its_buffer():
-    with Harness(mailing(lambda order: setattr(order, "attachment", io.BytesIO()), post), strict=True) as bot:
+@pytest.mark.parametrize(
+    "render",
+    [lambda order: setattr(order, "attachment", io.BytesIO()), lambda order: order._parts.append(io.BytesIO())],
+    ids=["attribute", "private list"],
+)
+def test_a_mail_leaves_with_its_buffer(render):
+    with Harness(mailing(render, post), strict=True) as bot:
         bot.submit("job").result(within="2h")
         assert bot.posts() == [True]
 
@@ -151,16 +156,13 @@ def test_no_mail_leaves_with_an_old_secret():
 @pytest.mark.parametrize("act", [post, lambda ctx, order: ctx.effect("send", bool, order)], ids=["post", "effect"])
 @pytest.mark.parametrize(
     "render",
-    [lambda order: setattr(order, "attachment", iter([b"%PDF"])), lambda order: order._parts.append(io.BytesIO())],
-    ids=["no data", "private list"],
+    [
+        lambda order: setattr(order, "attachment", iter([b"%PDF"])),
+        lambda order: setattr(order, "_index", "x" * 9_000_000),
+    ],
+    ids=["no data", "large cache"],
 )
-def test_a_strict_test_fails_at_an_action_after_a_lost_change(render, act):
-    says = "would act without a change.*step 'render'"
+def test_a_strict_test_fails_over_a_change_that_cannot_be_stored(render, act):
+    says = "would fail after a long wait.*step 'render'"
     with pytest.raises(AssertionError, match=says), Harness(mailing(render, act), strict=True) as bot:
         bot.submit("job").result(within="2h")
-
-
-def test_a_lost_cache_fails_no_strict_test():
-    with Harness(mailing(lambda order: setattr(order, "_index", "x" * 9_000_000), post), strict=True) as bot:
-        bot.submit("job").result(within="2h")
-        assert bot.posts() == [False]

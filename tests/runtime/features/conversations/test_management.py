@@ -98,8 +98,9 @@ def test_a_deletion_that_races_with_a_turn_leaves_nothing(left_s):
         await chat.say("a", 0)
         await chat.say("a", 1, work_s=1.0 + left_s)
         await chat.runs(1, "b")
+        began_s = chat.loop.time()
         await chat.say("a", 2, work_s=5.0)
-        await chat.lapse(1.0)
+        await chat.lapse(began_s + 1.0 - chat.loop.time())
         chat.network.slow_peers_s["a"] = 0.2
         answer = await Api(chat).ask("DELETE", f"/conversations/chat/{chat.key}")
         assert answer == (200, {"conversation": f"chat/{chat.key}", "cancelled": 2})

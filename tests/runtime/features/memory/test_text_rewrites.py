@@ -38,7 +38,7 @@ async def clashes(lab):
 
 
 @pytest.mark.parametrize(
-    ("names", "options", "is_split"), [("a", {}, False), ("ab", {}, True), ("abc", {"guard": "majority"}, False)]
+    ("names", "options", "is_split"), [("a", {}, False), ("ab", {"guard": "available"}, True), ("abc", {}, False)]
 )
 def test_rewrites_merge_and_their_clash_is_reported_until_the_text_is_removed(names, options, is_split):
     async def scenario():

@@ -71,12 +71,16 @@ def test_so_it_is_in_a_sync_handler():
 def test_an_error_is_fixed_once_the_next_operation_has_begun(has_gone_on, result):
     script = Script()
 
+    async def crash():
+        await asyncio.sleep(1)  # so that all that is written reaches the disk
+        await script.crash()
+
     @script.task()
     async def job(ctx, payload):
         try:
             return await ctx.step("primary", flaky(script))
         except Unavailable:
-            await (ctx.step("fallback", script.crash) if has_gone_on else script.crash())
+            await (ctx.step("fallback", crash) if has_gone_on else crash())
 
     assert script.run() == (True, result)
 

@@ -16,8 +16,12 @@ PROGRAM = Path(__file__).with_name("program")
 def test_a_survivor_replays_errors_and_parallel_steps_and_repeats_no_effect(tmp_path):
     with Rig(fixtures=PROGRAM, folder=tmp_path) as rig:
         rig.start("a", "--new", "--priority=9", STOPS="1")
-        rig.start("b", join=["a"])
+        rig.start("b", "--priority=5", join=["a"])
+        rig.start("c", join=["a"])
         rig.wait_for_route("/readyz")
+        rig.until(
+            "three voters", lambda: all(len((rig.get(at, "/roster") or {}).get("voters", ())) == 3 for at in "abc")
+        )
         rig.submit("late/1")
         assert rig.outcome("late/1")["result"] is True
         rig.submit("turn/1")
@@ -28,16 +32,17 @@ def test_a_survivor_replays_errors_and_parallel_steps_and_repeats_no_effect(tmp_
         victim.wait()
 
         key = "turn/1/mail#0"
-        assert rig.outcome("turn/1")["result"] == [[503, "fallback"], key]
+        at = f"--at=127.0.0.1:{rig.ports['b']}"
+        rig.until("the doubt", lambda: key in rig.cli("doubts", "list", at))
+        assert key in json.dumps(rig.get("b", "/report"))
+        rig.cli("doubts", "resolve", key, "--posted", at)
+        assert rig.outcome("turn/1")["result"] == [503, "fallback"]
         assert rig.outcome("pool/1")["result"] == ["tool c", "tool b", "tool a"]
         once = ["primary", "fallback", f"mail {key}", "tool a", "tool b", "tool c"]
         assert Counter(rig.trace()) == Counter([*once, "stopped", "stopped"])
 
-        at = f"--at=127.0.0.1:{rig.ports['b']}"
-        assert key in rig.cli("doubts", "list", at)
         assert "effect:mail" in rig.cli("posts", at, "--json")
         assert "HTTPStatusError" in rig.cli("explain", "turn/1", at)
-        assert key in json.dumps(rig.get("b", "/report"))
 
 
 def test_steps_that_the_old_release_recorded_are_replayed(tmp_path):

@@ -47,10 +47,8 @@ async def turn(ctx, payload):
         answer = await ctx.step("primary", primary)
     except httpx.HTTPStatusError as error:
         answer = [error.response.status_code, await ctx.step("fallback", trace, "fallback")]
-    try:
-        await ctx.effect("mail", send_mail)
-    except actonce.EffectInDoubt as error:
-        return [answer, error.key]
+    await ctx.effect("mail", send_mail)
+    return answer
 
 
 @agent.task("pool", placement="primary")
