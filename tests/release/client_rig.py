@@ -41,7 +41,8 @@ class ClientRig(Rig):
 
     def start_ready(self, names, *flags, program=CURRENT):
         """With this preset, a stall of a busy machine does not pass for a partition."""
-        joining = [f"--join={self.at}"] if len(self.names) > 1 else []  # to bootstrap, a replica must find itself there
+        is_alone = "--new" in flags or len(self.names) == 1
+        joining = [] if is_alone else [f"--join={self.at}"]  # to bootstrap, a replica must find itself there
         for name in names:
             self.start(name, "--preset=wan", *joining, *flags, program=program)
         self.wait_for_route("/readyz")
