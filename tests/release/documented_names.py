@@ -36,7 +36,7 @@ OPTION_TAKERS = {
     "actonce.Agent.chat": lambda **option: actonce.Agent("x").chat("kind", **option),
     "actonce.Effect": lambda **option: actonce.Effect("name", **option),
 }
-"""The declarations whose options are tried with each documented value, such as `actonce.Agent(replay)=lenient`."""
+"""The declarations whose options are tried with each documented value, such as `actonce.Agent(on_doubt)=pause`."""
 
 
 @cache
@@ -146,7 +146,7 @@ def route_shape(method, path):
 
 async def fetch_openapi(folder):
     """Return a replica's OpenAPI document, with those static routes added that it serves."""
-    agent = actonce.Agent("x", guard="majority")
+    agent = actonce.Agent("x")
     async with (
         actonce.Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as replica,
         httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False, timeout=60) as client,

@@ -3,13 +3,17 @@
 import http.client
 import json
 import os
+import re
+import shlex
 import shutil
 import socket
 import subprocess
 import tarfile
+import threading
 import time
 from contextlib import closing, contextmanager
 from pathlib import Path
+from urllib.parse import quote
 
 from tests.release.program import CURRENT
 
@@ -43,6 +47,7 @@ HOUR_S = 3600
 WAIT_S = 90
 POLL_S = 0.1
 LINGER_S = 2
+STOPS_MAX = 3
 
 
 def is_free(port):
@@ -198,6 +203,46 @@ class Rig:
         for name in self.processes:
             found = self.until(f"the outcome of {task}", lambda name=name: self.get(name, f"/result/{task}"))
         return found
+
+    def run_advised_command(self, text, *answer):
+        """Run the first command in an error or an explanation, as it is printed, and return its arguments."""
+        command = re.search(r"`actonce (.+?)`", text)[1]
+        self.cli(*shlex.split(command), *answer, f"--at={self.address('a')}")
+        return command
+
+    def finish(self, task):
+        """Return the result of a task. Whenever it stops, run the command that its error advises."""
+        errors = []
+        while not (outcome := self.outcome(task))["ok"]:
+            errors.append(outcome["result"])
+            assert len(errors) <= STOPS_MAX, errors
+            self.run_advised_command(outcome["result"])
+            self.until("the retry", lambda: all(self.get(at, f"/result/{task}") != outcome for at in self.processes))
+        return outcome["result"]
+
+    @contextmanager
+    def confirming_after_restore(self):
+        """Act as an operator who knows that nothing has happened since the backup.
+
+        The next side effect of each task that was open then is in doubt, because it may have followed the backup.
+        """
+
+        def confirm():
+            while not stopping.wait(3 * POLL_S):
+                for name in set(self.processes) & set(NAMES):
+                    for row in self.get(name, "/doubts") or ():
+                        if "restored from a backup" in str(row) and row["effect"] not in confirmed:
+                            status, _ = self.call(name, f"/doubts/{quote(row['effect'])}", {"answer": "resend"})
+                            confirmed.update([row["effect"]] if status == 200 else [])
+
+        stopping, confirmed = threading.Event(), set()
+        operator = threading.Thread(target=confirm)
+        operator.start()
+        try:
+            yield
+        finally:
+            stopping.set()
+            operator.join()
 
     def until(self, what, condition):
         deadline = time.monotonic() + WAIT_S

@@ -1,7 +1,8 @@
 """Generated, unchanged handlers act on the current code as on a release: posts and keys, effects, children, result.
 
 Those of the latest release must do so from their start. Those that any release has begun must go on to the same end.
-The reference is the release's uninterrupted run, since its own reruns may be wrong.
+The reference is the release's uninterrupted run, since its own reruns may be wrong. On the current code, a post or an
+effect whose input varies is inside `ctx.may_differ`, as the changelog prescribes.
 """
 
 import difflib
@@ -22,9 +23,8 @@ def run(program, folder, **modes):
     """Run all handlers in each mode, in one process. A keyword names the data folder."""
     arguments = [f"{mode}:{name}" for name, mode in modes.items()]
     command = [sys.executable, "-P", str(HERE / "programs" / "runner.py"), *arguments]
-    done = subprocess.run(
-        command, cwd=folder, env=program.environment(), capture_output=True, text=True, timeout=3 * WAIT_S
-    )
+    environment = program.environment(KIT_UPGRADED="1") if program is CURRENT else program.environment()
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=3 * WAIT_S)
     assert done.returncode == 0, done.stderr[-3000:]
     reports = {name: json.loads((folder / f"{name}.json").read_text()) for name in modes}
     assert all(Path(report["source"]).is_relative_to(program.source.resolve()) for report in reports.values())

@@ -106,7 +106,7 @@ def test_signed_cells_continue_from_their_folders_and_from_backups(tmp_path):
                     shutil.rmtree(folder / name)
                     rig.cli("journal", "import", f"{name}.actonce", f"--data={name}", "--agent=kit", f"--name={name}")
             (folder / "nats").rename(folder / "nats-0")
-            with NatsCluster(folder, jetstream=True) as nats:
+            with NatsCluster(folder, jetstream=True) as nats, rig.confirming_after_restore():
                 start_cells(rig, nats, *flags)
                 found = continue_signed_cells(rig, expected["tokens"])
                 if source == "folders":

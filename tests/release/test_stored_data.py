@@ -41,7 +41,7 @@ def assert_contains(where, wanted, found):
 def assert_work_continues(rig, wanted):
     rig.wait_for_route("/readyz")
     resumed = ["one then", {"id": "half/1/#1"}, "two then", "three now"]
-    assert rig.outcome("half/1")["result"] == resumed
+    assert rig.finish("half/1") == resumed  # its replay gives a finished post another text
     rig.until("a poll", lambda: any(line.startswith("poll") for line in rig.trace()))
     tasks = {task: row for task, row in wanted["tasks"].items() if task != "half/1"}
     assert_keys_are_remembered(rig, tasks)
@@ -116,7 +116,8 @@ def test_the_folders_continue_as_a_mesh(rig, expected):
 def test_a_new_mesh_continues_from_the_export(rig, fixtures, expected):
     rig.cli("journal", "import", str(fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new", "--roster=a")
-    assert_work_continues(rig, expected["all"] | {"roster": {}})  # an import begins a new roster
+    with rig.confirming_after_restore():
+        assert_work_continues(rig, expected["all"] | {"roster": {}})  # an import begins a new roster
 
 
 def test_the_fixtures_are_found():

@@ -28,6 +28,11 @@ def fixtures():
     return RELEASE_0_6
 
 
+def expected(source):
+    """Since 1.0, a post that an operator has confirmed returns a receipt that says so."""
+    return EXPECTED[source] | {"doubt/arrived": ["receipt", {"confirmed_by": "operator"}]}
+
+
 def page_of(rig, chat, at="a"):
     return Page(rig, token=renewed(MADE["token"]), kind="reply", chat=chat, at=at)
 
@@ -81,14 +86,15 @@ def test_the_folders_continue_as_a_mesh(rig):
     rig.unpack_data()
     for name in NAMES:
         rig.start(name, *FLAGS, join=NAMES)
-    assert continue_work(rig) == EXPECTED["mesh"]
+    assert continue_work(rig) == expected("mesh")
 
 
 def test_a_new_mesh_continues_from_the_export_and_keeps_it_when_a_later_task_expires(rig):
     rig.unpack_data()
     rig.cli("journal", "import", "export.actonce", "--data=imported", "--agent=kit", "--name=a")
     rig.start("a", *FLAGS, "--data=imported", "--new")
-    assert continue_work(rig) == EXPECTED["export"]
+    with rig.confirming_after_restore():
+        assert continue_work(rig) == expected("export")
 
     before = stored(rig)
     rig.stop("a")

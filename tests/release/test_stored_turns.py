@@ -30,7 +30,7 @@ pytestmark = pytest.mark.preloads("agents", "langgraph.graph", "pydantic_ai.mode
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
 WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5, RELEASE_0_4: 18, RELEASE_0_5: 28}
-FINDINGS = {RELEASE_0_4: {"stuck/1": "diverges", "rounds/1": "differs"}}
+FINDINGS = {RELEASE_0_4: {"stuck/1": "diverges", "rounds/1": "diverges"}}
 """The verdicts of `actonce check`, other than "fits". The posts of `rounds/1` hold the time."""
 FINDINGS[RELEASE_0_5] = FINDINGS[RELEASE_0_4] | {"rent/1": "asks"}
 WAITING_FOR_GO = ("caught/1", "hotel/timer", "hotel/option", "basket/1", "tier/1", "trip/1")
@@ -157,7 +157,8 @@ def continue_0_4(rig):
         signal(task)
     for task in ("deps/1", "graph/1"):
         signal(task, waits_of(rig, task)[0]["name"])
-    for task in ("rounds/1", *WAITING_FOR_GO, "healed/1", "deps/1", "graph/1"):
+    found["rounds/1"] = rig.finish("rounds/1")
+    for task in (*WAITING_FOR_GO, "healed/1", "deps/1", "graph/1"):
         outcome = rig.outcome(task)
         found[task] = outcome.get("result") or outcome.get("error")
     wait_for_line("hook sees")
@@ -284,7 +285,8 @@ def test_a_new_mesh_continues_from_the_export(rig):
         export = rig.folder / export.name
     rig.cli("journal", "import", str(export), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new")
-    assert continue_work(rig) == expected(rig, "export")
+    with rig.confirming_after_restore():
+        assert continue_work(rig) == expected(rig, "export")
 
 
 @pytest.mark.soak

@@ -8,7 +8,7 @@ import random
 EVERY_RELEASE = (
     'await ctx.post("room", [ctx.task, "NAME", seen[-1]])',
     'await ctx.post("room", [ctx.task, "working"])',
-    'await ctx.post("room", [ctx.task, filler(ctx)])',
+    'with varying(ctx):\n    await ctx.post("room", [ctx.task, filler(ctx)])',
     'seen.append(await ctx.post("room", [ctx.task, "NAME"], key=f"NAME-{len(seen)}"))',
     'seen.append(await ctx.step("NAME", think, ctx.task, seen[-1]))',
     'seen.append(await ctx.step("model", think, ctx.task, "again"))',
@@ -22,10 +22,10 @@ EVERY_RELEASE = (
 )
 FROM_0_2 = (
     "await ctx.sleep(SLEEP_S)",
-    'await ctx.post("room", [ctx.task, filler(ctx)])\nawait ctx.sleep(SLEEP_S)',
+    'with varying(ctx):\n    await ctx.post("room", [ctx.task, filler(ctx)])\nawait ctx.sleep(SLEEP_S)',
     'try:\n    await ctx.wait_for("never", timeout=SLEEP_S)\nexcept actonce.WaitTimeout:\n    seen.append("silence")',
     'seen.append(await ctx.effect("NAME", pay, ctx.task, seen[-1]))',
-    'seen.append(await ctx.effect("page", pay, ctx.task, clock()))',
+    'with varying(ctx):\n    seen.append(await ctx.effect("page", pay, ctx.task, clock()))',
     'seen += await asyncio.gather(*(ctx.step("search", think, ctx.task, n, n / 100) for n in (2, 0, 1)))',
     'seen.append((await ctx.step("NAME", book, len(seen))).day.year)',
     'seen.append(str((await ctx.step("NAME", quote, len(seen))).price * 2))',

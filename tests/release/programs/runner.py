@@ -9,10 +9,11 @@ Each argument is `MODE:NAME`. It runs a replica on the data folder NAME, and add
 
 import asyncio
 import json
+import os
 import random
 import sys
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, fields
 from datetime import date
 from decimal import Decimal
@@ -60,6 +61,11 @@ def clock():
 
 def filler(ctx):
     return run.randoms.setdefault(ctx.task, random.Random(f"{ctx.task} {run.mode}")).choice(FILLERS)
+
+
+def varying(ctx):
+    """The upgrade step of 1.0. It is made here, so that the handlers' own source stays as it was stored."""
+    return ctx.may_differ() if "KIT_UPGRADED" in os.environ else nullcontext()
 
 
 def fail_once(ctx):

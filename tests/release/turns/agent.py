@@ -48,18 +48,18 @@ async def research(topic, turns):
     return f"about {topic}"
 
 
-GUARD = "majority" if "KIT_GUARDED" in os.environ else "available"
+GUARD = {"guard": "majority"} if "KIT_GUARDED" in os.environ else {}
 agent = Agent("kit")
 agent.sink("room", CallableSink(room))
 
 
-@agent.task("ship", guard=GUARD)
+@agent.task("ship", **GUARD)
 async def ship(ctx, parcel):
     await ctx.post("room", parcel)
     return parcel[1]
 
 
-@agent.task("order", guard=GUARD)
+@agent.task("order", **GUARD)
 async def order(ctx, order: Order):
     async def say(text):
         await ctx.post("room", [order.number, text, str(draft.token)])
@@ -82,7 +82,7 @@ async def order(ctx, order: Order):
     return [*notes, str(draft.total), *map(str, answers), *await ctx.gather(*children)]
 
 
-@agent.task("chat", guard=GUARD, conversation=lambda order: str(order.number))
+@agent.task("chat", conversation=lambda order: str(order.number), **GUARD)
 def chat(ctx, order: Order):
     def say(text):
         ctx.post("room", [order.number, text, str(draft.token)])
