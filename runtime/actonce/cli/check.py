@@ -58,7 +58,7 @@ MEANINGS = {
     Verdict.UNSURE: "it would do something new before it reaches all saved calls, or has passed a changed approval.",
     Verdict.ADAPTS: 'it runs a new step under on_changed="adapt". What follows that step is not checked.',
     Verdict.ASKS: "it asks for its approval again after a yes.",
-    Verdict.DIFFERS: "it continues with a reworded post, or fails as its last attempt did.",
+    Verdict.DIFFERS: "it continues with a saved call that other code has made, or fails as its last attempt did.",
     Verdict.HEALS: "it is held because it does not fit the running code, and it fits this code.",
     Verdict.FITS: "it continues.",
 }

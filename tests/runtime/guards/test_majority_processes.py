@@ -68,7 +68,7 @@ async def scenario(folder: Path) -> None:
         await asyncio.gather(*minority)
         await pay(c, 30, (503,))  # this one is not stored
         status, answer = await c.wire.ask("GET", f"/result/pay%2Fm20?wait={WAITS_S}", limit_s=LIMIT_S)
-        assert status == 404, answer
+        assert status == 503, answer
         posted = {post["body"]["number"] for post in await mesh.posts()}
         assert posted == set(range(20)), "the minority posted"
         assert "for a majority" in str((await c.get("/status"))["degraded"])

@@ -8,6 +8,7 @@ import pytest
 from tests.agents import new_agent
 from tests.nats_cluster import WAIT_S, NatsCluster
 from tests.runtime.jetstream.streams import connected, stored
+from tests.runtime.server.test_replica import sees
 
 from actonce import ConfigError, Failover, Replica, SinkRefused, SinkUnknown
 from actonce.jetstream import JetStreamSink
@@ -140,12 +141,13 @@ async def test_a_work_queue_gets_new_posts_but_none_in_doubt(bench, tmp_path):
     agent.sink("jobs", sink)
 
     @agent.task("send")
-    async def send(ctx, _):
-        await ctx.post("jobs", "in doubt")
-        await ctx.post("jobs", "new")
+    async def send(ctx, text):
+        await ctx.post("jobs", text)
 
     async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True) as replica:
-        await (await replica.submit("send", None)).result(WAIT_S)
+        paused = await replica.submit("send", "in doubt")
+        await sees(replica, lambda engine: bool(engine.doubts.of(paused.id)))
+        await (await replica.submit("send", "new")).result(WAIT_S)
     messages = bench.ask(lambda jetstream: stored(jetstream, "jobs", at_least=1))
     assert [message.data for message in messages] == [b'"new"']
 

@@ -82,7 +82,7 @@ async def test_who_leaves_does_not_wait_for_dns(tmp_path: Path, monkeypatch: pyt
         raise OSError("no answer")
 
     monkeypatch.setattr(socket, "getaddrinfo", slowly)
-    async with replica(Work(), tmp_path, secret=b"s" * 32, join=["peer.example:7420"]):
+    async with replica(Work(), tmp_path, new=False, secret=b"s" * 32, join=["peer.example:7420"]):
         assert await asyncio.to_thread(asked.wait, WAIT_S)
     assert not ended
     answer.set()

@@ -28,7 +28,9 @@ async def double(ctx: Context, number: int) -> int:
 @contextlib.contextmanager
 def started(folder: Path, name: str, *arguments: str) -> Iterator[tuple[Process, str]]:
     with replica_of(folder, name, *arguments) as process:
-        yield process, process.event("listening")["address"]
+        at = process.event("listening")["address"]
+        process.until("readiness", lambda: Client(at, None).ready()[0], WAIT_S)
+        yield process, at
 
 
 def say(*arguments: str) -> Any:

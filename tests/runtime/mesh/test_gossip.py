@@ -340,6 +340,7 @@ def test_two_that_joined_a_dead_one_find_each_other_after_they_were_restarted(at
 
 
 @pytest.mark.slow
+@pytest.mark.modes(guard="available")  # under the guard, a majority may act without the others
 def test_replicas_with_a_new_secret_wait_until_all_have_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever refuses them lives. They must not act beside it, however long that takes."""
     secrets, accept = dict.fromkeys("abc", "old"), LinkRouter.accept

@@ -101,7 +101,7 @@ def test_one_peer_gives_it_all() -> None:
 def test_a_link_that_breaks_is_taken_up_where_it_broke() -> None:
     async def scenario() -> None:
         lab, wire = await full_lab("ab")
-        for share in (0.2, 0.5, 0.8):
+        for share in (0.2, 0.4, 0.6):
             await half_way(lab, wire, share)
             lab.network.drop("d", wire.giver)
         await lab.sure(lab.converged)

@@ -108,17 +108,11 @@ def test_a_changed_approval_would_be_asked_again(shop):
     assert (held.returncode, "the task would be held" in held.stdout) == (1, True)
 
 
-def test_a_reworded_post_is_only_noted(shop):
+def test_a_reworded_post_fails_the_check(shop):
     (shop.folder / "reworded.py").write_text(source().replace('"sure?"', '"really?"'))
     done = shop.run("check", "reworded.py:agent", "--kind=chat")
-    assert (done.returncode, done.stdout.splitlines()) == (
-        0,
-        [
-            "differs: chat/1",
-            "  chat/1/#1 was made by other code, and stands in for a post that was left out",
-            "open tasks: 2 (differs 1, fits 1)",
-        ],
-    )
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "open tasks: 2 (diverges 1, fits 1)")
+    assert "('chat/1/#1') was made with other input" in done.stdout
 
 
 def test_a_terminal_is_told_what_the_verdicts_mean(shop):
@@ -126,7 +120,7 @@ def test_a_terminal_is_told_what_the_verdicts_mean(shop):
     (shop.folder / "reworded.py").write_text(source().replace('"sure?"', '"really?"'))
     at = f"--at=127.0.0.1:{shop.ports['a']}"
     with Terminal(shop.folder, "check", "reworded.py:agent", "--kind=chat", at) as terminal:
-        terminal.expect(r"fits 1\)\s+differs: it continues with a reworded post.+\s+fits: it continues")
+        terminal.expect(r"fits 1\)\s+diverges: the task would fail.+\s+fits: it continues")
 
 
 def test_payloads_that_do_not_fit_and_missing_kinds(shop):

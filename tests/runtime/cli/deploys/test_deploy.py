@@ -37,7 +37,7 @@ def refuse_bad_rewinds(shop):
     assert "--void-answers" in refusal("order/1", step="price")[1]
     assert "has made no 'nothing'" in refusal("order/1", step="price", void_answers=True, repeat=["nothing"])[1]
     assert refusal("order/1", void_answers=True)[0] == 400
-    assert "give --from with its step" in refusal("order/1", repeat=["ship/order/1>#1"])[1]
+    assert "give --from with its step" in refusal("heavy/1", step="pay", repeat=["heavy/1/#2"])[1]
     unasked = shop.run("dead", "retry", "order/1", "--from=price", "--void-answers")
     assert (unasked.returncode, "nothing was changed" in unasked.stderr) == (1, True)
     assert "'order/1/#1' ('desk') is MADE AGAIN" in unasked.stderr
