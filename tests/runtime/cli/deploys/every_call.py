@@ -32,7 +32,7 @@ async def every(ctx, payload):
     async with ctx.quota("model") as spend:
         spend.unsent()
     assert ctx.quota_limits("model")
-    ctx.run_state([], name="deps", cure="").has_earlier_release()
+    ctx.run_state([], name="deps", cure="")
     assert await ctx.step("outer", outer) == 1
     assert await ctx.has_step("outer")
     assert ctx.patched("change")

@@ -19,7 +19,7 @@ def test_the_handler_uses_every_member_of_the_context():
 def test_the_handler_fits_its_own_history(tmp_path):
     with Shop(tmp_path) as shop:
         (tmp_path / "agent.py").write_text(CODE)
-        shop.start("a", *FLAGS, "--new", join=["a"])
+        shop.start("a", *FLAGS, "--new")
         shop.wait_for_route("/readyz")
         shop.submit("every/1", "hello")
         shop.await_wait("every/1", "message")
