@@ -22,6 +22,7 @@ from tests.runtime.harness import SETTLE_S, Lab
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
 from actonce.engine.context import Context
+from actonce.engine.engine import Engine
 from actonce.engine.status.states import was_doubt
 from actonce.features.effects.api import Post
 from actonce.features.effects.outbox import Outbox
@@ -97,6 +98,11 @@ class Sorted(FeedSink):
         await self._world.alive()
 
 
+def waits_for_a_person(engine: Engine) -> bool:
+    """A doubt is also listed while a lookup or a resend is still to come."""
+    return bool(engine.doubts.of("reply/k")) and engine.pauses.due_in_s("reply/k") == math.inf
+
+
 class Pair(Lab):
     """Two replicas, one task, one post, and a point at which the first who comes there is killed."""
 
@@ -147,7 +153,7 @@ class Pair(Lab):
         if engine is None:
             return False
         state = engine.ledger.state.tasks.get("reply/k")
-        return (state is not None and state.done is not None) or bool(engine.doubts.of("reply/k"))
+        return (state is not None and state.done is not None) or waits_for_a_person(engine)
 
     def told(self) -> str:
         """The cell."""
@@ -259,7 +265,7 @@ def sent_after(away_s: float, rule: OnDoubt) -> str:
             pair.start(name)
 
         def waits() -> bool:
-            return any(engine.doubts.of("reply/k") for engine in pair.live())
+            return any(map(waits_for_a_person, pair.live()))
 
         await pair.until(lambda: waits() or not any(engine.claims.open for engine in pair.live()), 30.0)
         await pair.until(lambda: waits() or (pair.effect is not None and pair.effect.doubt is not None), 30.0)

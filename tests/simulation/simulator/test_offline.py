@@ -18,7 +18,7 @@ from actonce.lab.sim.run import Run, Scenario
 AGENT = """
 from actonce import Agent, CallableSink
 
-agent = Agent("bot")
+agent = Agent("bot", guard="available")  # so that an offline replica goes on, and meets refusals
 agent.sink("room", CallableSink(lambda body, key: None, lookup=lambda key: None))
 
 @agent.task("reply", example="hello", retries=0)

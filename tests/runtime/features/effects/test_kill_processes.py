@@ -101,10 +101,12 @@ async def killed(folder: Path, pairs: list[tuple[str, OnDoubt]]) -> dict[Cell, s
             await ask(at, "POST", "/submit", {"kind": kind, "payload": cell[0], "key": key})
         await sure(lambda: len(list((folder / "points").iterdir())) == len(cells))
         victim.kill()
+        pausing = {task_of(cell) for cell in cells if cell[:2] == ("callable", "pause")}
 
         async def over() -> bool:
             rows = await ask(left, "GET", "/tasks?limit=1000")
-            return all(row["state"] == "done" or "waits for a person" in (row["waits"] or "") for row in rows)
+            unfinished = [row for row in rows if row["state"] != "done"]
+            return all(row["task"] in pausing and "waits for a person" in (row["waits"] or "") for row in unfinished)
 
         await sure(over)
         posts = {row["effect"]: row for row in await ask(left, "GET", "/posts?limit=1000")}
