@@ -238,7 +238,14 @@ def test_a_rule_taken_out_is_missed(patch, scenario, shows, catch, bug_patch):
     catch(shows, lambda trial: faults(scenario, [trial]))
 
 
-CLEAN: list[Scenario] = [paused_at_the_gate, older_journal, cold_start, hearsay, heard_by_one, killed_while_one_peer_lags]
+CLEAN: list[Scenario] = [
+    paused_at_the_gate,
+    older_journal,
+    cold_start,
+    hearsay,
+    heard_by_one,
+    killed_while_one_peer_lags,
+]
 
 
 @pytest.mark.parametrize("scenario", CLEAN, ids=lambda it: it.__name__)

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import anyio
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.quotas.quota_work import Callers, check, held, used
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.engine.wiring import Parts
 from actonce.features.quotas.escrow import Account
@@ -18,7 +18,7 @@ SETTINGS = replace(LAN, tick_s=0.2, heartbeat_s=0.3, contact_window_s=1.2)
 
 
 def shop(guard="majority", **options):
-    agent = Agent("shop", guard=guard)
+    agent = new_agent("shop", guard=guard)
     agent.quota("llm", LIMIT, 2.0, flight=0.5, **options)
     return agent
 
@@ -52,8 +52,8 @@ class Mesh(Lab):
 @pytest.mark.parametrize(("per", "lease_s"), [("1s", 60), ("1m", 60), ("1h", 360), ("day", 9000)])
 def test_the_default_is_a_tenth_of_the_window_and_at_least_a_minute(per, lease_s):
     """A day counts with its greatest length, which is 25 hours."""
-    assert Agent("shop").quota("llm", 5, per).reclaim_s == lease_s
-    assert Agent("shop", guard="available").quota("llm", 5, per).reclaim_s is None
+    assert new_agent("shop").quota("llm", 5, per).reclaim_s == lease_s
+    assert new_agent("shop", guard="available").quota("llm", 5, per).reclaim_s is None
 
 
 def test_a_dead_replicas_permits_come_back_after_a_minute():

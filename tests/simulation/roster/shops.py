@@ -4,9 +4,9 @@ import asyncio
 from collections import Counter
 from itertools import count
 
+from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.lab.sim.feed import FeedSink
 
@@ -22,7 +22,7 @@ class Shop(Lab):
         self._numbers = count()
 
     def agent_on(self, world, feed):
-        agent = Agent("shop", guard="available") if world.name in self.unguarded else Agent("shop")
+        agent = new_agent("shop", guard="available" if world.name in self.unguarded else None)
         agent.sink("bank", FeedSink(feed, world))
 
         @agent.task("pay")
