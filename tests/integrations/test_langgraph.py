@@ -78,6 +78,13 @@ async def turn(tmp_path):
         yield run
 
 
+async def drop_cancelled_timers():
+    """A cancelled timer keeps its handler's context alive. asyncio drops such timers once it has over a hundred."""
+    for _ in range(200):
+        asyncio.get_running_loop().call_later(3600, print).cancel()
+    await asyncio.sleep(0)
+
+
 def crash_once(name="crash"):
     """Ends the first attempt."""
     if actonce.current_context().attempt == 1:
@@ -618,6 +625,7 @@ async def test_checkpoints_share_their_messages_and_can_be_pruned(lg, turn, cach
     assert await turn(read) == [60, 40]
     await turn(prune)
     assert await turn(read) == [1, 40]
+    await drop_cancelled_timers()
     gc.collect()
     assert attempts[10]() is None
 
