@@ -311,3 +311,23 @@ def test_an_effect_returns_the_content_and_the_artifact_of_its_tool(crash):
             bot.crash(at=crash)
         assert bot.submit("write", "notes.md").result() == ["written", {"bytes": 5}]
     assert written == ["notes.md"]
+
+
+def test_a_skipped_tool_with_an_artifact_is_not_reported_as_failed():
+    @tool(response_format="content_and_artifact")
+    @effect
+    async def write(path: str):
+        """Write a file."""
+        raise ConnectionResetError
+
+    graph = durable(chain(ToolNode([write], handle_tool_errors=True)).compile())
+    agent = new_agent("files")
+
+    @agent.task("write", conversation=lambda path: path, on_doubt="skip")
+    async def write_file(ctx, path: str) -> list:
+        call = {"id": "1", "name": "write", "args": {"path": path}}
+        result = (await graph.ainvoke({"messages": [AIMessage("", tool_calls=[call])]}))["messages"][-1]
+        return [result.status, result.content]
+
+    with Harness(agent) as bot:
+        assert bot.submit("write", "notes.md").result(within="5m") == ["success", "null"]

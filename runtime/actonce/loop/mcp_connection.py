@@ -175,7 +175,6 @@ class Connection:
             if posts.prove_no_call(error):
                 posts.explain(error)
                 raise Unsent(f"the MCP server has not taken the call: {_told(error)}") from error
-            # With on_doubt="skip", any other error would be recorded as the tool's own, and not as a lost answer.
             if isinstance(error.__cause__, httpx2.RequestError) and not posts.has_streamed:
                 raise SinkUnknown(f"the MCP server has not answered: {_told(error)}") from error
             raise

@@ -89,7 +89,7 @@ async def wait(ctx):
     return await ctx.wait_for("go")
 
 
-def agent_with(offers, *calls, turn=turn_of, **modes):
+def agent_with(offers, *calls, turn=turn_of):
     """Its model makes these calls, and answers with their results. It also has the tool `wait`."""
 
     async def reply(ctx, _):
@@ -99,4 +99,4 @@ def agent_with(offers, *calls, turn=turn_of, **modes):
                 tools += await stack.enter_async_context(offer(ctx))
             return json.loads(await turn(ctx, tools, *calls))
 
-    return agent_of(reply, **modes)
+    return agent_of(reply)

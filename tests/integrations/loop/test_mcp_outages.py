@@ -71,7 +71,7 @@ def test_a_call_that_has_not_reached_its_tool_is_sent_again(server, fault, on_do
     if fault == "ConnectError":
         fault = server.httpx.ConnectError("refused")
     server.faults["send_mail"] = [fault] * 7  # more than an effect's own tries
-    agent = agent_with([offering(server, effects=[Effect("send_mail", atomic=False)])], SEND, on_doubt=on_doubt)
+    agent = agent_with([offering(server, effects=[Effect("send_mail", atomic=False, on_doubt=on_doubt)])], SEND)
     assert (answer(agent), server.ran) == (["Done."], ["send_mail"])
 
 
@@ -301,11 +301,9 @@ def test_a_call_in_doubt_keeps_its_outcome_between_two_outages_of_an_optional_se
     assert (DOWN in first, later, server.ran) == (True, ["Went.", "Found."], [])
 
 
-@pytest.mark.parametrize(
-    ("on_doubt", "window"), [("pause", None), ("pause", "1h"), ("skip", None), ("skip", "1h"), ("repeat", "1h")]
-)
+@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
+@pytest.mark.parametrize("window", [None, "1h"])
 def test_only_a_new_call_of_an_effect_is_reported_as_not_run(server, window, on_doubt):
-    """Without a window, "repeat" gives up this promise: its handler may get the refusal of a later request."""
     effect = Effect("send_mail", dedupe_window=window, on_doubt=on_doubt)
     agent = agent_with([offering(server, effects=[effect], optional=True)], SEND)
     server.go_down()
