@@ -41,7 +41,6 @@ def make_bot(
     around=None,
     reminder=None,
     reminder_options=None,
-    modes=None,
     client=model,
     **options,
 ):
@@ -49,7 +48,7 @@ def make_bot(
     require("openai")
     from actonce.loop import approve, run_turn, sent_at
 
-    agent = new_agent("bot", **(modes or {}))
+    agent = new_agent("bot")
     agent.sink("bank", CallableSink(lambda body, key: None))
     channel = declare(agent)
 

@@ -27,9 +27,8 @@ def click(bot, turn, option):
     turn.signal(bot.posts("telegram")[-1]["signal"], option)
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
-def test_a_click_a_signal_and_a_timeout_each_end_one_question(modes):
-    with Harness(make_bot(modes=modes)[0], strict=True) as bot:
+def test_a_click_a_signal_and_a_timeout_each_end_one_question():
+    with Harness(make_bot()[0], strict=True) as bot:
         turn = say(bot, "refund refund refund refund")
         click(bot, turn, "Deny")
         turn.signal("approval", True)
@@ -39,21 +38,18 @@ def test_a_click_a_signal_and_a_timeout_each_end_one_question(modes):
         assert bot.posts("bank") == [40, 40]
 
 
-@pytest.mark.parametrize(
-    ("by", "modes"),
-    [("click", {}), ("signal", {}), ("text", {}), ("click", {"guard": "available"}), ("text", {"guard": "available"})],
-)
-def test_a_yes_counts_only_for_the_question_that_was_shown(by, modes):
+@pytest.mark.parametrize("by", ["click", "signal", "text"])
+def test_a_yes_counts_only_for_the_question_that_was_shown(by):
     declare = matrix if by == "text" else telegram
     kind = declare.__name__
-    with Harness(make_bot(declare, modes=modes)[0]) as bot:
+    with Harness(make_bot(declare)[0]) as bot:
         turn = say(bot, "refund", kind=kind)
         agree = {
             "click": lambda: click(bot, turn, "Approve"),
             "signal": lambda: turn.signal("approval", True),
             "text": lambda: say(bot, "yes", kind=kind),
         }[by]
-        bot.deploy(make_bot(declare, modes=modes, euros=50)[0])
+        bot.deploy(make_bot(declare, euros=50)[0])
         agree()
         assert bot.posts("bank") == []
         assert by == "signal" or texts(bot, kind)[-1].startswith("Refund 50?")

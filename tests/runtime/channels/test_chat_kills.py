@@ -58,6 +58,7 @@ class Story:
             process = self.stack.enter_context(replica_of(self.folder, name, *(others or ["--new"])))
             at = process.settled()
             self.running[name] = (process, at, self.stack.enter_context(Operator(at)))
+        self.server.poll(lambda: len(self.client.status()["roster"]["voters"]) == 3)
 
     def kill_owner(self, task):
         def owners():

@@ -70,6 +70,7 @@ def test_200_messages_are_answered_in_order_across_a_kill(name, tmp_path):
 
         for replica in "abc":
             start(replica)
+        server.poll(lambda: len(get("/status").json()["roster"]["voters"]) == 3)
         server.until(server.is_listening)
         say(60)
         server.until(lambda: len(server.posts) == 60)

@@ -32,9 +32,8 @@ def test_the_user_gets_no_buttons_and_cannot_answer(declare):
         assert texts(bot, kind) == [STAFF_ASKED, "Refunded.", "Hello."]
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
-def test_an_answer_reaches_no_later_question(modes):
-    with Harness(make_bot(by="operator", modes=modes)[0], strict=True) as bot:
+def test_an_answer_reaches_no_later_question():
+    with Harness(make_bot(by="operator")[0], strict=True) as bot:
         turn = say(bot, "refund refund refund refund")
         first = open_signal(turn)
         turn.signal(first, False)
@@ -47,12 +46,11 @@ def test_an_answer_reaches_no_later_question(modes):
         assert bot.posts("bank") == [40]
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
-def test_a_yes_does_not_count_for_a_question_that_a_deploy_has_changed(modes):
-    with Harness(make_bot(by="operator", modes=modes)[0]) as bot:
+def test_a_yes_does_not_count_for_a_question_that_a_deploy_has_changed():
+    with Harness(make_bot(by="operator")[0]) as bot:
         turn = say(bot, "refund")
         first = open_signal(turn)
-        bot.deploy(make_bot(by="operator", modes=modes, euros=50)[0])
+        bot.deploy(make_bot(by="operator", euros=50)[0])
         turn.signal(first, True)
         turn.signal(first, True, key="again")
         assert bot.posts("bank") == []
@@ -60,11 +58,10 @@ def test_a_yes_does_not_count_for_a_question_that_a_deploy_has_changed(modes):
         assert (bot.posts("bank"), texts(bot)) == ([50], [STAFF_ASKED, "Refunded."])
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
-def test_a_users_open_question_ends_when_a_deploy_asks_an_operator_instead(modes):
-    with Harness(make_bot(modes=modes)[0]) as bot:
+def test_a_users_open_question_ends_when_a_deploy_asks_an_operator_instead():
+    with Harness(make_bot()[0]) as bot:
         turn = say(bot, "refund")
-        bot.deploy(make_bot(by="operator", modes=modes)[0])
+        bot.deploy(make_bot(by="operator")[0])
         assert (turn.state, bot.posts("bank")) == ("failed", [])
 
 

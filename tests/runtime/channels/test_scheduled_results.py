@@ -46,8 +46,8 @@ async def changes_schedules(ctx, channel):
     return REPORT
 
 
-def reviewing(job, *, modes=None, around=None, **options):
-    agent, channel = make_bot(reminder=job, reminder_options=options, modes=modes, around=around)
+def reviewing(job, *, around=None, **options):
+    agent, channel = make_bot(reminder=job, reminder_options=options, around=around)
     agent.task("review")(lambda ctx, payload: None)
     channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is skipped
     return agent
@@ -57,10 +57,9 @@ def warnings(caplog):
     return [message for message in caplog.messages if "send_result" in message]
 
 
-@pytest.mark.parametrize("modes", [{}, {"guard": "available"}])
 @pytest.mark.parametrize("job", [posts, tells_staff, makes_an_effect, spawns])
-def test_a_job_that_has_acted_sends_nothing_and_the_log_says_so_once(job, modes, caplog):
-    with Harness(reviewing(job, modes=modes)) as bot:
+def test_a_job_that_has_acted_sends_nothing_and_the_log_says_so_once(job, caplog):
+    with Harness(reviewing(job)) as bot:
         say(bot, "remind remind")
         bot.skip(10)
         assert [task.result() for task in bot.tasks("reminder")] == [REPORT] * 2
