@@ -90,7 +90,14 @@ def test_the_listing_is_paged_and_includes_a_first_turn_that_still_runs():
     run(scenario)
 
 
-@pytest.mark.parametrize("left_s", [5.0, 0.1], ids=["cancelled", "commits before it reads the cancellation"])
+@pytest.mark.parametrize(
+    "left_s",
+    [
+        pytest.param(5.0, id="cancelled"),
+        # A guarded deletion first asks the majority, and the turn would end meanwhile.
+        pytest.param(0.1, id="commits before it reads the cancellation", marks=pytest.mark.modes(guard="available")),
+    ],
+)
 def test_a_deletion_that_races_with_a_turn_leaves_nothing(left_s):
     async def scenario():
         chat = Chat(settings=EAGER_ARCHIVE)
@@ -98,9 +105,8 @@ def test_a_deletion_that_races_with_a_turn_leaves_nothing(left_s):
         await chat.say("a", 0)
         await chat.say("a", 1, work_s=1.0 + left_s)
         await chat.runs(1, "b")
-        began_s = chat.loop.time()
         await chat.say("a", 2, work_s=5.0)
-        await chat.lapse(began_s + 1.0 - chat.loop.time())
+        await chat.lapse(1.0)
         chat.network.slow_peers_s["a"] = 0.2
         answer = await Api(chat).ask("DELETE", f"/conversations/chat/{chat.key}")
         assert answer == (200, {"conversation": f"chat/{chat.key}", "cancelled": 2})

@@ -17,7 +17,7 @@ def test_a_survivor_replays_errors_and_parallel_steps_and_repeats_no_effect(tmp_
     with Rig(fixtures=PROGRAM, folder=tmp_path) as rig:
         rig.start("a", "--new", "--priority=9", STOPS="1")
         rig.start("b", "--priority=5", join=["a"])
-        rig.start("c", join=["a"])
+        rig.start("c", join=["a", "b"])
         rig.wait_for_route("/readyz")
         rig.until(
             "three voters", lambda: all(len((rig.get(at, "/roster") or {}).get("voters", ())) == 3 for at in "abc")
