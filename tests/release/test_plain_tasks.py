@@ -113,7 +113,7 @@ def test_a_barred_repeat_stops_with_the_commands_that_finish_its_task(rig):
         signal(rig, task)
         resolve, rewind = re.findall(r"`actonce .+?`", rig.outcome(task)["result"])
         rig.run_advised_command(resolve)
-        rig.run_advised_command(rewind)
+        rig.run_advised_command(rewind, "--yes")
         assert see_through(rig, task) == []
     assert rig.trace() == stored
 

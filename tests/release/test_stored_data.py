@@ -38,7 +38,7 @@ def assert_contains(where, wanted, found):
     assert list(differences(where, wanted, found)) == []
 
 
-def assert_work_continues(rig, wanted):
+def assert_work_continues(rig, wanted, *, replayed=()):
     rig.wait_for_route("/readyz")
     resumed = ["one then", {"id": "half/1/#1"}, "two then", "three now"]
     assert rig.finish("half/1") == resumed  # its replay gives a finished post another text
@@ -47,7 +47,7 @@ def assert_work_continues(rig, wanted):
     assert_keys_are_remembered(rig, tasks)
     assert_a_new_task_changes_nothing_else(rig, wanted | {"tasks": tasks})
     assert_held_work_finishes(rig, wanted["memory"])
-    assert_only_new_work_ran(rig, tasks)
+    assert_only_new_work_ran(rig, tasks, replayed)
 
 
 def assert_keys_are_remembered(rig, tasks):
@@ -81,8 +81,8 @@ def assert_held_work_finishes(rig, stored_memory):
     assert_contains("memory", wanted, memory)
 
 
-def assert_only_new_work_ran(rig, stored_tasks):
-    due = Counter(["step three", "run remember/ibis"])
+def assert_only_new_work_ran(rig, stored_tasks, replayed):
+    due = Counter(["step three", "run remember/ibis", *(f"run {task}" for task in replayed)])
     for task, body in (("guarded/new", "new"), ("paused/1", "paused"), ("reply/after", "after")):
         due.update([f"run {task}", f'post {task}/#1 "{body}"'])
 
@@ -116,8 +116,9 @@ def test_the_folders_continue_as_a_mesh(rig, expected):
 def test_a_new_mesh_continues_from_the_export(rig, fixtures, expected):
     rig.cli("journal", "import", str(fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new", "--roster=a")
-    with rig.confirming_after_restore():
-        assert_work_continues(rig, expected["all"] | {"roster": {}})  # an import begins a new roster
+    wanted = expected["all"] | {"roster": {}}  # an import begins a new roster
+    with rig.confirming_after_restore():  # a task that has waited for the operator is replayed
+        assert_work_continues(rig, wanted, replayed=["paused/1", "reply/after"])
 
 
 def test_the_fixtures_are_found():
