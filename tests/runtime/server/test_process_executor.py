@@ -193,13 +193,13 @@ async def test_errors_keep_their_class_traceback_and_retry_rules(tmp_path, caplo
 
 @pytest.mark.slow
 @pytest.mark.anyio
-async def test_a_crash_is_a_failed_attempt_and_leaves_its_effect_in_doubt(tmp_path, capsys):
+async def test_a_crash_is_a_failed_attempt_and_leaves_its_effect_in_doubt(tmp_path, capsys, caplog):
     async with start(tmp_path) as replica:
         assert await result(replica, "crash", str(tmp_path), key="1") == 1
         assert "was killed by SIGSEGV" in "".join((await replica.explain("crash/1"))["story"])
         await replica.submit("crash-in-effect", str(tmp_path / "charged"), key="1")
         await sees(replica, lambda engine: engine.pauses.due_in_s("crash-in-effect/1") == math.inf)
-        assert "exited with status 3" in "".join((await replica.explain("crash-in-effect/1"))["story"])
+        assert "crash-in-effect/1 was making a side effect when the worker process exited with status 3" in caplog.text
     assert (tmp_path / "step").read_text() == (tmp_path / "charged").read_text() == "x"
     assert "Segmentation fault" in capsys.readouterr().err
 

@@ -75,7 +75,7 @@ def test_the_time_limit_stands_still_until_a_sink_can_be_asked_about_a_doubt() -
             breaker.failed(lab.loop.time(), "away", 4 * LIMIT_S)
         lab.put("post", ["x"])
         await lab.lapse(2 * LIMIT_S)
-        assert (len(engine.executor.running), engine.executor.free) == (1, engine.settings.slots)
+        assert (list(engine.pauses.tasks), engine.executor.free) == (["post/k"], engine.settings.slots)
         assert await lab.outcome("post", ["x"]) == (True, ["there"])
 
     run(scenario)

@@ -169,7 +169,10 @@ class ProcessAttempt:
             raise ReplayAttempt
         if self._run.spec.is_exclusive and self._services.gate.shut:
             raise ReplayAttempt
-        raise WorkerCrashed(f"the worker process {worker.ended.result()}")
+        crash = WorkerCrashed(f"the worker process {worker.ended.result()}")
+        if self._run.open_actions:  # the task may pause now, and then no failed attempt records this error
+            log.warning("task %s was making a side effect when %s", self._run.task, crash)
+        raise crash
 
     def _check_run(self) -> None:
         if self._run.revoked:
