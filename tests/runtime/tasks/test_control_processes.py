@@ -29,7 +29,8 @@ agent.sink("room", CallableSink(act))
 @agent.task("talks", on_doubt="skip")
 async def talks(ctx: Context, count: int) -> None:
     for number in range(count):
-        await ctx.post("room", os.getpid())
+        with ctx.may_differ():
+            await ctx.post("room", os.getpid())
         await anyio.sleep(0.002)
 """
 TASKS, POSTS = 2, 200

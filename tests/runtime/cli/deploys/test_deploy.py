@@ -64,6 +64,8 @@ def test_a_held_task_heals_and_a_failed_one_runs_again_from_a_step(tmp_path):
         assert shop.verdicts("fix") == {}
         for task in TASKS:
             shop.signal(task, value="confirmed")
+            shop.await_wait(task, "deploy")  # it now gives other input to a side effect that stays as it was made
+            assert shop.run("dead", "retry", task, "--accept-differences").returncode == 0
             assert shop.outcome(task)["result"] == 40
 
         actions = shop.actions()
