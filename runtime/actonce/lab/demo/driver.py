@@ -39,6 +39,8 @@ BUSY_LIMIT_S = 5.0
 STALL_LIMIT_S = 20.0
 """Without any progress after the last event, the run has failed."""
 ROWS = 10_000
+NEVER_IN_DOUBT = (None, "refused", "sending")
+"""The last two are posts that were held back before they left, and then tried again."""
 
 
 class Narrator(Protocol):
@@ -144,7 +146,7 @@ class Demo:
         mesh = self._mesh
         victim, sleeper = self._rng.sample(mesh.replicas[:-1], 2) if len(mesh.replicas) > 2 else mesh.replicas
         if len(mesh.replicas) == 2:
-            self.say(f"of two replicas only {victim.name} votes, so tasks wait while it is down")
+            self.say(f"only {victim.name} votes: while it is down, {sleeper.name} takes its tasks over but cannot act")
         await self._quiet_work()
         victim = await self._busy_one(victim)
         killed = await self._freeze(victim)  # for a few milliseconds: it is to die at work
@@ -235,7 +237,7 @@ class Demo:
         for name in list(doubled)[:10]:
             self.say(f"doubled: message {name}, see `actonce explain {task_id(KIND, name)}`")
         effects = await mesh.replicas[-1].get(f"/posts?limit={ROWS}")
-        doubts = [effect["doubt"] for effect in effects if effect["doubt"] is not None]
+        doubts = [effect["doubt"] for effect in effects if effect["doubt"] not in NEVER_IN_DOUBT]
         found = await mesh.statuses()
         after_kill = await self._takeovers(killed)
         after_stop = await self._takeovers(stopped)
