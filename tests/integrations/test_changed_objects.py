@@ -96,10 +96,11 @@ def test_sqlalchemy_commits_a_row_and_runs_a_statement():
 
     async def work(ctx):
         with orm.Session(engine) as session:
-            order = session.get(Order, 1)
+            order = session.get(Order, 1)  # replay: ok
             log = []
-            await ctx.step("discount", discount, session, order, sql.select(Order.cents).where(Order.id == 1), log)
-            return order.cents, log
+            statement = sql.select(Order.cents).where(Order.id == 1)
+            await ctx.step("discount", discount, session, order, statement, log)  # replay: ok
+            return order.cents, log  # replay: ok
 
     assert seen_by_each_run(work) == [(400, [400])] * 2
     engine.dispose()
@@ -135,8 +136,8 @@ def discount(order, orders):
 
 @agent.task("job", retries=0)
 def job(ctx, payload):
-    order = Order.objects.get()
-    count = ctx.step("discount", discount, order, Order.objects.filter(cents__gt=1))
+    order = Order.objects.get()  # replay: ok
+    count = ctx.step("discount", discount, order, Order.objects.filter(cents__gt=1))  # replay: ok
     ctx.step("count", len, Order.objects.all())
     ctx.sleep(1)
     return [order.cents, count]
