@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from actonce.model.agent import Agent
     from actonce.testing import Harness
 
-_WARNING = re.compile(r"^\S+ +\S+ (.*(?:`# replay: ok`|will lose a change).*)", re.MULTILINE)
+_WARNING = re.compile(r"^\S+ +\S+ (.*will lose a change.*)", re.MULTILINE)
 """A line of a captured log: the level, the logger and the message."""
 _EXPLORED = re.compile(r"^explore: (\d+ trials? passed, .*)", re.MULTILINE)
 

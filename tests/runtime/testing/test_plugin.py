@@ -29,21 +29,25 @@ def test_the_harness_needs_no_pytest():
     assert "pytest" not in modules_after("import actonce, actonce.testing")
 
 
-STAMPS = """
-import time
+LOSES_A_CHANGE = """
 from actonce import Agent
+from actonce.engine.handler.context_calls import Calls
 
 def test_stamp(run_agent):
     agent = Agent("shop")
-    agent.task("stamp")(lambda ctx, payload: time.time())
-    assert run_agent(agent, strict=True).submit("stamp").result()
+
+    @agent.task("stamp")
+    async def stamp(ctx, payload):
+        ctx._backend.notify(Calls.rerun_would_stop, "its stamp cannot be stored", stops=False)
+
+    run_agent(agent).submit("stamp", key=1).result()
 """
 
 
 @pytest.mark.slow
-def test_pytest_lists_the_detectors_warnings_of_a_test_that_passes(tmp_path):
-    (tmp_path / "test_stamp.py").write_text(STAMPS)
+def test_pytest_lists_the_warnings_about_replay_of_a_test_that_passes(tmp_path):
+    (tmp_path / "test_stamp.py").write_text(LOSES_A_CHANGE)
     command = [sys.executable, "-m", "pytest", "-W", "error", "-p", "actonce.pytest_plugin"]
     variables = CURRENT.environment() | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=120, check=True)
-    assert "\ntest_stamp.py:7 reads the clock outside a step" in done.stdout
+    assert "\ntask stamp/1 will lose a change if it is replayed" in done.stdout
