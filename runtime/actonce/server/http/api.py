@@ -14,7 +14,7 @@ import anyio
 from actonce.client.refusals import error_of
 from actonce.client.session import RouteCall
 from actonce.core.auth.signatures import SignatureInvalid
-from actonce.core.errors import ActonceError, UnknownKind
+from actonce.core.errors import ActonceError, NotSettled, UnknownKind
 from actonce.core.http_protocol import HEALTH_PATHS, JSON
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
@@ -272,5 +272,7 @@ async def _run_handler(call: Call, arguments: dict[str, Any]) -> object:
     except UnknownKind:
         call.require_code()
         raise
-    except CutOff as error:
-        raise CutOff(call.with_ways_on(error)) from None
+    except NotSettled as error:
+        if type(error) in (NotSettled, CutOff):  # its other subclasses have causes of their own
+            raise type(error)(call.with_ways_on(error)) from None
+        raise

@@ -136,8 +136,7 @@ class Call:
         if asks_first or self.queries.settings().may_lag:
             with self.until_cut_off(guard):
                 await self.command(partial(self.commands.when_all_known, round_trip=True), cancellable=True)
-        error = CutOff.unconfirmed if invites_repeat else lambda: NotSettled(self.with_ways_on(_UNKNOWN))
-        with self.until_cut_off(guard, error):
+        with self.until_cut_off(guard, CutOff.unconfirmed if invites_repeat else partial(NotSettled, _UNKNOWN)):
             try:
                 yield
             except (KeyReused, WrongState):
