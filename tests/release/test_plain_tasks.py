@@ -71,8 +71,7 @@ def see_through(rig, task):
     """Run each command that the task advises until it is done. Return the commands."""
     commands = []
     while not (outcome := rig.outcome(task))["ok"]:
-        print(outcome["result"])
-        assert len(commands) < COMMANDS_MAX, commands
+        assert len(commands) < COMMANDS_MAX, outcome["result"]
         commands.append(rig.run_advised_command(outcome["result"]))
         if commands[-1].startswith("doubts"):
             retry(rig, task)
