@@ -301,7 +301,7 @@ def test_a_call_in_doubt_keeps_its_outcome_between_two_outages_of_an_optional_se
     assert (DOWN in first, later, server.ran) == (True, ["Went.", "Found."], [])
 
 
-@pytest.mark.parametrize("on_doubt", ["pause", "skip"])
+@pytest.mark.parametrize("on_doubt", ["pause", "skip", "repeat"])
 @pytest.mark.parametrize("window", [None, "1h"])
 def test_only_a_new_call_of_an_effect_is_reported_as_not_run(server, window, on_doubt):
     effect = Effect("send_mail", dedupe_window=window, on_doubt=on_doubt)

@@ -29,7 +29,7 @@ from typing import NoReturn, TypeVar
 import anyio
 
 from actonce.core.errors import EffectFailed, GateClosed, SinkRefused, SinkUnknown, storable, told
-from actonce.core.outage_errors import VERDICT
+from actonce.core.outage_errors import VERDICT, is_outage
 from actonce.core.sink import dedupes_concurrent
 from actonce.features.effects.api import EffectServices, Post, log
 from actonce.features.effects.function_sink import Failure
@@ -208,7 +208,8 @@ class PausingEffect(Post):
             raise
 
     def _check_refusal(self, refusal: Failure | SinkRefused) -> None:
-        is_final = self.on_doubt == "repeat" and (isinstance(refusal, Failure) or refusal.permanent)
+        is_lasting = not is_outage(refusal.error) if isinstance(refusal, Failure) else refusal.permanent
+        is_final = is_lasting and self.on_doubt == "repeat"
         if self.in_doubt and (self._overlaps or not is_final):
             error = refusal.error if isinstance(refusal, Failure) else refusal
             raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told(error)}")
