@@ -8,7 +8,17 @@ from pathlib import Path
 import pytest
 from tests.runtime.features.effects.test_settling import listed, running
 
-from actonce import Agent, CallableSink, ConfigError, Effect, EffectFailed, SinkRefused, TaskFailed, idempotency_key
+from actonce import (
+    Agent,
+    CallableSink,
+    ConfigError,
+    Effect,
+    EffectFailed,
+    SinkRefused,
+    SinkUnknown,
+    TaskFailed,
+    idempotency_key,
+)
 from actonce.engine.status.reporting import explain, status
 from actonce.features.effects.pauses import POLL_S_MAX
 from actonce.testing import Harness, explore
@@ -100,7 +110,11 @@ def test_a_lost_answer_is_resolved_by_the_kinds_policy(via, strict, of_agent, of
     pager = Pager(via)
     with pager.harness(of_agent, of_kind, strict=strict) as bot:
         bot.lose_answer(f"{via} page")
-        assert (end_of(bot, bot.submit("alert")), len(pager.pages)) == ENDS[of_kind]
+        task = bot.submit("alert")
+        if (via, of_kind) == ("effect", "skip"):  # its function has raised
+            assert (task.state, len(pager.pages)) == ("failed", 1)
+        else:
+            assert (end_of(bot, task), len(pager.pages)) == ENDS[of_kind]
 
 
 @pytest.mark.parametrize(
@@ -158,7 +172,7 @@ def test_a_plain_agent_does_not_succeed_without_its_post():
 
 @each_way
 def test_a_skip_stands_after_a_deploy_to_another_policy(via):
-    pager = Pager(via, TimeoutError())
+    pager = Pager(via, SinkUnknown("no answer"))
     with pager.harness("skip") as bot:
         task = bot.submit("alert")
         bot.deploy(pager.agent("pause"))
@@ -187,10 +201,35 @@ def test_a_refused_connection_is_no_doubt(via, policy):
 
 
 @each_way
-def test_an_error_that_proves_nothing_is_skipped_and_listed(via):
-    with Pager(via, TimeoutError()).harness("skip") as bot:
+def test_an_unknown_outcome_is_skipped_and_listed(via):
+    with Pager(via, SinkUnknown("no answer")).harness("skip") as bot:
         assert end_of(bot, bot.submit("alert")) is None
         assert any("skipped in doubt" in line for line in status(bot._replica.engine)["degraded"])
+
+
+@pytest.mark.parametrize("error", [TimeoutError("no answer"), LookupError("no such card")], ids=repr)
+def test_skip_gives_the_error_of_a_function_to_its_handler_in_each_replay(error):
+    pager = Pager("effect", error)
+    agent = Agent("oncall", on_doubt="skip")
+
+    @agent.task("alert")
+    async def alert(ctx, _):
+        try:
+            told = await ctx.effect("page", pager.page, "fire", "ada")
+        except type(error) as caught:
+            told = str(caught)
+        await ctx.sleep(1)
+        return told
+
+    with Harness(agent, strict=True) as bot:
+        assert (end_of(bot, bot.submit("alert")), len(pager.requested_at)) == (str(error), 1)
+
+
+def test_skip_lists_an_effect_whose_unclear_error_has_failed_its_task():
+    pager = Pager("effect", TimeoutError("no answer"))
+    with pager.harness("skip") as bot:
+        task = bot.submit("alert")
+        assert (task.state, doubts(bot), len(pager.requested_at)) == ("failed", [f"{task.id}/page#0"], 1)
 
 
 @each_way
@@ -350,7 +389,7 @@ def page_from_a_worker(ctx, path):
         with Path(path).open("a") as pages:
             pages.write("!")
         if Path(path).read_text() == "!":
-            raise ConnectionResetError
+            raise SinkUnknown("no answer")
         return "paged"
 
     return ctx.effect(Effect("page", on_doubt="repeat" if "own" in ctx.task else None), page)
