@@ -64,6 +64,26 @@ def test_a_retry_from_before_a_question_needs_its_answer_voided_and_asks_again()
         assert (task.state, mailed) == ("done", ["draft 1", "draft 2"])
 
 
+def test_a_question_is_asked_again_although_a_later_process_has_posted_to_its_sink():
+    drafts = itertools.count(1)
+
+    async def mail(ctx, payload):
+        draft = await ctx.step("model", lambda: f"draft {next(drafts)}")
+        await ctx.post("out", f"send {draft}?")
+        await ctx.wait_for("approval")
+        await ctx.post("out", "thanks")
+        if draft == "draft 1":
+            raise NonRetryable("a bad draft")
+
+    with Harness(release(mail)) as bot:
+        task = bot.submit("job", key="1")
+        bot.crash()
+        task.signal("approval", True, key="first")
+        task.retry(from_step="model", void_answers=True)
+        task.signal("approval", True, key="second")
+        assert (task.state, bot.posts()) == ("done", ["send draft 1?", "thanks", "send draft 2?"])
+
+
 def test_an_answer_that_was_not_consumed_yet_is_void_too():
     drafts, mailed = itertools.count(1), []
     with Harness(release(mailer(drafts, mailed))) as bot:
