@@ -29,6 +29,7 @@ from actonce.engine.context import Context
 from actonce.engine.engine import Engine
 from actonce.features.effects.api import Post
 from actonce.features.effects.outbox import Outbox, Settle
+from actonce.features.effects.pausing import PausingEffect
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Mix
@@ -326,12 +327,12 @@ def intent_not_acknowledged(patch: Patch) -> None:
 
 def absent_counts_at_once(patch: Patch) -> None:
     """A look-up that finds nothing is believed although a request may be on its way."""
-    settle = Post._is_settled
+    for post in (Post, PausingEffect):
 
-    async def hasty(self: Post, doubt: Settle) -> bool:
-        return await settle(self, replace(doubt, quiet_from=-math.inf))
+        async def hasty(self: Post, doubt: Settle, settle=post._is_settled) -> bool:
+            return await settle(self, replace(doubt, quiet_from=-math.inf))
 
-    patch.setattr(Post, "_is_settled", hasty)
+        patch.setattr(post, "_is_settled", hasty)
 
 
 def doubt_not_asked(patch: Patch) -> None:
@@ -341,6 +342,7 @@ def doubt_not_asked(patch: Patch) -> None:
         return False
 
     patch.setattr(Post, "_is_settled", resend)
+    patch.setattr(PausingEffect, "_is_settled", resend)
 
 
 # Wake-ups and order

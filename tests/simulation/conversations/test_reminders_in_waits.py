@@ -135,15 +135,18 @@ def test_the_turn_removes_only_what_it_has_seen(begin, remove, left):
 def test_both_change_one_value(begin, memory, reads_in_step):
     calls = []
 
+    def model(prompt):
+        calls.append(prompt)
+
     async def buy(ctx):
         log = await ctx.step("read", memory(ctx).get, "log", "") if reads_in_step else memory(ctx).get("log", "")
-        await ctx.step("model", calls.append, "turn")
+        await ctx.step("model", model, "turn")
         await ctx.wait_for("approval")
         memory(ctx)["log"] = log + "T"
 
     async def remind(ctx, text):
         log = memory(ctx).get("log", "")
-        await ctx.step("model", calls.append, f"reminder after {log!r}")
+        await ctx.step("model", model, f"reminder after {log!r}")
         await says(ctx, text)
         memory(ctx)["log"] = log + "R"
         return log + "R"

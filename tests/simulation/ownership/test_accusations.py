@@ -4,7 +4,7 @@ the other's work.
 Plans in which two replicas answer late for a while, one after the other, while the third loses one of them. A cut link
 whose only other way is that slow is a partition, and each side of it acts: so only pairs whose link holds count.
 
-Found by seed 1188 of 5,000 (`actonce simulate runtime/examples/reply_agent.py:agent --replicas 3`). Its plan, made
+Found by seed 1188 of 5,000 (`actonce simulate reply_agent.py:agent --replicas 3`). Its plan, made
 small, is here too.
 """
 
@@ -21,7 +21,7 @@ from actonce.lab.sim.run import run_seed
 
 pytestmark = pytest.mark.modes(guard="available")
 
-REPLY = Path(__file__).resolve().parents[3] / "runtime" / "examples" / "reply_agent.py"
+REPLY = Path(__file__).with_name("reply_agent.py")
 SHOWS = 59
 """The seed that catches the planted bug."""
 FOUND = """[

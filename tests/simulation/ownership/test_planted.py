@@ -153,7 +153,7 @@ async def hearsay(seed: int) -> Mesh:
 @in_modes(guard="available")
 async def heard_by_one(seed: int) -> Mesh:
     """a dies after only b has read what it was about to post: b must not send it before c has read that, too."""
-    mesh = Mesh(seed, "abc", Plan(work_s=(0.0, 0.0), make_sink=HastySink))
+    mesh = Mesh(seed, "abc", Plan(work_s=(0.0, 0.0), make_sink=HastySink, on_doubt="skip"))
     mesh.network.delay_s = (0.0002, 0.002)
     await mesh.form()
 

@@ -4,10 +4,11 @@ import asyncio
 from uuid import uuid4
 
 import pytest
+from tests.agents import new_agent
 from tests.simulation.replay.deploying import release
 from tests.simulation.replay.outside import World, say_yes
 
-from actonce import Agent, Effect, Step, TaskFailed, WaitTimeout
+from actonce import Effect, Step, TaskFailed, WaitTimeout
 from actonce.features.replay.exact import Exactness
 from actonce.testing import Harness
 
@@ -59,7 +60,7 @@ def test_an_action_with_other_input_stops_the_task(world, action, key):
 
 
 def test_a_plain_agent_closes_no_ticket_that_it_never_opened(world):
-    agent = Agent("shop")
+    agent = new_agent("shop")
 
     @agent.task("ticket")
     async def ticket(ctx, text):

@@ -1,5 +1,6 @@
 """Handlers that once went wrong in the search, written out so that they outlast changes to its generators."""
 
+import anyio
 import pytest
 from tests.simulation.search.chores import Chore, Write
 from tests.simulation.search.plans import Fault, Heal, Kind, Place, Plan
@@ -9,6 +10,7 @@ from tests.simulation.search.setups import Service, Setup
 from tests.simulation.search.trials import Subject
 
 from actonce.features.effects.pauses import Pauses
+from actonce.features.effects.pausing import PausingEffect
 
 SERVICES = {"feed": Service(can_lookup=True), "bank": Service(dedupes=True), "mail": Service()}
 CRASH = Fault(Kind.CRASH, reach=0, has_companion=False, seed=0)
@@ -138,4 +140,5 @@ def test_a_timer_does_not_repeat_an_action_whose_answer_was_lost(action):
 def test_a_timer_that_passes_for_a_failure_is_caught(action, kind, bug_patch):
     bug_patch.setattr(Pauses, "unload", lambda *_: None)
     bug_patch.setattr(Pauses, "pause", lambda *_, **__: None)
+    bug_patch.setattr(PausingEffect, "_wait", lambda *_, **__: anyio.sleep_forever())
     assert kinds_of(f"insist({action}, 'hi', 0.08)", (LOST, ANSWERED)) >= {kind, "false failure"}

@@ -73,9 +73,10 @@ def test_a_dead_letter_counts_in_the_archive_and_until_it_is_dropped():
 
 
 @pytest.mark.parametrize(
-    ("on_doubt", "gauge", "outcome"), [("skip", "mesh_skipped_posts", "skipped"), ("pause", "mesh_doubts", "resolved")]
+    ("on_doubt", "gauge", "outcomes"),
+    [("skip", "mesh_skipped_posts", ["skipped"]), ("pause", "mesh_doubts", ["interrupted", "replayed"])],
 )
-def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_doubt, gauge, outcome):
+def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_doubt, gauge, outcomes):
     async def scenario():
         lab = Lab(make_agent(SinkUnknown("no answer"), on_doubt=on_doubt), "ab")
         engine = await lab.form()
@@ -85,8 +86,8 @@ def test_a_doubt_counts_once_and_shows_on_every_replica_until_it_is_resolved(on_
         engine.doubts.resolve("reply/k/#1", "posted", lambda state: None)
         await lab.lapse(1)
         found = [nonzero(await scrape(one), "mesh_skipped", "mesh_doubts", "doubts", "posts") for one in lab.live()]
-        counted = {'doubts_total{sink="room"}': 1, f'posts_total{{sink="room",outcome="{outcome}"}}': 1}
-        assert sorted(found, key=len) == [{}, counted]
+        posts = {f'posts_total{{sink="room",outcome="{outcome}"}}': 1 for outcome in outcomes}
+        assert sorted(found, key=len) == [{}, {'doubts_total{sink="room"}': 1, **posts}]
 
     run(scenario)
 

@@ -72,7 +72,7 @@ def test_an_error_is_fixed_once_the_next_operation_has_begun(has_gone_on, result
     script = Script()
 
     async def crash():
-        await asyncio.sleep(1)  # so that all that is written reaches the disk
+        await script.lab.lapse(1)  # so that all that is written reaches the disk
         await script.crash()
 
     @script.task()
