@@ -67,7 +67,6 @@ def test_the_time_limit_stands_still_until_a_sink_can_be_asked_about_a_doubt() -
     async def scenario() -> None:
         room = Room(known="there")
         room.can_lookup = True
-        room.never_pauses = True  # so that the handler waits in place
         lab = await taken_over(room, "x", receipt=False)
         engine = lab.engine("a")
         engine.agent.tasks["post"] = replace(engine.agent.tasks["post"], timeout_s=LIMIT_S)
