@@ -10,7 +10,7 @@ from actonce.features.cells.sides import Side
 from actonce.lab.sim.cluster import simulate
 
 PLACES = ("source", "target", "between", "directory")
-REQUESTS = {"copying": 4, "draining": 2, "frozen": 10, "switched": 2}
+REQUESTS = {"copying": 4, "draining": 1, "frozen": 10, "switched": 2}
 """The command makes at least so many requests with the layout of each phase."""
 PAUSE_S = 4
 

@@ -248,7 +248,11 @@ class Generator:
 
     @property
     def may_fail(self):
-        return not (self.retries and self.open_except_arms)
+        """Whether an error may end the turn here. After one in an `except` arm, a retry may rightly stop the task.
+
+        A turn that bills is retried too, since it starts again if it fails with a number that is no longer current.
+        """
+        return not ((self.retries or self.bills) and self.open_except_arms)
 
     def block(self, size):
         weights = {self.post: 3, self.child: 2, self.cancel: 1, self.sleep: 3, self.writes: 2}
