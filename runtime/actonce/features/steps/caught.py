@@ -28,6 +28,7 @@ from actonce.features.replay.parallel.timers import ResumedTimers
 from actonce.features.replay.recorded import CANCELLED, RELEASED
 from actonce.features.steps.attempt import Replay
 from actonce.features.steps.errors import is_control, pack_error, rebuild_error, related
+from actonce.features.steps.holding import Parked
 from actonce.features.steps.service import Steps
 from actonce.model.outages import CAUGHT_STEPS_MAX
 from actonce.model.run import Run
@@ -131,7 +132,7 @@ class CaughtErrors:
         replay = self._replay
         history = replay.history
         lasted_s, run_s = history.cancelled_after_s.get(label, (0.0, 0.0))
-        replay.parked[operation] = history.end_of(label)
+        replay.parked[operation] = Parked(history.end_of(label), due_s=operation.started_s + lasted_s)
         try:
             with self._deadline.waiting():
                 await replay.deliver_recorded(operation, history.end_of(label))
@@ -146,6 +147,7 @@ class CaughtErrors:
             raise
         finally:
             del replay.parked[operation]
+            replay.order.settle()  # later outcomes have waited for this, and follow once the handler has reacted
 
         cancelled_in_epoch, _ = history.end_of(label)
         # Without the note on its timing, the wait above may have been too short, so the handler is not to blame.

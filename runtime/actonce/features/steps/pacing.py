@@ -31,24 +31,35 @@ from actonce.features.replay.operations import Operation
 from actonce.features.replay.parallel.branches import GRACE_S, Branches
 from actonce.features.replay.parallel.order import Ticket
 from actonce.features.replay.records import MAIN, POST, Record
-from actonce.features.steps.holding import POLL_S_MAX
+from actonce.features.steps.holding import POLL_S_MAX, Parked
+
+TIMER_MARGIN_S = 1.0
+"""How much later than in the recorded run a handler's own timer may cancel a call, without being overtaken."""
 
 
 class Pacing:
     """The pace of one run's outcomes. Used on the handler loop, whose clock gives all times that end in `_s`."""
 
     def __init__(
-        self, *, matcher: Matcher, branches: Branches, held: Mapping[Operation, Record], now: Callable[[], float]
+        self,
+        *,
+        matcher: Matcher,
+        branches: Branches,
+        held: Mapping[Operation, Record],
+        parked: Mapping[Operation, Parked],
+        now: Callable[[], float],
     ) -> None:
         """
         Args:
             matcher: knows which records are unused.
             branches: knows when each record is due.
             held: the operations that wait in `holding.py`, each with the record that it waits over.
+            parked: the operations that wait in `caught.py` to be cancelled again.
         """
         self._matcher = matcher
         self._branches = branches
         self._held = held
+        self._parked = parked
         self._now = now
         self._after_sleep: list[Record] = []
         """The records before which a parallel branch has spent time outside `ctx`, as in `asyncio.sleep`."""
@@ -63,11 +74,15 @@ class Pacing:
 
     def earliest_s(self, ticket: Ticket) -> float:
         """Return the time before which the outcome with this ticket must not reach the handler."""
-        if not self._matcher.unused and not self._held:  # a first run, or a replay that has taken all records
+        if not (self._matcher.unused or self._held or self._parked):  # a first run, or a replay that has caught up
             return -math.inf
         if self._may_be_overtaken(ticket):
             return self._now() + POLL_S_MAX  # by then, the held operation has looked at its record again
-        return max(self._point_in_sleep_s(ticket), self._earlier_operations_due_s(ticket))
+        return max(
+            self._point_in_sleep_s(ticket),
+            self._earlier_operations_due_s(ticket),
+            self._earlier_cancellations_due_s(ticket),
+        )
 
     def _may_be_overtaken(self, ticket: Ticket) -> bool:
         """Whether a held operation may be about to take an earlier record, whose outcome may then have to come first.
@@ -100,6 +115,15 @@ class Pacing:
                 limit_s = ticket.since_s + GRACE_S if self._may_be_left_out(record) else math.inf
                 due_s = max(due_s, min(limit_s, self._branches.due_s([record])))
         return due_s
+
+    def _earlier_cancellations_due_s(self, ticket: Ticket) -> float:
+        """Return when the handler's timers are due to have cancelled the calls that had ended before the outcome came.
+
+        Suppose that one branch has given up on a step after 1 s, and that another has got its result after 2 s. If the
+        replay returned that result at once, the branches would end in the other order.
+        """
+        earlier = (parked.due_s for parked in self._parked.values() if parked.moment < ticket.moment)
+        return max(earlier, default=-math.inf) + TIMER_MARGIN_S
 
     def _is_expected(self, record: Record, ticket: Ticket) -> bool:
         """Whether the record's operation can be expected to begin while the outcome waits."""
