@@ -31,7 +31,7 @@ AGENTS = {
 SCENARIOS: dict[str, tuple[Scenario, Plan | None]] = {
     "everything": (scenario(mix=limited.EVERYTHING, replicas=(2, 5)), None),
     "churn": (scenario(mix=limited.CHURN, replicas=(2, 4)), None),
-    "slow disks": (scenario(mix=limited.SLOW_DISKS), None),
+    "slow disks": (scenario(mix=limited.SLOW_DISKS, patience_s=600.0), None),  # suspects of many crashes start late
     "joins": (scenario(replicas=(4, 4)), (Join(2.0, "c"), Join(5.0, "d"), *limited.PARTED)),
     "split": (scenario(), limited.PARTED),
 }

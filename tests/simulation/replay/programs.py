@@ -311,8 +311,9 @@ def given_up(statement, me):
     limited = f"async with asyncio.timeout(1):\n        await {slow}"
     outcomes = f"""
     await ctx.effect(Effect("send", lookup=world.was_sent), world.send, {me}, 0)
-else:
-    world.wrong.append({me} + " took both paths")
+else:  # a side effect outlasts its timer, and its outcome counts
+    if {me} in world.effects:
+        world.wrong.append({me} + " took both paths")
 """
     return {
         "too_slow": f"""
