@@ -18,9 +18,9 @@ QUICK = replace(LAN, start_alone_after_s=3.0, compact_absent_after_s=12.0)
 """A replica soon starts alone, and soon gives others up."""
 
 
-async def unguarded_shop(names, how="new", seed=1):
+async def unguarded_shop(names, how="new", seed=1, settings=QUICK):
     """Return a shop in which every replica has done some work."""
-    shop = await Shop(names, unguarded=names, seed=seed, settings=QUICK).open(how)
+    shop = await Shop(names, unguarded=names, seed=seed, settings=settings).open(how)
     await asyncio.gather(*(shop.order(name) for name in names * 2))
     return shop
 
@@ -142,8 +142,8 @@ async def upgrade_under_faults(seed):
     """Upgrade a mesh under load. A partition may begin at any moment, and lasts until all replicas have the guard."""
     rng = dice(seed, "upgrade")
     names = "abcde"[: rng.choice((1, 2, 2, 3, 3, 3, 4, 5))]
-    shop = await unguarded_shop(names, rng.choice(("new", "expect")), seed)
-    shop.settings = replace(QUICK, compact_absent_after_s=LAN.compact_absent_after_s)
+    patient = replace(QUICK, compact_absent_after_s=LAN.compact_absent_after_s)
+    shop = await unguarded_shop(names, rng.choice(("new", "expect")), seed, patient)
     order = rng.sample(names, len(names))
     groups = rng.choice(([order], [[name] for name in order], [order[:1], order[1:]]))
     far_side = set(rng.sample(names, len(names) // 2)) if rng.random() < 0.7 else set()
