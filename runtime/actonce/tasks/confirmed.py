@@ -42,8 +42,22 @@ when that happens, and its queue adds one that resumes the command.
 class Confirmations:
     """Says when one replica may write, and holds the replies that wait for its peers."""
 
-    def __init__(self, *, now: Callable[[], float], ledger: Ledger, membership: Membership, guards: Guards) -> None:
+    def __init__(
+        self,
+        *,
+        now: Callable[[], float],
+        ledger: Ledger,
+        membership: Membership,
+        guards: Guards,
+        is_starting: Callable[[], bool],
+    ) -> None:
+        """
+        Args:
+            is_starting: whether this process still looks for its first majority. It cannot tell yet which side of a
+                partition it is on, so commands and their replies wait.
+        """
         self.now = now
+        self._is_starting = is_starting
         self._ledger = ledger
         self._membership = membership
         self._guards = guards
@@ -68,7 +82,7 @@ class Confirmations:
 
     def may_write(self) -> bool:
         """Whether this replica may act, and so knows every acknowledged command."""
-        return self.now() < self._membership.act_until()
+        return self.now() < self._membership.act_until() and not self._is_starting()
 
     def refusal(self, kind: str) -> NotSettled | None:
         """The error for a command, if a guard lets only another side of a partition run this kind.
@@ -173,9 +187,9 @@ class Confirmations:
                 del self._unread[client]
 
     def _read_by_all(self, client: int) -> int:
-        """Return the clock below which all in play have read this client's entries. 0 while we are catching up."""
+        """Return the clock below which all in play have read this client's entries. 0 while we catch up or start."""
         membership = self._membership
-        if membership.settled is None:
+        if membership.settled is None or self._is_starting():
             return 0
         read = self._ledger.clock_of(client)
         for member in membership.in_play() - {membership.me}:

@@ -219,7 +219,7 @@ def test_the_first_commands_of_a_founder_wait_for_its_voters(has_founded):
             shop.nodes[name].bootstrap_expect = 3
             shop.start(name)
         if has_founded:
-            await shop.sure(shop.engine("a").minority.is_forming)
+            await shop.sure(shop.engine("a").minority.is_starting)
         requests = (("/memory/price", {"value": 5}), NEED_CODE["POST /schedules"])
         answers = await asyncio.gather(*(shop.ask("a", "POST", *request) for request in requests))
         assert [answer.status for answer in answers] == [200, 200]

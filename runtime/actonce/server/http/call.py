@@ -130,7 +130,7 @@ class Call:
         if guard == "available" or self.queries.write_refusal() is not None:
             yield
             return
-        if self.queries.is_forming():
+        if self.queries.is_bootstrapping():
             await self._until_formed()
         self.refuse_if_cut_off(guard)
         if asks_first or self.queries.settings().may_lag:
@@ -145,11 +145,11 @@ class Call:
             await self.command(self.commands.when_all_known, cancellable=True)
 
     async def _until_formed(self) -> None:
-        """Wait for the first majority. A founder lacks it for a moment, while its program may already send commands."""
+        """Wait until the founders have met. The program of a founder may send commands before that."""
         with anyio.move_on_after(self.queries.submit_timeout_s()):
             while not self.queries.is_ready():  # noqa: ASYNC110
                 await anyio.sleep(POLL_S)
-        if self.queries.is_forming():
+        if self.queries.is_bootstrapping():
             raise CutOff.refusal()
 
     async def revoke(self, guard: str, send: Send) -> None:

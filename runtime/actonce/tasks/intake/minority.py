@@ -14,7 +14,6 @@ from functools import partial
 from actonce.core.errors import NotSettled
 from actonce.guards.electorate import Electorate
 from actonce.guards.guard import Guard
-from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 
 
@@ -61,8 +60,10 @@ class Minority:
         self._electorate = electorate
         self._guards = guards
         self._is_in_touch = is_in_touch
-        self._has_formed = False
-        """Whether this process has ever been in contact with a majority of the voters."""
+        self._has_started = False
+        """Whether the time of `is_starting` is over for good."""
+        self._caught_up_at = math.inf
+        """When this process first caught up."""
         self._had_majority = False
         self._lost_majority_at = math.inf
         """When the majority was lost. Infinite while we have it, and before we first had it."""
@@ -72,7 +73,7 @@ class Minority:
     def is_cut_off(self, guard: str) -> bool:
         """Whether this replica is cut off under the guard with this name.
 
-        A member that catches up after its start is not cut off, since requests wait for it to finish.
+        A member that catches up or `is_starting` is not cut off, since requests wait for it to finish.
 
         The view alone does not always show it. A member that hears the others but is not heard keeps them in its view,
         and so does one that must catch up again. Either counts as cut off once it has lacked a majority for a lease.
@@ -83,12 +84,17 @@ class Minority:
             return not self._is_in_touch()
         if guard == "majority" and self._now() - self._lost_majority_at >= self._electorate.lease_s:
             return True
-        return self._membership.settled is not None and self._guards[guard].is_cut_off()
+        if self._membership.settled is None or not self._guards[guard].is_cut_off():
+            return False
+        return guard != "majority" or not self.is_starting()
 
-    def is_forming(self) -> bool:
-        """Whether this process has bootstrapped the mesh, and a majority of its first voters has yet to join."""
-        is_founder = self._membership.settled is Settled.NEW
-        return is_founder and not self._has_formed and self._guards["majority"].is_cut_off()
+    def is_starting(self) -> bool:
+        """Whether this process still looks for its first majority. After catching up, it gets a lease for that.
+
+        In a healthy mesh too, a replica has caught up a moment before it has met the voters. A newcomer syncs with one
+        peer and then dials the others. A founder, or the first replica after a full restart, waits for them to join.
+        """
+        return not self._has_started and self._guards["majority"].is_cut_off()
 
     def has_majority_read(self, client: int, clock: int) -> bool:
         """Whether a majority of the voters has read this client's entries below a clock. We count as a reader."""
@@ -102,9 +108,13 @@ class Minority:
         return partial(watchers.pop, cut_off, None)
 
     def tick(self) -> None:
-        """Note when the majority is lost, and tell the watchers."""
+        """Note when the start ends and when the majority is lost, and tell the watchers."""
+        if not self._has_started and self._membership.settled is not None:
+            self._caught_up_at = min(self._caught_up_at, self._now())
+            is_overdue = self._now() - self._caught_up_at >= self._electorate.lease_s
+            has_met_voters = self._electorate.version is not None and not self._guards["majority"].is_cut_off()
+            self._has_started = has_met_voters or is_overdue
         if self._electorate.version is not None:
-            self._has_formed = self._has_formed or not self._guards["majority"].is_cut_off()
             has_majority = self._electorate.has_majority
             if has_majority != self._had_majority:
                 self._lost_majority_at = math.inf if has_majority else self._now()
