@@ -29,6 +29,8 @@ SETTINGS = {
 """Slow timers make a seed cheap. Tasks are archived early, so that rows refer to blobs too."""
 VALUE_BYTES = 30_000
 COPY_S_MAX = 300.0
+RECLAIM_S_MAX = 150.0
+"""Under the guard, a killed replica's permits return after the default lease, or two if it had announced a transfer."""
 
 
 def large(what, number):
@@ -156,6 +158,7 @@ class Rollout:
         studio.network.bytes_per_s = float("inf")
         await studio.until(studio.is_quiet, 20.0)
         await studio.until(lambda: not studio.lacking_blobs(), 20.0)
+        await studio.until(lambda: studio.permits() >= LIMIT, RECLAIM_S_MAX)
         permits = [] if studio.permits() == LIMIT else [f"{studio.permits()} of {LIMIT} permits are left"]
         return [*studio.failures, *studio.losses(), *permits]
 

@@ -25,7 +25,7 @@ SCENES = 4
 BLOBS = 4 * SCENES
 
 
-@pytest.mark.seeds(quick=[1], release=[2], soak=range(3, 13))
+@pytest.mark.seeds(quick=[1], slow=[832513687], release=[2], soak=range(3, 13))
 @pytest.mark.draws_modes
 def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
     violations, seen = run_rollout(seed)
