@@ -59,8 +59,8 @@ async def deduplicate(order: str, key: str) -> str:
 
 agent.sink("declared", CallableSink(deduplicate, dedupe_window_s="24h", dedupe_concurrent=True, short_key=True))
 agent.sink("undeclared", CallableSink(deduplicate, dedupe_window_s="24h", short_key=True))
-agent.sink("found", CallableSink(lose_answer, lookup=look_up, short_key=True))
-agent.sink("absent", CallableSink(lose_request, lookup=look_up, short_key=True))
+agent.sink("found", CallableSink(lose_answer, lookup=look_up, lookup_lag_s=0, short_key=True))
+agent.sink("absent", CallableSink(lose_request, lookup=look_up, lookup_lag_s=0, short_key=True))
 
 
 @agent.task("order")

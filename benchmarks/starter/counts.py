@@ -118,7 +118,7 @@ def imported_bot(folder: Path, model: Model, shop: Shop) -> Iterator[Agent]:
     http = httpx.AsyncClient(transport=httpx.MockTransport(respond))
     client = openai.AsyncOpenAI(base_url=MODEL_URL, api_key="none", max_retries=0, http_client=http)
     asyncio.run(warm_up())
-    sink = CallableSink(shop.publish, lookup=shop.lookup, dedupe_window_s=inf)
+    sink = CallableSink(shop.publish, lookup=shop.lookup, lookup_lag_s=0, dedupe_window_s=inf)
     try:
         with (
             patch.dict(os.environ, ENVIRONMENT, OPENAI_BASE_URL=MODEL_URL),

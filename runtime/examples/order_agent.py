@@ -22,7 +22,7 @@ STAGE_TIME = timedelta(seconds=float(os.environ.get("ORDER_STAGE_S", "5")))
 COUNT_MAX = 10
 
 agent = Agent("orders")
-agent.sink("shipping", HttpSink(SHIPPING, lookup_url=SHIPPING + "?key={key}", quote_key=False))
+agent.sink("shipping", HttpSink(SHIPPING, lookup_url=SHIPPING + "?key={key}", lookup_lag_s=0, quote_key=False))
 
 
 @agent.task("order", example={"tea": 2})

@@ -16,7 +16,8 @@ from actonce import Agent, Context, Effect, idempotency_key
 
 agent = Agent("welcome")
 
-MAIL = Effect("mail", refusals=(smtplib.SMTPRecipientsRefused, smtplib.SMTPSenderRefused), short_key=True)
+# The function sends one mail over one connection. So it is `atomic`: if it cannot connect, it is simply tried again.
+MAIL = Effect("mail", atomic=True, refusals=(smtplib.SMTPRecipientsRefused, smtplib.SMTPSenderRefused), short_key=True)
 
 
 def send_welcome(to: str) -> None:

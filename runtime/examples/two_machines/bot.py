@@ -5,7 +5,7 @@ makes up for up to 100 digests. The notes hold 256 KiB, so let a model rewrite t
 
 The relay stands for your chat service. Here it has the API of `actonce feed`, and a message is a post such as
 {"from": "ada", "text": "Remember the milk"}. Adapt the poll and the sink to your service, and call your model in a
-step.
+step. Keep `lookup_lag_s=0` only if your service never posts a message after its request has timed out.
 
 For the tool that pays, run `actonce install loop` on the server and the laptop, set OPENAI_API_KEY there, and restart
 them one at a time. Then ask for a payment:
@@ -27,7 +27,7 @@ RELAY = "http://relay.example:7430/posts"
 client = httpx.Client()
 
 agent = Agent("kevin")
-agent.sink("room", HttpSink(RELAY, lookup_url=RELAY + "?key={key}", quote_key=False))
+agent.sink("room", HttpSink(RELAY, lookup_url=RELAY + "?key={key}", lookup_lag_s=0, quote_key=False))
 agent.quota("replies", 20, "10s", reclaim="15s")  # The others take a sleeping machine's permits.
 
 

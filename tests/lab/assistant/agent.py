@@ -35,7 +35,7 @@ def look_up(key):
     return True if f'"key": {json.dumps(key)},' in ROOM.read_text() else None
 
 
-agent.sink("room", CallableSink(publish, lookup=look_up, publish_timeout_s=1.0))
+agent.sink("room", CallableSink(publish, lookup=look_up, lookup_lag_s=0, publish_timeout_s=1.0))
 
 
 @agent.task(

@@ -14,7 +14,7 @@ FEED = os.environ["TRIAL_FEED"]
 
 agent = Agent("shop")
 agent.chat("reply", history="client")
-agent.sink("orders", HttpSink(FEED, lookup_url=FEED + "?key={key}"))
+agent.sink("orders", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0))
 
 
 def note(**facts):

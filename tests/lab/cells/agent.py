@@ -18,6 +18,7 @@ class Room:
     dedupe_window_s = 0.0
     publish_timeout_s = 2.0
     can_lookup = True
+    lookup_lag_s = 0.0
 
     async def publish(self, body, key, fence, gate):
         with (FOLDER / "posts").open("ab", buffering=0) as posts:

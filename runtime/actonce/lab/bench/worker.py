@@ -73,7 +73,7 @@ def make_agent(posts: Path, guard: GuardName) -> Agent:
     def read() -> list[str]:
         return posts.read_text().split() if posts.is_file() else []
 
-    agent.sink("room", CallableSink(publish, lookup=find))
+    agent.sink("room", CallableSink(publish, lookup=find, lookup_lag_s=0))
 
     @agent.task("noop", retries=0)
     async def noop(ctx: Context, payload: dict[str, Any]) -> float:
