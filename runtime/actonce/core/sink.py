@@ -17,6 +17,9 @@ from actonce.core.errors import ConfigError, SinkRefused
 
 Gate = Callable[[], None]
 
+ASSUMED_LOOKUP_LAG_S = 900.0
+"""The lag of a lookup that declares none. A service may go on with a request long after its client has hung up."""
+
 SINK_PREFIX = "effect:"
 """Starts the sink name in the intent of a `ctx.effect`. The name of a declared sink has no colon."""
 
@@ -25,8 +28,9 @@ class Sink(Protocol):
     """Performs effects on an external service and, if it can, looks them up by key.
 
     Three attributes are optional. `dedupe_concurrent` declares that the service also deduplicates requests that
-    overlap, as a unique index does, so that an effect in doubt is resent at once. `lookup_lag_s` is how long a
-    performed effect may stay invisible to `lookup`. With `short_key`, the sink gets each key as 32 hex digits.
+    overlap, as a unique index does, so that an effect in doubt is resent at once. `lookup_lag_s` is how long after
+    its timeout a request may still take effect, or stay invisible to `lookup`. Without it, Actonce assumes 15 minutes.
+    With `short_key`, the sink gets each key as 32 hex digits.
 
     If your lookup needs the body of the post, for example to know its chat, add an async method `locate(key, body)`.
     Actonce then calls that in place of `lookup`.
@@ -38,8 +42,8 @@ class Sink(Protocol):
     dedupe_window_s: float
     """How long the service rejects a repeated key: 0 for never, `math.inf` for always."""
     publish_timeout_s: float
-    """After this long, no request from a dead replica can still be in flight or in progress. A lookup that finds
-    nothing before then proves nothing, and without `dedupe_concurrent` no key is resent before then.
+    """After this long, no request from a dead replica can still be in flight. Without `dedupe_concurrent`, no key is
+    resent before then. A lookup that finds nothing counts only after this time and `lookup_lag_s`.
     """
     can_lookup: bool
 
@@ -82,7 +86,7 @@ class SinkProperties:
     dedupe_concurrent: bool = False
     publish_timeout_s: float = 0.0
     can_lookup: bool = False
-    lookup_lag_s: float = 0.0
+    lookup_lag_s: float | None = None
     short_key: bool = False
     never_pauses: bool = False
     """A post in doubt does not pause its task. Channels declare this for their replies."""
@@ -108,6 +112,19 @@ class SinkWrapper:
 def dedupes_concurrent(sink: Sink) -> bool:
     """Return the optional attribute `dedupe_concurrent` of any sink."""
     return getattr(sink, "dedupe_concurrent", False) is True
+
+
+def declared_lookup_lag_s(sink: Sink) -> float | None:
+    """Return the optional attribute `lookup_lag_s` of any sink."""
+    return getattr(sink, "lookup_lag_s", None)
+
+
+def lookup_lag_s(sink: Sink) -> float:
+    """Return how long after its timeout a request may still escape the sink's lookup, as declared or else assumed."""
+    if not sink.can_lookup:
+        return 0.0
+    declared_s = declared_lookup_lag_s(sink)
+    return ASSUMED_LOOKUP_LAG_S if declared_s is None else declared_s
 
 
 def checked_dedupe_concurrent(declared: object, window_s: float | None, *, window_option: str) -> bool:
@@ -152,6 +169,13 @@ class RecipientPaused(SinkRefused):
 
 class RecipientRefused(SinkRefused):
     """A permanent refusal that says nothing of the sink's health, as when one user has blocked a bot."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason, permanent=True)
+
+
+class StoredRefusal(SinkRefused):
+    """A refusal that the service has stored under the key, and now repeats. So it tells how the first request ended."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason, permanent=True)

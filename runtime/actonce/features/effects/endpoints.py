@@ -27,6 +27,7 @@ from actonce.core.sink import (
     dedupes_concurrent,
     is_stamping,
     look_up,
+    lookup_lag_s,
     paused_until,
     shorten,
 )
@@ -71,7 +72,7 @@ class Failover:
         self._window_s: float | None = None if one_store or len(sinks) == 1 else 0.0
         self.dedupe_concurrent = all(map(dedupes_concurrent, sinks))
         self.publish_timeout_s = max(sink.publish_timeout_s for sink in sinks)
-        self.lookup_lag_s = max(getattr(sink, "lookup_lag_s", 0.0) for sink in sinks)
+        self.lookup_lag_s = max(map(lookup_lag_s, sinks))
         lookups = [sink.can_lookup for sink in sinks]
         self.can_lookup = any(lookups) if one_store else all(lookups)
         self._pool = endpoint_pool(self)
