@@ -24,7 +24,7 @@ CRON = os.environ.get("DIGEST_CRON", "0 8 * * *")
 DAY_S = 86_400
 
 agent = Agent("digest")
-agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", lookup_lag_s=0, quote_key=False))
+agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0, quote_key=False))
 
 
 async def read_feed(slot: str) -> dict[str, int]:

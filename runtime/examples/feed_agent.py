@@ -36,7 +36,7 @@ LATE = timedelta(days=1)
 
 agent = Agent("calendar")
 if TOKEN is None:
-    agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", lookup_lag_s=0, quote_key=False))
+    agent.sink("feed", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0, quote_key=False))
 else:
     headers = {"Authorization": f"Bearer {TOKEN}"}
     agent.sink("feed", HttpSink(FEED, headers=headers, dedupe_window_s=3600.0, quote_key=False))

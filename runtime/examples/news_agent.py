@@ -38,7 +38,7 @@ AT_FIRST = 3
 """Of the entries that are there at the first look at a feed so many are new."""
 
 agent = Agent("news")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", lookup_lag_s=0, quote_key=False))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0, quote_key=False))
 
 
 @agent.poll("1m", kind="entry", timeout="40s")

@@ -5,7 +5,7 @@ from actonce import Agent, Context, HttpSink
 FEED = "http://127.0.0.1:7430/posts"
 
 agent = Agent("kevin")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", lookup_lag_s=0, quote_key=False))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0, quote_key=False))
 
 
 @agent.task("reply", retries=3, timeout="2m", example={"text": "hello"})

@@ -18,7 +18,7 @@ FEED = "http://127.0.0.1:7430/posts"
 MODEL_S = 2.0
 
 agent = Agent("reports")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", lookup_lag_s=0, quote_key=False))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0, quote_key=False))
 
 
 async def ask_model(prompt: str) -> str:

@@ -32,7 +32,7 @@ FACTS_MAX = 50
 """The newest are told to the model: a prompt that only grows is refused one day, and from then on always."""
 
 agent = Agent("tools")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", lookup_lag_s=0, quote_key=False))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "?key={key}", lookup_lag_s=0, quote_key=False))
 agent.quota("model", 60, "1m")
 
 Message = dict[str, Any]

@@ -7,7 +7,7 @@ from actonce import HttpSink
 FEED = "http://127.0.0.1:7430/posts"
 
 agent = new_agent("kevin", guard="available")
-agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}", quote_key=False))
+agent.sink("room", HttpSink(FEED, lookup_url=FEED + "?key={key}", quote_key=False))
 
 
 @agent.task("reply", retries=3, timeout="2m", example={"text": "hello"})

@@ -41,7 +41,7 @@ TOOLS = [
 
 agent = Agent("demo")
 for sink_name, posts in (("room", f"{FEED}/posts"), ("desk", f"{DESK}/posts")):
-    lookup = posts + "/by-key/{key}"
+    lookup = posts + "?key={key}"
     # Both services record a post as it arrives, so their lookups do not lag.
     sink = HttpSink(posts, lookup_url=lookup, lookup_lag_s=0, quote_key=True, timeout_s=PUBLISH_TIMEOUT_S)
     agent.sink(sink_name, sink)
