@@ -19,7 +19,7 @@ import anyio
 import pytest
 
 from actonce.core.errors import GateClosed, SinkError, SinkRefused, SinkUnknown
-from actonce.core.sink import Sink, Stamping, look_up
+from actonce.core.sink import Sink, Stamping, declared_lookup_lag_s, look_up
 from actonce_crdt import Json, pack_value
 
 __all__ = ["SinkBench", "SinkContract"]
@@ -29,6 +29,7 @@ KEYS = (
     *("reply/message-1/#1", "cron:digest:2026-11-21T07:00:00Z/#2", 'a "b" c\\d', " blank ", "ä/日本/🙂", "k%23#"),
     "x" * 400,
 )
+MADE_UP_KEY = "reply/message-1/#1/never-sent"
 
 
 class SinkBench(Protocol):
@@ -75,6 +76,8 @@ class SinkContract:
             assert sink.publish_timeout_s > 0
             assert sink.dedupe_window_s >= 0
             assert sink.can_lookup in (True, False)
+            lag_s = declared_lookup_lag_s(sink)
+            assert lag_s is None or lag_s >= 0
             await sink.aclose()
 
         bench.run(test)
@@ -132,6 +135,22 @@ class SinkContract:
                 receipt = await first.publish(body, KEYS[0], 3, _opened)
                 assert await look_up(second, KEYS[0], body) == receipt
                 assert await look_up(second, KEYS[1], body) is None
+
+        bench.run(test)
+
+    def test_the_lookup_passes_its_control(self, bench: SinkBench) -> None:
+        """Actonce trusts a lookup only if it misses a made-up key, and finds the latest post among the others."""
+
+        async def test() -> None:
+            async with _Using(bench) as sink:
+                if not sink.can_lookup:
+                    return
+                for number, key in enumerate(KEYS[:2]):
+                    body = _stamped(sink, bench.body(number))
+                    receipt = await sink.publish(body, key, 3, _opened)
+                    # The body is that of a real post, so a sink that compares only bodies is found out.
+                    assert await look_up(sink, MADE_UP_KEY, body) is None, "it has found a key that was never sent"
+                    assert await look_up(sink, key, body) == receipt, "it has missed the latest post"
 
         bench.run(test)
 

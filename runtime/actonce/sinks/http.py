@@ -14,6 +14,7 @@ import inspect
 import json
 import logging
 import math
+import re
 import ssl
 import string
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -27,7 +28,8 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown, told
 from actonce.core.limit_headers import COOL_S_MAX, PAUSES, exhausted_s
 from actonce.core.naming import as_seconds
-from actonce.core.sink import checked_dedupe_concurrent
+from actonce.core.outage_errors import is_replayed
+from actonce.core.sink import StoredRefusal, checked_dedupe_concurrent
 from actonce.core.trace_context import current_trace_headers
 from actonce.core.values.payloads import well_formed
 from actonce.sinks import responses
@@ -53,6 +55,24 @@ BODY_BEGINS = "http11.send_request_body.started"
 INVALID_KEY = (400, 422)
 """A service that removes the quotes from keys may answer so to a lookup that has them."""
 
+STORED_REFUSAL = "stored_refusal"
+"""What `classify` returns for a refusal that the service repeats from the first request with a key."""
+
+KEY_HEADER = "Idempotency-Key"
+HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+"""A token of RFC 9110, section 5.6.2."""
+OWN_HEADERS = (
+    "Accept-Encoding",
+    "Actonce-Fence",
+    "Connection",
+    "Content-Length",
+    "Content-Type",
+    "Host",
+    "Traceparent",
+    "Transfer-Encoding",
+)
+"""The sink or HTTP itself needs these, so none of them can carry the key."""
+
 VISIBLE = string.ascii_letters + string.digits + string.punctuation.replace("%", "")
 
 
@@ -67,24 +87,28 @@ class HttpSink:
         lookup_url: a URL that returns the receipt for a key, such as `https://a.example/posts?key={key}`. 200 with a
             receipt means performed; 404, `null`, `false` or an empty list means not performed; any other answer leaves
             the effect in doubt. Without it, an in-doubt effect cannot be looked up. Put the key in the query: keys
-            contain slashes, so many web frameworks would answer 404 for one in the path, which causes a duplicate.
+            contain slashes, so many web frameworks would answer 404 for one in the path.
         headers: sent with each request, such as `Authorization`. A `Content-Type` replaces ours: with that of a form a
             dict is sent as a form, in which `{"metadata": {"id": 7}}` becomes `metadata[id]=7`. With any other that is
             not JSON, text is sent as it is.
-        timeout_s: limit for one whole publish or lookup, including the connection. It must exceed the service's slowest
-            response. Otherwise a lookup can miss a request that is still being processed, and the post is sent twice.
+        timeout_s: limit for one whole publish or lookup, including the connection. A post that takes longer is in
+            doubt.
         dedupe_window_s: how long the server rejects a repeated key: 0 for never, `math.inf` for always.
         dedupe_concurrent: the server acts once even if a key is repeated while its first request runs, as Stripe or a
             unique index does. An in-doubt post is then resent at once. Otherwise the sink first waits for `timeout_s`,
             because many services remember a key only when its request has finished. It repeats its lookup meanwhile.
-        lookup_lag_s: how much longer than `timeout_s` the service may take to show a post to a lookup.
+        lookup_lag_s: how much longer than `timeout_s` the service may take to perform a post and show it to a lookup.
+            Only then does "not performed" count. If you declare none, Actonce assumes 15 minutes.
+        key_header: the header from which the service reads the key, such as PayPal's "PayPal-Request-Id".
         short_key: send and look up 32 hex digits in place of the key, for a service that limits its length or signs.
         quote_key: True sends the header as a structured field, `"key"` with its quotes, as the IETF draft says. A
             lookup then asks without the quotes, and with them if that finds nothing. False sends it bare. The default
-            is as True, and logs a warning if there is a `lookup_url`.
+            is as True, and logs a warning if there is a `lookup_url`. With another `key_header`, it is False.
         classify: called with the `Response` to each post. It returns "posted", "retry" (certainly not performed, try
             later), "failed" (certainly not performed, give up), "unknown" (in doubt), or None for the default verdict.
-            If it raises an error, the post is in doubt.
+            If it raises an error, the post is in doubt. "failed" tells only of this request, so it resolves no doubt
+            about an earlier one. "stored_refusal" does: return it for a refusal that the service stores under the key,
+            and repeats to every later request.
         found: called with each 2xx `Response` to a lookup. It returns whether the effect was performed, or None if the
             response does not tell. After None or an error, the post stays in doubt. It also gets a bare
             "404 page not found", which may be a proxy's, and which means not performed only if it returns False.
@@ -102,13 +126,15 @@ class HttpSink:
         classify=lambda response: "failed" if response.status == 200 and response.json["state"] == "rejected" else None
         found=lambda response: response.json["total"] > 0
 
-    By default a 2xx counts as posted. 408, 425, 429 and 529 are retried, and so is a 403 or 503 with `Retry-After`.
-    302, 303, 409 and any other 5xx are in doubt, and any other 3xx or 4xx is refused. These are the exceptions:
+    By default a 2xx counts as posted. 425, 429 and 529 are retried, and so is a 403 or 503 with `Retry-After`.
+    302, 303, 408, 409 and any other 5xx are in doubt, and any other 3xx or 4xx is refused. A refusal with the header
+    `Idempotent-Replayed: true` is a stored one. These are the exceptions:
 
     - A 200 with `"ok": false` is refused if it has a known error code of Slack, such as `channel_not_found`, or the
       header `X-Slack-Req-Id`. It is retried if its code is `ratelimited`. Otherwise it is in doubt, and so are Slack's
       `internal_error` and `fatal_error`, which may have partly succeeded.
-    - A 200 with GraphQL's `errors` is in doubt if it has no `data`, or only nulls in it.
+    - A 200 with `"success": false` is in doubt. So is one with GraphQL's `errors` that has no `data`, or only nulls in
+      it.
     - A 403 is also retried if its headers show an exhausted rate limit, or its body names Google's `rateLimitExceeded`
       or `userRateLimitExceeded`, or GitHub's "secondary rate limit". If GitHub names no time, the sink waits 60 s.
     - A 503 with nginx's own page is retried, because nginx sends it only for a request that it did not pass on. If your
@@ -143,7 +169,8 @@ class HttpSink:
         timeout_s: Duration = 10.0,
         dedupe_window_s: Duration = 0.0,
         dedupe_concurrent: bool = False,
-        lookup_lag_s: Duration = 0.0,
+        lookup_lag_s: Duration | None = None,
+        key_header: str = KEY_HEADER,
         short_key: bool = False,
         quote_key: bool | None = None,
         classify: Callable[[Response], str | None] | None = None,
@@ -182,8 +209,11 @@ class HttpSink:
         self._found = found
         self._proxies = {origin(one): choose_proxy(proxy, origin(one)) for one in (url, lookup_url) if one is not None}
         self._ssl_context = ssl_context
-        self._quote_key = quote_key is None or quote_key
-        self._must_warn_of_quotes = quote_key is None and self.can_lookup
+        is_draft_header = str(key_header).lower() == KEY_HEADER.lower()
+        self._key_header = KEY_HEADER if is_draft_header else checked_key_header(key_header, self._headers)
+        # Only the IETF draft asks for quotes.
+        self._quote_key = is_draft_header if quote_key is None else quote_key
+        self._must_warn_of_quotes = quote_key is None and self._quote_key and self.can_lookup
         self._client: httpx.AsyncClient | None = None
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
@@ -194,6 +224,7 @@ class HttpSink:
 
         Raises:
             SinkRefused: certainly not performed: the verdict is "retry" or "failed", or the body never left.
+            StoredRefusal: the first request with this key was refused, and the service says so again.
             SinkUnknown: perhaps performed: the verdict is "unknown", or the response is truncated or missing.
         """
         self._warn_once_of_quotes()
@@ -201,7 +232,7 @@ class HttpSink:
         if "traceparent" not in headers:
             headers.update(current_trace_headers())
         content = encode_body(body, headers.setdefault("Content-Type", JSON))
-        headers["Idempotency-Key"] = self._header_key(key)
+        headers[self._key_header] = self._header_key(key)
         headers["Actonce-Fence"] = str(fence)
         sending = SendTracker(gate)
         try:
@@ -211,7 +242,10 @@ class HttpSink:
             reason = f"POST {self.url}: {describe_error(error)}"
             raise SinkUnknown(reason) if sending.body_began else SinkRefused(reason) from None
         reason = f"POST {self.url}: {describe_response(response)}"
-        match self._verdict(response, reason):
+        verdict = self._verdict(response, reason)
+        if verdict == STORED_REFUSAL:
+            raise StoredRefusal(reason)
+        match Verdict(verdict):
             case Verdict.POSTED:
                 self._pause(exhausted_s(response.headers))
                 return receipt_of(response.content)
@@ -272,12 +306,14 @@ class HttpSink:
                 self.url,
             )
 
-    def _verdict(self, response: Response, reason: str) -> Verdict:
+    def _verdict(self, response: Response, reason: str) -> str:
+        """Return a `Verdict`, or `STORED_REFUSAL`."""
         try:
             verdict = self._classify(response) if self._classify is not None else None
-            if verdict is None and responses.is_unrouted(response):
-                return Verdict.RETRY
-            return responses.classify(response) if verdict is None else Verdict(verdict)
+            if verdict is None:
+                verdict = Verdict.RETRY if responses.is_unrouted(response) else responses.classify(response)
+            is_stored = verdict == STORED_REFUSAL or (verdict == Verdict.FAILED and is_replayed(response.headers))
+            return STORED_REFUSAL if is_stored else Verdict(verdict)
         except Exception as error:
             raise SinkUnknown(f"{reason}; `classify` failed: {told(error)}") from error
 
@@ -453,6 +489,17 @@ def describe_error(error: Exception) -> str:
 def escape_key(key: str) -> str:
     """The inside of a string of RFC 9651, section 4.1.6."""
     return key.replace("\\", "\\\\").replace('"', '\\"')
+
+
+def checked_key_header(name: object, headers: httpx.Headers) -> str:
+    """Return the option `key_header`. Raises `ConfigError` if it is no header's name, or that header is taken."""
+    if not isinstance(name, str) or not HEADER_NAME.fullmatch(name):
+        raise ConfigError("key_header must be the name of a header alone, such as 'PayPal-Request-Id'")
+    if name.title() in OWN_HEADERS:
+        raise ConfigError(f"key_header={name!r} has another use: name the header from which the service reads the key")
+    if name in headers:
+        raise ConfigError(f"the sink puts each post's key into {name!r}, so leave that header out of headers=")
+    return name
 
 
 def checked_url(url: str) -> str:

@@ -114,12 +114,18 @@ def _is_graphql_failure(body: object) -> bool:
     return bool(body["errors"]) and all(result is None for result in results)
 
 
+def _denies_success(body: Mapping[str, Any]) -> bool:
+    return body.get("ok") is False or body.get("success") is False
+
+
 def _classify_success(response: Response) -> Verdict:
     body = response.json
     if _is_graphql_failure(body):
         return Verdict.UNKNOWN
-    if not isinstance(body, dict) or body.get("ok") is not False:
+    if not isinstance(body, dict) or not _denies_success(body):
         return Verdict.POSTED
+    if body.get("ok") is not False:  # only Slack's codes are known, and Slack writes "ok"
+        return Verdict.UNKNOWN
     code = body.get("error")
     if not isinstance(code, str) or code in _SLACK_PERHAPS_DONE:
         return Verdict.UNKNOWN
@@ -147,7 +153,7 @@ def _is_empty_result(body: object) -> bool:
     if not isinstance(body, dict):
         return body == []
     results = [value for name, value in body.items() if name not in ("errors", "warnings")]
-    return [] in results and not any(body.values()) and body.get("ok") is not False and not _has_id(body)
+    return [] in results and not any(body.values()) and not _denies_success(body) and not _has_id(body)
 
 
 def _is_receipt(body: object) -> bool:

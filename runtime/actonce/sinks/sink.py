@@ -49,7 +49,7 @@ class CallableSink:
         dedupe_window_s: Duration = 0.0,
         dedupe_concurrent: bool = False,
         publish_timeout_s: Duration = 60.0,
-        lookup_lag_s: Duration = 0.0,
+        lookup_lag_s: Duration | None = None,
         short_key: bool = False,
     ) -> None:
         """
@@ -117,6 +117,8 @@ class FileSink:
     dedupe_concurrent = True
     publish_timeout_s = 5.0
     can_lookup = True
+    lookup_lag_s = 0.0
+    """A lookup reads the file itself, and a write that comes late finds its key there."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         require_posix("FileSink")

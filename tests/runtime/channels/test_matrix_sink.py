@@ -123,7 +123,6 @@ async def test_anything_else_is_refused_for_good_and_not_sent(body: Json) -> Non
         (429, b'{"retry_after_ms": 1' + b"0" * 400 + b"}", [], RETRY_AFTER_S_MAX),
         (429, b"slow down", ["Retry-After: 3"], 3.0),
         (503, b"", ["Retry-After: 3"], 3.0),
-        (408, b"", [], None),
     ],
 )
 async def test_a_server_that_is_busy_refuses_for_now(
@@ -160,6 +159,7 @@ async def test_a_refusal_is_for_good(status: int, code: str) -> None:
     "answered",
     [
         http(500, {"errcode": "M_UNKNOWN", "error": "Internal server error"}),
+        http(408, b""),
         http(502, b"<html>bad gateway"),
         http(503, b""),
         http(504, b""),

@@ -196,7 +196,6 @@ async def test_a_redirect_or_a_client_error_is_refused_for_good(status: int) -> 
         (403, ["X-RateLimit-Remaining: 0", "X-RateLimit-Reset: 1700000030", "Date: Tue, 14 Nov 2023 22:13:20 GMT"], 30),
         (503, ["Retry-After: 120"], 120.0),
         (429, [], None),
-        (408, [], None),
         (425, [], None),
         (429, ["Retry-After: soon"], None),
         (503, ["Retry-After: soon"], None),
@@ -217,7 +216,7 @@ async def test_a_sink_that_is_busy_refuses_for_now(
     assert (error.permanent, error.retry_after_s) == (False, retry_after_s)
 
 
-@pytest.mark.parametrize("status", [302, 303, 409, 500, 502, 503, 504, 599])
+@pytest.mark.parametrize("status", [302, 303, 408, 409, 500, 502, 503, 504, 599])
 async def test_what_may_have_been_done_is_unknown(status: int) -> None:
     assert isinstance(await failing(http(status)), SinkUnknown)
 
@@ -400,6 +399,21 @@ async def test_a_lookup_that_differs_from_the_header_by_default_gets_one_warning
             await sink.publish(BODY, "k", 1, opened)
     assert f"Idempotency-Key: {header}\r\n" in server.heads[0]
     assert caplog.text.count("Pass quote_key=False") == warnings
+
+
+@pytest.mark.parametrize(("options", "value"), [({}, "t1/0"), ({"quote_key": True}, '"t1/0"')])
+async def test_a_service_gets_the_key_in_the_header_that_it_reads(options: dict[str, Any], value: str) -> None:
+    async with serving(http(201)) as server, using(server.url, key_header="PayPal-Request-Id", **options) as sink:
+        await sink.publish(BODY, "t1/0", 7, opened)
+    assert f"\r\nPayPal-Request-Id: {value}\r\n" in server.heads[0]
+    assert "idempotency-key" not in server.heads[0].lower()
+
+
+@pytest.mark.parametrize("name", ["", None, "X Key", "X-Key: secret", "X-Key\n", "Schl\u00fcssel", "host", "x-api-key"])
+async def test_a_header_that_cannot_carry_the_key_is_refused_at_once(name: Any) -> None:
+    with pytest.raises(ConfigError, match="header") as caught:
+        HttpSink("http://a.example", key_header=name, headers={"X-Api-Key": "secret"})
+    assert "secret" not in str(caught.value)
 
 
 async def test_a_sink_without_lookup_says_so() -> None:

@@ -9,6 +9,7 @@ from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import BODY, failing, http, opened, published, serving, using
 
 from actonce import ConfigError, HttpSink, SinkRefused, SinkUnknown
+from actonce.core.sink import StoredRefusal
 
 pytestmark = pytest.mark.anyio
 
@@ -18,6 +19,7 @@ NGINX_503 = (
     b"</body>\r\n</html>\r\n"
 )
 SECONDARY = b'{"message": "You have exceeded a secondary rate limit. Please wait a few minutes before you try again."}'
+REPLAYED = "Idempotent-Replayed: true"
 NO_ROUTE = http(404, b"404 page not found\n")
 DATE = "Date: Tue, 14 Nov 2023 22:13:20 GMT"
 EXHAUSTED = ("X-RateLimit-Remaining: 0", "X-RateLimit-Reset: 1700000030", DATE)
@@ -50,6 +52,7 @@ async def test_a_limit_is_tried_again(answer, wait_s):
     "answer",
     [
         slack("channel_not_found"),
+        http(200, b'{"ok": false, "success": false, "error": "channel_not_found"}'),
         slack("a_new_code", "X-Slack-Req-Id: 1"),
         http(403, b'{"message": "Resource not accessible by integration"}'),
     ],
@@ -66,6 +69,9 @@ async def test_a_refusal_is_permanent(answer):
         http(200, b'{"errors": [{"message": "Throttled"}]}'),
         http(200, b'{"errors": [{"message": "Timeout"}], "data": {"createIssue": null}}'),
         http(200, b'{"ok": false}'),
+        http(200, b'{"success": false}'),
+        http(200, b'{"ok": true, "success": false, "error": "channel_not_found"}'),
+        http(408, b"", "Retry-After: 1"),
         http(503, b"upstream connect error or disconnect/reset before headers", "Server: nginx"),
         http(503, b"", *EXHAUSTED),
     ],
@@ -83,6 +89,24 @@ async def test_a_classifier_overrides_the_default_or_leaves_it():
     assert (await failing(http(503, b"", "Retry-After: 2"), classify=classify)).retry_after_s == 2
     assert (await failing(http(200, b"", "x-verdict: failed"), classify=classify)).permanent
     assert isinstance(await failing(http(200, b"", "x-verdict: unknown"), classify=classify), SinkUnknown)
+
+
+@pytest.mark.parametrize(
+    ("answer", "verdict", "expected"),
+    [
+        (http(402, b"", REPLAYED), None, StoredRefusal),
+        (http(200, b"", REPLAYED), "failed", StoredRefusal),
+        (http(402), "stored_refusal", StoredRefusal),
+        (http(402), None, SinkRefused),
+        (http(402, b"", "Idempotent-Replayed: false"), None, SinkRefused),
+        (http(429, b"", REPLAYED), None, SinkRefused),
+        (http(500, b"", REPLAYED), None, SinkUnknown),
+    ],
+)
+async def test_only_a_refusal_that_is_marked_or_classified_as_stored_tells_of_the_first_request(
+    answer, verdict, expected
+):
+    assert type(await failing(answer, classify=lambda response: verdict)) is expected
 
 
 @pytest.mark.parametrize("classify", [lambda response: response.json["ok"], lambda response: True])
@@ -122,6 +146,7 @@ async def test_an_empty_result_is_not_a_receipt(content):
         b'{"id": "request-1", "items": []}',
         b'{"ok": true, "messages": []}',
         b'{"ok": false, "messages": []}',
+        b'{"success": false, "items": []}',
         b'{"data": {"search": {"nodes": []}}}',
         b'{"status": "not_found"}',
         b'{"code": 404}',

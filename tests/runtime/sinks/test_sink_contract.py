@@ -284,12 +284,27 @@ class Forgetful(CallableSink):
         return None
 
 
+class Unfiltered(CallableSink):
+    """Ignores the key of a lookup, and returns its latest receipt."""
+
+    latest: Json = None
+
+    async def publish(self, body: Json, key: str, fence: int, gate: Gate) -> Json:
+        self.latest = await super().publish(body, key, fence, gate)
+        return self.latest
+
+    async def lookup(self, key: str) -> Json | None:
+        return self.latest
+
+
 BROKEN: tuple[tuple[type[CallableSink], str], ...] = (
     (Hasty, "test_nothing_is_done_behind_a_closed_gate"),
     (Hasty, "test_an_effect_is_done_once_and_its_receipt_can_be_stored"),
     (Optimist, "test_no_answer_is_no_refusal"),
     (Boaster, "test_a_repeated_key_is_refused_if_that_is_declared"),
     (Forgetful, "test_whoever_comes_later_finds_what_was_done"),
+    (Forgetful, "test_the_lookup_passes_its_control"),
+    (Unfiltered, "test_the_lookup_passes_its_control"),
 )
 
 
@@ -301,7 +316,7 @@ def test_a_sink_that_breaks_the_contract_is_found(
         sink_type = CallableSink
 
         def sink(self, timeout_s: float = 10.0) -> Sink:
-            lookup = self.find if kind is Forgetful else None
+            lookup = self.find if kind in (Forgetful, Unfiltered) else None
             sink = self.sink_type(self.act, lookup=lookup, publish_timeout_s=timeout_s)
             sink.dedupe_window_s = math.inf if self.sink_type is Boaster else 0.0
             return sink

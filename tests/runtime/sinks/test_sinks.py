@@ -15,6 +15,8 @@ import pytest
 from tests.runtime.sinks.test_http_sink import closed, opened
 
 from actonce.core.errors import GateClosed, SinkRefused, SinkUnknown
+from actonce.core.sink import lookup_lag_s
+from actonce.sinks.http import HttpSink
 from actonce.sinks.sink import CallableSink, FileSink
 from actonce_crdt import Json
 
@@ -166,3 +168,12 @@ async def test_a_file_that_cannot_be_written_is_unknown(tmp_path: Path, monkeypa
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(SinkUnknown, match="cannot be written: No space left"):
         await FileSink(tmp_path / "file").publish(BODY, "k", 1, opened)
+
+
+@pytest.mark.parametrize(
+    ("options", "lag_s"), [({}, 900.0), ({"lookup_lag_s": 0}, 0.0), ({"lookup_lag_s": "2m"}, 120.0)]
+)
+def test_a_lookup_has_the_assumed_lag_unless_its_user_declares_one(options, lag_s):
+    url = "http://a.example"
+    sinks = [HttpSink(url, lookup_url=url + "?key={key}", **options), CallableSink(max, lookup=str, **options)]
+    assert [lookup_lag_s(sink) for sink in sinks] == [lag_s, lag_s]

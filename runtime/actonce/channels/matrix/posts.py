@@ -39,6 +39,7 @@ class MatrixPosts(ChatSink):
             api.url, token, shared_device=shared_device, timeout_s=api.timeout_s, proxy=api.proxy_option
         )
         self.can_lookup = self._events.can_lookup
+        self.lookup_lag_s = self._events.lookup_lag_s
         self.dedupe_window_s = max(0.0, self._events.dedupe_window_s - api.timeout_s)  # an upload may come first
 
     def render(self, text: str, *, markup: bool) -> str:

@@ -31,6 +31,8 @@ KEY_FIELD = "org.actonce.key"
 """In the content of each event that we send: its transaction id, which others than the sending device do not see."""
 SHARED_WINDOW_S = 1800.0
 """The shortest time for which a server that is known to us remembers the transaction ids of a device."""
+LOOKUP_LAG_S = 20.0
+"""A server goes on with a request whose client has hung up, and an event waits there behind the others of its room."""
 PAGE = 200
 PAGES_MAX = 50
 """A lookup reads no more events of ours than this number of pages, and no more are remembered."""
@@ -87,6 +89,7 @@ class MatrixSink:
         self.publish_timeout_s = as_seconds(timeout_s, name="timeout_s")
         self.dedupe_window_s = as_seconds(dedupe_window_s, name="dedupe_window_s") if shared_device else 0.0
         self.can_lookup = not shared_device
+        self.lookup_lag_s = LOOKUP_LAG_S
         self._server = Homeserver(homeserver, token, proxy=proxy)
         self.url = self._server.url
         self._room = room
@@ -102,7 +105,7 @@ class MatrixSink:
 
         Raises:
             SinkRefused: certainly not sent. Permanent, unless the server is rate-limiting or unreachable.
-            SinkUnknown: perhaps sent: a 5xx, no response, or one that is not from a homeserver.
+            SinkUnknown: perhaps sent: a 408 or 5xx, no response, or one that is not from a homeserver.
         """
         room, kind, content = self._event(body)
         transaction = transaction_id(key)
@@ -250,9 +253,9 @@ def to_sink_error(error: MatrixError) -> SinkRefused | SinkUnknown:
         return SinkRefused(error.reason)
     if error.is_limit and error.retry_after_s:
         return RateLimited(error.reason, wait_s=error.retry_after_s, is_global=True)
-    if error.is_limit or error.status in (408, 425) or (error.status == 503 and error.retry_after_s is not None):
+    if error.is_limit or error.status == 425 or (error.status == 503 and error.retry_after_s is not None):
         return SinkRefused(error.reason, error.retry_after_s)
-    if 300 <= error.status < 500 and error.status != 409:
+    if 300 <= error.status < 500 and error.status not in (408, 409):
         return Rejected(error.reason, status=error.status, fields={"errcode": error.code})
     return SinkUnknown(error.reason)
 

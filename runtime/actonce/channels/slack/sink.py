@@ -28,6 +28,8 @@ class SlackSink(ChatSink):
 
     dialect = SLACK
     can_lookup = True
+    lookup_lag_s = 20.0
+    """Slack may go on with a request whose client has hung up, and it lists a file only after scanning it."""
     size_max = 4000
     """Slack's advice. It cuts at 40,000."""
 
