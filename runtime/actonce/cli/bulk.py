@@ -55,8 +55,9 @@ def apply_to_selected(
             click.echo(f"{len(rows):,} of {total:,}", err=True)
 
     with explaining_refusals():
-        refs = client.run(bulk.select_refs(client.session, action, query, all=everything))
-    client.note_damage(bool(client.answer["damaged"]))
+        refs = client.run(
+            bulk.select_refs(client.session, action, query, all=everything, note_damage=client.note_damage)
+        )
     try:
         client.run(bulk.apply(client.session, action, refs, show, **options))
     finally:  # report what was done, even if the replica stopped answering

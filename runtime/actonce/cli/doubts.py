@@ -8,17 +8,14 @@ from typing import Any
 import click
 
 from actonce.cli.all_cells import all_rows
-from actonce.cli.client import Client, Refused, part
+from actonce.cli.bulk_answers import ANSWERED, resolve_selected
+from actonce.cli.client import Client, part
 from actonce.cli.failure import Failure
 from actonce.cli.options import cell_option, client_options, parse_json
 from actonce.cli.show import cell, limit_option, on_terminal, print_json, print_lines, print_rows
+from actonce.client.bulk import given_names
 from actonce.core.http_protocol import ROWS_MAX
 
-ANSWERED = {
-    "posted": "counts as posted",
-    "skipped": "is skipped",
-    "resend": "is sent again, once: now, or with the retry if it was still in doubt when its task failed",
-}
 DETAILS = ("user", "error", "short_key")
 
 
@@ -72,8 +69,15 @@ def _print_blocks(rows: list[dict[str, Any]], names: tuple[str, ...]) -> None:
 @click.option("--result", metavar="JSON", help="With --posted: what the call returns to the handler, as its receipt.")
 @click.option("--resend", is_flag=True, help="It did not happen, or a duplicate is harmless. Send it once more.")
 @click.option("--skip", is_flag=True, help="Give it up. If a handler waits for it, the call raises EffectFailed.")
-@click.option("--all-skipped", is_flag=True, help="Apply to the newest 10,000 effects of `doubts list --skipped`.")
-@click.option("--sink", metavar="NAME", help="With --all-skipped: only the effects of this sink.")
+@click.option("--effect", "name", metavar="NAME", help="Apply to all in-doubt calls of `ctx.effect` with this name.")
+@click.option("--sink", metavar="NAME", help="Apply to all in-doubt posts to this sink.")
+@click.option(
+    "--all-skipped",
+    is_flag=True,
+    help="Apply to the effects of `doubts list --skipped` instead. --effect or --sink narrows them down.",
+)
+@click.option("--dry-run", is_flag=True, help="List the effects that --effect, --sink or --all-skipped would resolve.")
+@click.option("--yes", is_flag=True, help="With --effect or --sink: do not ask for confirmation.")
 @cell_option
 @client_options
 def resolve(
@@ -82,8 +86,11 @@ def resolve(
     result: str | None,
     resend: bool,
     skip: bool,
-    all_skipped: bool,
+    name: str | None,
     sink: str | None,
+    all_skipped: bool,
+    dry_run: bool,
+    yes: bool,
     at: str,
     secret_file: Path | None,
     as_json: bool,
@@ -92,6 +99,10 @@ def resolve(
 
     Any replica takes the answer for EFFECT. An answer covers one send: if that also ends in doubt, you are asked again.
     A skipped effect is resent with its recorded body and key, also after its task has finished.
+
+    In place of EFFECT, --effect or --sink answers all doubts of one name, in all cells. The command lists and counts
+    them, and asks. It then answers only those: it leaves a doubt that has arisen since, and one that somebody else has
+    answered, also if that resend has ended in doubt again.
 
     Without --result, `ctx.effect` returns None, and `ctx.post` returns {"confirmed_by": "operator"}. If the task fails
     on that, run this command again with --result, and then `actonce dead retry`.
@@ -110,22 +121,25 @@ def resolve(
     if len(answers) != 1:
         raise click.UsageError("give one of --posted, --resend, --skip" + (", not several" if answers else ""))
     [answer] = answers
-    if (effect is not None) == all_skipped or (sink is not None and not all_skipped):
-        raise click.UsageError("name an effect, or give --all-skipped with an optional --sink")
+    query = given_names(effect=name, sink=sink)
+    if (effect is not None) == (all_skipped or bool(query)) or len(query) > 1:
+        raise click.UsageError("name one effect by its id, or select many with --effect, --sink or --all-skipped")
+    if effect is not None and dry_run:
+        raise click.UsageError("--dry-run needs --effect, --sink or --all-skipped in place of an id")
     body: dict[str, Any] = {"answer": answer}
     if result is not None:
-        if answer != "posted" or all_skipped:
+        if answer != "posted" or effect is None:
             raise click.UsageError("--result belongs to one effect that has happened: name it, and give --posted")
         body["result"] = parse_json(result, "--result")
     client = Client(at, secret_file)
     if effect is None:
-        _resolve_skipped(client, answer, sink=sink, as_json=as_json)
+        resolve_selected(client, answer, query, skipped=all_skipped, dry_run=dry_run, yes=yes, as_json=as_json)
         return
     resolution = client.post(f"/doubts/{part(effect)}", body, cell=_cell_of(client, effect))
     if as_json:
         print_json(resolution)
     else:
-        _print_resolution(resolution)
+        print_lines([f"{resolution['effect']} {ANSWERED[resolution['answer']]}"])
 
 
 def _cell_of(client: Client, effect: str) -> str | None:
@@ -139,33 +153,3 @@ def _cell_of(client: Client, effect: str) -> str | None:
     if len(cells) != 1:
         raise Failure(f"{len(cells)} cells list {effect!r} as unresolved: check the id, or add --cell NAME")
     return cells.pop()
-
-
-def _resolve_skipped(client: Client, answer: str, *, sink: str | None, as_json: bool) -> None:
-    rows = all_rows(client, "/doubts", {"skipped": "1"}, limit=ROWS_MAX)
-    effects = [(row["effect"], row.get("cell")) for row in reversed(rows) if sink in (None, row["sink"])]
-    resolutions = []
-    try:
-        for effect, place in effects:
-            try:
-                resolutions.append(client.post(f"/doubts/{part(effect)}", {"answer": answer}, cell=place))
-            except Refused as error:
-                if repr(effect) not in str(error):  # not about this effect: the rest would be refused, too
-                    raise
-                Failure(str(error)).show()
-                continue
-            if not as_json:
-                _print_resolution(resolutions[-1])
-    finally:  # report what was done, even if the replica stopped answering
-        if as_json:
-            print_json(resolutions)
-    if not effects:
-        click.echo("no skipped effect is unresolved" + (f" for sink {sink!r}" if sink else ""), err=True)
-    if len(rows) == ROWS_MAX:
-        click.echo(f"these were among the newest {ROWS_MAX:,}: run the command again for the rest", err=True)
-    if len(resolutions) < len(effects):
-        raise click.exceptions.Exit(1)
-
-
-def _print_resolution(resolution: dict[str, str]) -> None:
-    print_lines([f"{resolution['effect']} {ANSWERED[resolution['answer']]}"])

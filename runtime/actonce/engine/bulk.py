@@ -3,6 +3,7 @@
 A bulk action has two phases. The client first selects tasks, and gets a `Ref` for each. It then sends the refs back
 with the action: retry, drop or cancel. Time passes in between, and a request may be repeated. So a ref holds the stamp
 (the time of writing) of the task's outcome or submission, which shows whether the task has changed since.
+`bulk_answers.py` does the same for effects in doubt.
 
 **Invariant: a task is changed only if it is still as it was when it was selected.**
 """
@@ -13,7 +14,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple, NotRequired, TypedDict
 
 from actonce.core.cells import SLOT_BY_TEXT
 from actonce.core.errors import ActonceError, NoSuchTask, PayloadInvalid, WrongState
@@ -22,27 +23,30 @@ from actonce.core.world import nothing
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.states import DEAD, outcome_state
+from actonce.features.effects.rounds import current_round
 from actonce.features.steps.rewinds import RewindRequest
 from actonce.model.errands import ERRAND
 from actonce.model.reclaim import RECLAIM
 from actonce.model.sources import POLLER
 from actonce.storage.slots import slot_of_task
 from actonce.tasks.cancel_answers import CancelReply
-from actonce_crdt import TaskState
+from actonce_crdt import EffectState, TaskState
 
 NAMED_ONLY = ("cancelled", "late")
 """The outcomes that are retried only by naming the task, so that a bulk retry skips them.
 
 Such tasks are no longer wanted, or may have run and been forgotten.
 """
-_REF = re.compile(r"([0-9a-f]{16}):(\d*):([^:]*):(.+)", re.DOTALL)
-"""The text of a `Ref`: stamp, hash slot, cell and task id."""
+_REF = re.compile(r"([0-9a-f]{16})(?:\.([0-9]{1,19}))?:(\d*):([^:]*):(.+)", re.DOTALL)
+"""The text of a `Ref`: stamp, round if it has one, hash slot, cell and subject."""
 
 
 class Ref(NamedTuple):
     """A task as it was selected: by the stamp of its outcome, or of its submission while it has none.
 
     As text, refs sort by that stamp. So a task that failed because of another is retried after that one.
+
+    The ref of an effect has the stamp of its task's submission, and the round of its doubt.
     """
 
     stamp: int
@@ -50,30 +54,42 @@ class Ref(NamedTuple):
     """The task's hash slot, which decides its cell. None for a task that never moves."""
     cell: str
     """The cell that holds the task, which matters if it has no hash slot."""
-    task: str
+    subject: str
+    """The id of the task, or the key of the effect."""
+    round: int | None = None
 
     @classmethod
     def of(cls, state: TaskState, cell: str) -> Ref:
         assert state.task is not None
         return cls((state.done or state.task).stamp, slot_of_task(state), cell, state.task.key)
 
+    @classmethod
+    def of_effect(cls, effect: EffectState, state: TaskState, cell: str) -> Ref:
+        assert state.task is not None
+        assert effect.intent is not None
+        return cls(state.task.stamp, slot_of_task(state), cell, effect.intent.key, current_round(effect))
+
     def encode(self) -> str:
-        return f"{self.stamp:016x}:{'' if self.slot is None else self.slot}:{self.cell}:{self.task}"
+        version = f"{self.stamp:016x}" + ("" if self.round is None else f".{self.round}")
+        return f"{version}:{'' if self.slot is None else self.slot}:{self.cell}:{self.subject}"
 
     @classmethod
     def decode(cls, text: str) -> Ref:
         """The ref that `encode` gave this text for. Raises `PayloadInvalid` if there is none."""
         found = _REF.fullmatch(text)
         if found is not None:
-            stamp, slot, cell, task = found.groups()
+            stamp, doubt_round, slot, cell, subject = found.groups()
             if not slot or slot in SLOT_BY_TEXT:
-                return cls(int(stamp, 16), SLOT_BY_TEXT.get(slot), cell, task)
+                return cls(
+                    int(stamp, 16), SLOT_BY_TEXT.get(slot), cell, subject, int(doubt_round) if doubt_round else None
+                )
         raise PayloadInvalid(f'{text[:80]!r} is not a ref: use the "ref" of a row of GET /select/ACTION')
 
 
 class BulkRow(TypedDict):
     """What was done to a task: retried, dropped or cancelled; or else skipped or refused, with the reason.
 
+    The row of an answer names its `effect`, which is resolved, skipped or refused.
     A cancellation is also listed as refused if it is stored, but its task's ending is not known yet.
     `continued` says of a turn that is to be retried that its chat has gone on since.
     """
@@ -83,6 +99,7 @@ class BulkRow(TypedDict):
     state: str
     reason: str | None
     continued: bool
+    effect: NotRequired[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +119,9 @@ class BulkAction:
     unrelated: Sequence[str] = ()
     _answers: dict[str, Callable[[CancelReply], None]] = field(default_factory=dict)
     """Cancelled task -> a function that takes a callback, and calls it with the task's final state."""
-    unknown: dict[str, str] = field(default_factory=dict)
+    _outrun: set[str] = field(default_factory=set)
+    """After `when_decided`: the tasks that have ended in another way before their cancellation reached them."""
+    _unknown: dict[str, str] = field(default_factory=dict)
     """After `when_decided`: for each cancelled task whose ending is not known, the reason."""
 
     def apply(self, ref: Ref) -> BulkRow:
@@ -110,9 +129,9 @@ class BulkAction:
 
         A repeat changes nothing and gives the same state, even if the task has failed again meanwhile.
         """
-        state = self.queries.task_state(ref.task)
+        state = self.queries.task_state(ref.subject)
         row = BulkRow(
-            task=ref.task,
+            task=ref.subject,
             conversation=state.turn.conversation if state.turn is not None else None,
             state=DONE[self.action],
             reason=None,
@@ -123,34 +142,41 @@ class BulkAction:
         reason = self._reason_to_skip(ref, state)
         if reason is not None:
             return row | {"state": "skipped", "reason": reason}
-        if self.action == "retry" and self.queries.is_continued(ref.task):
+        if self.action == "retry" and self.queries.is_continued(ref.subject):
             row["continued"] = True
             if self.skip_continued:
                 return row | {"state": "skipped", "reason": "continued"}
         try:
-            self._write(ref.task)
+            self._write(ref.subject)
         except (NoSuchTask, PayloadInvalid, WrongState) as error:
             return row | {"state": "refused", "reason": str(error)}
         return row
 
-    def when_decided(self, reply: Callable[[set[str]], None]) -> None:
-        """Reply with the tasks that have ended in another way before their cancellation reached them."""
+    def when_decided(self, reply: Callable[[None], None]) -> None:
+        """Reply once it is known of each cancellation whether it has ended its task, or that this cannot be told."""
         unanswered = set(self._answers)
-        outrun: set[str] = set()
 
         def answered(task: str, state: str | ActonceError) -> None:
             if isinstance(state, ActonceError):
-                self.unknown[task] = str(state)
+                self._unknown[task] = str(state)
             elif state != "cancelled":
-                outrun.add(task)
+                self._outrun.add(task)
             unanswered.remove(task)
             if not unanswered:
-                reply(outrun)
+                reply(None)
 
         for task, answer in self._answers.items():
             answer(partial(answered, task))
         if not self._answers:
-            reply(set())
+            reply(None)
+
+    def final(self, row: BulkRow) -> BulkRow:
+        """Correct a row of `apply`, after `when_decided`."""
+        if row["task"] in self._outrun:
+            return row | {"state": "skipped", "reason": "changed"}
+        if row["task"] in self._unknown:  # existing callers would take a new state for a success
+            return row | {"state": "refused", "reason": self._unknown[row["task"]]}
+        return row
 
     def _is_applied(self, ref: Ref, state: TaskState) -> bool:
         """Whether the action has been applied to the task since it was selected, as by an earlier request."""
@@ -163,7 +189,7 @@ class BulkAction:
         return state.done is not None and state.done.how == DONE[self.action] and state.done.stamp > ref.stamp
 
     def _reason_to_skip(self, ref: Ref, state: TaskState) -> str | None:
-        if self.action == "retry" and self.queries.is_replaced(ref.task):
+        if self.action == "retry" and self.queries.is_replaced(ref.subject):
             return "replaced"
         if state.task is None or (state.done or state.task).stamp != ref.stamp:
             return "changed"

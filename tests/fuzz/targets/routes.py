@@ -101,6 +101,8 @@ REQUESTS = [
     request("GET /select/retry?kind=echo&since=2h&error=no&user=ada&conversation=chat/ada&limit=2"),
     request("GET /dead/groups?state=failed&error_group=ValueError:+*"),
     request("POST /bulk/retry", {"refs": ["0000000000000001:7::echo/1"], "dry_run": False, "skip_continued": True}),
+    request("GET /select/doubts?effect=charge&limit=2"),
+    request("POST /bulk/resend", {"refs": ["0000000000000001.0:7::echo/1/#1"], "dry_run": False}),
     request("POST /doubts/echo/1/post", {"answer": "skip"}),
     request("POST /roster", {"add": "a"}),
     request("POST /roster", {"recover": ["b"]}),

@@ -17,6 +17,10 @@ from actonce.cli.main import commands
         (["pay/1/#1", "--skip", "--result", "1"], "give --posted"),
         (["--all-skipped", "--posted", "--result", "1"], "one effect"),
         (["pay/1/#1", "--posted", "--resend"], "not several"),
+        (["--effect", "charge", "--posted", "--result", "1"], "one effect"),
+        (["pay/1/#1", "--effect", "charge", "--skip"], "name one effect"),
+        (["--sink", "bank", "--effect", "charge", "--skip"], "name one effect"),
+        (["pay/1/#1", "--skip", "--dry-run"], "in place of an id"),
     ],
 )
 def test_a_wrong_result_is_a_usage_error(arguments, message):
@@ -53,3 +57,45 @@ async def test_an_operator_reads_the_error_as_text_and_gives_a_result(tmp_path, 
         assert "not a finite number" in (await asked(*resolve, "NaN")).stderr
         await asked(*resolve, '{"id": "ch_1"}')
         assert await handle.result(WAIT_S) == {"id": "ch_1"}
+
+
+@pytest.mark.anyio
+async def test_an_operator_answers_the_doubts_of_one_name_that_the_question_has_shown(tmp_path, monkeypatch):
+    agent = new_agent("shop")
+
+    async def request():
+        raise TimeoutError("no\x1b[2J answer")
+
+    @agent.task("call")
+    async def call(ctx, name):
+        await ctx.effect(name, request)
+
+    async def put_in_doubt(key, name):
+        handle = await replica.submit("call", name, key=key)
+        with anyio.fail_after(WAIT_S):
+            while handle.id not in [row["task"] for row in await replica.doubts()]:
+                await anyio.lowlevel.checkpoint()
+
+    def agree_after_a_new_doubt(question, **_):
+        anyio.from_thread.run(put_in_doubt, "late", "charge")
+        return question == "Answer --posted for these 2?"
+
+    async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
+        asked = Asked(replica)
+        for key, name in (("1", "charge"), ("2", "charge"), ("3", "mail")):
+            await put_in_doubt(key, name)
+        resolve = ("doubts", "resolve", "--effect", "charge", "--posted")
+        planned = await asked(*resolve, "--dry-run")
+        assert planned.stdout == "call/1/charge#0 would be resolved\ncall/2/charge#0 would be resolved\n"
+        refused = await asked(*resolve, stdin="n\n")
+        assert (refused.exit_code, len(await replica.doubts())) == (1, 3)
+        assert "2 like this: " in refused.stderr
+        assert "\x1b" not in refused.stderr
+
+        monkeypatch.setattr("click.confirm", agree_after_a_new_doubt)
+        answered = await asked(*resolve)
+        assert answered.stdout == "call/1/charge#0 counts as posted\ncall/2/charge#0 counts as posted\n"
+        assert "resolved 2 of 2" in answered.stderr
+        assert await asked.json(*resolve, "--yes") == [{"effect": "call/late/charge#0", "answer": "posted"}]
+        assert "no effect is in doubt for effect 'charge'" in (await asked(*resolve)).stderr
+        assert [row["task"] for row in await replica.doubts()] == ["call/3"]

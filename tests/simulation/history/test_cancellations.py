@@ -59,11 +59,11 @@ def test_a_bulk_cancellation_names_the_task_that_has_outrun_it():
         engine = mesh.engine("b")
         options = dict.fromkeys(("dry_run", "skip_continued", "accept_differences"), False)
         bulk = BulkAction(queries=Queries(engine), commands=Commands(engine), action="cancel", **options)
-        bulk.apply(Ref(task=task, stamp=mesh.state(task).task.stamp, slot=None, cell=""))
-        outrun = []
-        bulk.when_decided(outrun.append)
-        await mesh.sure(lambda: outrun)
-        assert outrun == [{task}]
+        row = bulk.apply(Ref(subject=task, stamp=mesh.state(task).task.stamp, slot=None, cell=""))
+        decided = []
+        bulk.when_decided(decided.append)
+        await mesh.sure(lambda: decided)
+        assert bulk.final(row) == row | {"task": task, "state": "skipped", "reason": "changed"}
 
     run(scenario)
 

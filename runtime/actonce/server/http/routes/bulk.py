@@ -1,12 +1,15 @@
 """Routes that select tasks by filters in all cells, and retry, drop or cancel the selected ones.
 
+The same routes select the in-doubt or skipped effects of one name, and give them all one answer.
+
 A caller first reads the whole selection, and then posts its refs in batches. So a replica keeps no state for it, a task
 that arrives or fails later is never included, and any batch can be repeated at any replica.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from typing import Annotated, Any, NotRequired, TypedDict
 
 import anyio.lowlevel
@@ -15,28 +18,36 @@ from msgspec import Meta, Struct, structs
 from actonce.client.session import RouteCall
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid
-from actonce.core.filters import BATCH_MAX, DONE, Filters, error_group, lacks_unit
+from actonce.core.filters import ANSWERS, BATCH_MAX, DONE, Filters, error_group, lacks_unit
+from actonce.core.sink import SINK_PREFIX
 from actonce.engine.bulk import BulkAction, BulkRow, Ref
+from actonce.engine.bulk_answers import BulkAnswer
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
 from actonce.engine.status.steps import STEPS_PER_TURN, paced, slices
 from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import one_of
 from actonce.server.http.call import Call
-from actonce.server.http.pages import CURSOR, TASK_FILTERS, filters, read_selection
+from actonce.server.http.pages import CURSOR, TASK_FILTERS, filters, read_limit, read_selection
 from actonce.server.http.places import by_filter, by_handler
 from actonce.server.http.route import Answer, Exempt, Parameter, Route
 from actonce_transports import HttpResponse
 
 STATES = {"tasks": TASK_STATES, "dead": DEAD, "retry": DEAD, "drop": DEAD, "cancel": OPEN_STATES}
 """The states from which each selection is made."""
+OF_EFFECTS = ("doubts", "skipped")
+"""The selections whose rows are effects."""
+EFFECT_PARAMETERS = ("effect", "sink", "limit", "cursor", "cell")
 OTHER_PARAMETERS = ("waiting_for", "all", "limit", "cursor", "cell", "slot")
 GROUPED_MAX = 2_000
 """The dead letters in one page of groups."""
 
 
 class Selected(TypedDict):
-    """Further keys of a row of `/tasks` or `/dead`. `ref` is for `POST /bulk/ACTION`; `cursor` continues after it."""
+    """Further keys of a row of `/tasks`, `/dead` or `/doubts`.
+
+    `ref` is for `POST /bulk/ACTION`; `cursor` continues after it.
+    """
 
     kind: str
     ref: str
@@ -62,16 +73,20 @@ class SelectedPage(TypedDict):
         *TASK_FILTERS,
         replace(CURSOR, description="The `next` of the previous page."),
         Parameter("all", "Needed to retry, drop or cancel without a filter.", Annotated[str, one_of("true")]),
+        Parameter("effect", "For doubts and skipped: only the calls of `ctx.effect` with this name."),
+        Parameter("sink", "For doubts and skipped: only the posts to this sink."),
     ),
 )
-async def select_tasks(call: Call, purpose: Annotated[str, one_of(*STATES)]) -> HttpResponse:
-    """List the tasks or dead letters of all cells, or those to retry, drop or cancel."""
+async def select_tasks(call: Call, purpose: Annotated[str, one_of(*STATES, *OF_EFFECTS)]) -> HttpResponse:
+    """List the tasks or dead letters of all cells, those to retry, drop or cancel, or the effects to answer."""
+    if purpose in OF_EFFECTS:
+        return await call.report(await _page_of_effects(call, purpose))
     if purpose not in STATES:
-        raise PayloadInvalid(f"{purpose[:40]!r}: use one of {', '.join(STATES)}")
+        raise PayloadInvalid(f"{purpose[:40]!r}: use one of {', '.join([*STATES, *OF_EFFECTS])}")
     selection = _read_strictly(call, STATES[purpose], acts=purpose in DONE)
     if purpose in DONE and not selection.is_filtered and "all" not in call.query:
         raise PayloadInvalid(f"this would {purpose} every task: give a filter, or ask for all")
-    return await call.report(await _page(call, purpose, selection))
+    return await call.report(await _page_of_tasks(call, purpose, selection))
 
 
 def _read_strictly(call: Call, states: Sequence[str], *, acts: bool = False) -> Selection:
@@ -95,10 +110,37 @@ def _check_cell(call: Call) -> None:
         raise NoSuchTarget("this mesh has not been split into cells: leave the cell out")
 
 
-async def _page(call: Call, purpose: str, selection: Selection) -> SelectedPage:
+def _read_sink(call: Call) -> str | None:
+    """Return the stored name of the selected sink or effect, or None for all. It is as strict as `_read_strictly`."""
+    for name, value in call.query.items():
+        if name not in EFFECT_PARAMETERS:
+            raise PayloadInvalid(f"{name[:40]!r} is no filter of side effects: use effect or sink")
+        if not value.strip():
+            raise PayloadInvalid(f"{name} is empty: give a value, or leave it out")
+    if "effect" in call.query and "sink" in call.query:
+        raise PayloadInvalid("give effect or sink, not both")
+    _check_cell(call)
+    return SINK_PREFIX + call.query["effect"] if "effect" in call.query else call.query.get("sink")
+
+
+async def _page_of_tasks(call: Call, purpose: str, selection: Selection) -> SelectedPage:
+    return await _page(call, purpose, selection, partial(_tasks_here, call, purpose, selection))
+
+
+async def _page_of_effects(call: Call, purpose: str) -> SelectedPage:
+    sink = _read_sink(call)
+    cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
+    selection = Selection(limit=read_limit(call), cursor=cursor)
+    here = partial(_effects_here, call, selection, sink=sink, skipped=purpose == "skipped")
+    return await _page(call, purpose, selection, here)
+
+
+async def _page(
+    call: Call, purpose: str, selection: Selection, here: Callable[[], Awaitable[SelectedPage]]
+) -> SelectedPage:
     """One page from those of all cells. It ends where the shortest of them does."""
     query = {**call.query, "limit": str(selection.limit)}
-    answers = await in_all(call, lambda: _page_here(call, purpose, selection), path=f"/select/{purpose}", query=query)
+    answers = await in_all(call, here, path=f"/select/{purpose}", query=query)
     pages = list(answers.values())
     if len(pages) == 1:
         only: SelectedPage = pages[0]
@@ -120,7 +162,7 @@ async def _page(call: Call, purpose: str, selection: Selection) -> SelectedPage:
     return SelectedPage(rows=[rows[place] for place in places], next=end.encode() if end else None, damaged=damaged)
 
 
-async def _page_here(call: Call, purpose: str, selection: Selection) -> SelectedPage:
+async def _tasks_here(call: Call, purpose: str, selection: Selection) -> SelectedPage:
     page = await paced(call.queries.select(selection, STATES[purpose]))
     cell = call.visit.slots.cell
     rows: list[Any] = []
@@ -131,6 +173,23 @@ async def _page_here(call: Call, purpose: str, selection: Selection) -> Selected
             place = Selected(kind=state.task.kind, ref=Ref.of(state, cell).encode(), cursor=cursor.encode())
             if row["state"] != "moved" or selection.state is not None:
                 rows.append({**({"cell": cell} if cell else {}), **row, **place})
+        await anyio.lowlevel.checkpoint()
+    following = page.next.encode() if page.next else None
+    return SelectedPage(rows=rows, next=following, damaged=call.queries.archive()["damaged"])
+
+
+async def _effects_here(call: Call, selection: Selection, *, sink: str | None, skipped: bool) -> SelectedPage:
+    page = await paced(call.queries.select_effects(selection, sink=sink, skipped=skipped))
+    cell = call.visit.slots.cell
+    rows: list[Any] = []
+    for some in slices(page.rows):
+        for row, effect, state in some:
+            assert state.task is not None
+            assert effect.intent is not None
+            cursor = Cursor(state.task.stamp, state.task.key, effect.intent.stamp, effect.intent.key)
+            ref = Ref.of_effect(effect, state, cell)
+            place = Selected(kind=state.task.kind, ref=ref.encode(), cursor=cursor.encode())
+            rows.append({**({"cell": cell} if cell else {}), **row, **place})
         await anyio.lowlevel.checkpoint()
     following = page.next.encode() if page.next else None
     return SelectedPage(rows=rows, next=following, damaged=call.queries.archive()["damaged"])
@@ -171,7 +230,7 @@ class ErrorGroups(TypedDict):
 )
 async def group_dead_letters(call: Call) -> ErrorGroups:
     """Count the dead letters of all cells by their error."""
-    page = await _page(call, "dead", replace(_read_strictly(call, DEAD), limit=GROUPED_MAX))
+    page = await _page_of_tasks(call, "dead", replace(_read_strictly(call, DEAD), limit=GROUPED_MAX))
     rows: list[Any] = page["rows"]
     groups: dict[str, ErrorGroup] = {}
     for some in slices(rows, STEPS_PER_TURN):
@@ -189,7 +248,7 @@ async def group_dead_letters(call: Call) -> ErrorGroups:
 
 
 class Batch(Struct, forbid_unknown_fields=True):
-    """The refs of selected tasks, sorted as text so that the oldest comes first.
+    """The refs of selected tasks or effects, sorted as text so that the oldest comes first.
 
     `skip_continued` has a retry skip a turn whose chat has gone on. `accept_differences`, `same` and `unrelated` also
     apply to a retry, as in `POST /rewind/TASK`. A task need not have the side effects that they name.
@@ -209,12 +268,12 @@ class Batch(Struct, forbid_unknown_fields=True):
     guard=Exempt.BATCH,
     place=by_handler,
     repeatable=True,
-    answer="What was done to each task, or what a dry run would do.",
+    answer="What was done to each task or effect, or what a dry run would do.",
 )
-async def apply_to_tasks(call: Call, action: Annotated[str, one_of(*DONE)], body: Batch) -> list[BulkRow]:
-    """Retry, drop or cancel selected tasks."""
-    if action not in DONE:
-        raise PayloadInvalid(f"{action[:40]!r}: use one of {', '.join(DONE)}")
+async def apply_to_tasks(call: Call, action: Annotated[str, one_of(*DONE, *ANSWERS)], body: Batch) -> list[BulkRow]:
+    """Retry, drop or cancel selected tasks, or answer posted, resend or skip about selected effects."""
+    if action not in (*DONE, *ANSWERS):
+        raise PayloadInvalid(f"{action[:40]!r}: use one of {', '.join([*DONE, *ANSWERS])}")
     if call.query.keys() - {"cell"}:
         raise PayloadInvalid(
             "this route takes no parameters: filters go to GET /select/ACTION, and options in the body"
@@ -223,7 +282,7 @@ async def apply_to_tasks(call: Call, action: Annotated[str, one_of(*DONE)], body
     here = call.visit.slots.cell
     by_cell: dict[str, list[str]] = {}
     for text in dict.fromkeys(body.refs):
-        cell = _cell_of(call, Ref.decode(text))
+        cell = _cell_of(call, _read_ref(text, action))
         by_cell.setdefault(here if "cell" in call.query else cell, []).append(text)
     rows: dict[str, BulkRow] = {}
     for cell, refs in by_cell.items():
@@ -237,9 +296,19 @@ async def apply_to_tasks(call: Call, action: Annotated[str, one_of(*DONE)], body
     return [rows[text] for text in body.refs]
 
 
-async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
-    refs = [Ref.decode(text) for text in batch.refs]
-    bulk = BulkAction(
+def _read_ref(text: str, action: str) -> Ref:
+    ref = Ref.decode(text)
+    is_of_effect = ref.round is not None
+    if is_of_effect != (action in ANSWERS):
+        selection = "doubts" if action in ANSWERS else action
+        raise PayloadInvalid(f"{text[:80]!r} is no ref for {action}: use those of GET /select/{selection}")
+    return ref
+
+
+def _bulk(call: Call, action: str, batch: Batch) -> BulkAction | BulkAnswer:
+    if action in ANSWERS:
+        return BulkAnswer(queries=call.queries, commands=call.commands, answer=action, dry_run=batch.dry_run)
+    return BulkAction(
         queries=call.queries,
         commands=call.commands,
         action=action,
@@ -249,24 +318,24 @@ async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
         same=batch.same,
         unrelated=batch.unrelated,
     )
+
+
+async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
+    refs = [Ref.decode(text) for text in batch.refs]
+    bulk = _bulk(call, action, batch)
     rows: list[BulkRow] = []
     await call.command(call.commands.when_caught_up)
     async with AsyncExitStack() as guards:
-        for guard in sorted({call.queries.guard_of(ref.task.partition("/")[0]) for ref in refs}):
+        for guard in sorted({call.queries.guard_of(ref.subject.partition("/")[0]) for ref in refs}):
             await guards.enter_async_context(call.confirming(guard, asks_first=not call.queries.is_acting()))
         for some in slices(refs, STEPS_PER_TURN):
             _check_served(call, some)
             rows += map(bulk.apply, some)
             await anyio.lowlevel.checkpoint()
         await call.command(call.commands.when_stored)
-        outrun: set[str] = await call.command(bulk.when_decided)
+        await call.command(bulk.when_decided)
     _check_served(call, refs)  # the last copy of a split may have missed the commands
-    for row in rows:
-        if row["task"] in outrun:
-            row.update({"state": "skipped", "reason": "changed"})
-        elif row["task"] in bulk.unknown:  # existing callers would take a new state for a success
-            row.update({"state": "refused", "reason": bulk.unknown[row["task"]]})
-    return rows
+    return [bulk.final(row) for row in rows]
 
 
 def _check_served(call: Call, refs: Sequence[Ref]) -> None:

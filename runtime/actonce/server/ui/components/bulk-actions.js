@@ -1,6 +1,7 @@
 // Retries, drops or cancels all tasks that a filter selects: a dry run, a confirmation, and then the progress.
 //
 // The API names each selected task by a `ref`, which stands for one failure of it. Sending it again changes nothing.
+// `bulk-answers.js` answers in-doubt effects with the same steps.
 
 import { get, post } from "../lib/api.js";
 import { hasScope } from "../lib/app.js";
@@ -18,6 +19,7 @@ import { callout } from "./widgets.js";
 const PAGE_ROWS = 500;
 const BATCH_REFS = 200;
 const REASONS_MAX = 8;
+const REPEAT_ADVICE = "Continue here, or start again with this filter on any replica. Both are safe.";
 const VERBS = {
   retry: {
     done: "retried",
@@ -38,6 +40,8 @@ const REASONS = {
   continued: "the chat has gone on since",
   changed: "changed in the meantime",
   internal: "internal to Actonce",
+  answered: "answered by somebody else in the meantime",
+  "asked again": "in doubt anew, as after a resend, so check them again",
 };
 
 /** A button for each of `verbs`. There is none without a filter, or for a token that may not use them. */
@@ -65,7 +69,8 @@ function bulkAction(verb, filter) {
       if (!hasAnswers || (await confirmAnswers(plan, job))) return job;
     }
   }
-  return { decide, run: apply };
+  const words = { title: capitalize(verb), done: VERBS[verb].done, noun: "task", advice: REPEAT_ADVICE };
+  return { decide, run: (job) => apply(job, words) };
 }
 
 function repairFields() {
@@ -128,7 +133,7 @@ async function* dryRun(plan, filter) {
 }
 
 /** Sends the refs that have no answer in `rows` yet, so that it can go on after an error. */
-async function* send({ verb, refs, rows, dry_run, skip_continued, repair }, word) {
+export async function* send({ verb, refs, rows, dry_run, skip_continued, repair }, word) {
   while (rows.length < refs.length) {
     yield { text: `${word} ${number(rows.length)} of ${number(refs.length)}.`, share: rows.length / refs.length };
     const batch = refs.slice(rows.length, rows.length + BATCH_REFS);
@@ -136,7 +141,7 @@ async function* send({ verb, refs, rows, dry_run, skip_continued, repair }, word
   }
 }
 
-function willChange(row, skipContinued = false) {
+export function willChange(row, skipContinued = false) {
   return !row.reason && !(skipContinued && row.continued);
 }
 
@@ -172,7 +177,7 @@ function confirmation({ verb, rows, damaged }, filter) {
 }
 
 /** The rows that the action has not changed, or not for certain. */
-function leftOut(verb, rows) {
+export function leftOut(verb, rows) {
   const inState = (state) => rows.filter((row) => row.state === state);
   // The API also lists a cancellation as refused if it is stored, but its task's ending is not known yet.
   const refused = verb === "cancel" ? "not confirmed" : "refused";
@@ -195,22 +200,21 @@ function byReason(left, word) {
   );
 }
 
-async function apply(job) {
+/** Sends a confirmed job, and reports what it did and what it left. `advice` is for a job that has not finished. */
+export async function apply(job, { title: doing, done, noun, advice }) {
   const { verb, refs, rows } = job;
-  const done = capitalize(VERBS[verb].done);
   let goesOn = true;
   while (goesOn) {
     let problem = null;
     try {
-      await withProgress(`${capitalize(verb)} ${count(refs.length, "task")}`, send(job, "Sent"));
+      await withProgress(`${doing} ${count(refs.length, noun)}`, send(job, "Sent"));
     } catch (error) {
       problem = capitalize(error.message);
     }
     const changed = rows.filter((row) => willChange(row)).length;
     const isComplete = rows.length === refs.length;
-    const advice = "Continue here, or start again with this filter on any replica. Both are safe.";
     const body = [
-      h("p", null, h("strong", null, `${done} ${number(changed)} of ${count(refs.length, "task")}.`)),
+      h("p", null, h("strong", null, `${capitalize(done)} ${number(changed)} of ${count(refs.length, noun)}.`)),
       leftOut(verb, rows),
       problem && callout("bad", problem),
       !isComplete && h("p", { class: "muted" }, advice),

@@ -7,7 +7,7 @@ const BASE = new URL("../../", import.meta.url);
 const READ_TIMEOUT_MS = 8_000;
 const WRITE_TIMEOUT_MS = 30_000;
 /** Reads that go through thousands of tasks get as long as a write. */
-const SLOW_READ = /^(dead\/groups|select\/(retry|drop|cancel))$/;
+const SLOW_READ = /^(dead\/groups|select\/(retry|drop|cancel|doubts|skipped))$/;
 
 export const token = stored("sessionStorage", `actonce-token ${BASE.pathname}`);
 

@@ -1,5 +1,6 @@
 // "Needs you": approvals, in-doubt effects, held tasks and dead letters.
 
+import { answerTable } from "../components/bulk-answers.js";
 import { groupTable, loadGroups } from "../components/error-groups.js";
 import { withValue } from "../components/event-values.js";
 import {
@@ -68,7 +69,8 @@ export function view(data, route) {
     (blocks.length > 0 || pages) && card(title, { flush: true, aside: number(total) }, blocks, pages);
   // Oldest first, so that a new request does not push the buttons of the others down.
   const approvals = signals.rows.toReversed().flatMap((row) => signalRequests(row, data.contexts.get(waitKey(row))));
-  const effects = [...doubts, ...skipped.rows].map(doubtRequest);
+  const answers = answerTable(doubts, skipped.rows);
+  const effects = [answers, ...[...doubts, ...skipped.rows].map(doubtRequest)].filter(Boolean);
   const letters = grouped?.total > 0 ? groupTable(grouped) : dead.rows.map(deadLetterRequest);
   const allDead = h("a", { class: "button", href: href("dead") }, "All dead letters");
   const sections = [
