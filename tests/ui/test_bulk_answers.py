@@ -53,4 +53,4 @@ def test_an_operator_resends_the_doubts_that_were_counted_and_no_others(page, ex
     assert [replicas.result(task) for task in charges[1:]] == ["ok"] * 3
     expect(doubts).to_have_count(3)
     assert Counter((tmp_path / "requests").read_text().split()) == Counter([*charges, *charges, mail, late, declined])
-    assert page.problems == [] or all("401" in problem for problem in page.problems)
+    assert page.problems == []
