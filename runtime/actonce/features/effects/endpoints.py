@@ -9,13 +9,11 @@ not count as an attempt.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
-from contextvars import ContextVar
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 import anyio
 
-from actonce.core.blocks import contextmanager
 from actonce.core.breaker import FAILURES_MAX, Breaker
 from actonce.core.errors import ConfigError, GateClosed, SinkRefused, SinkUnknown, told
 from actonce.core.sink import (
@@ -33,24 +31,9 @@ from actonce.core.sink import (
 )
 from actonce_crdt import Json
 
-_alias: ContextVar[tuple[str, str]] = ContextVar("actonce_effect_alias", default=("", ""))
-"""Set by `sent_as`: the key of an effect, and the key that sinks see in its place."""
-
-
-@contextmanager
-def sent_as(effect: str, key: str) -> Iterator[None]:
-    """Within this block, sinks see `key` for this effect. A resend thus keeps its original's idempotency key."""
-    token = _alias.set((effect, key))
-    try:
-        yield
-    finally:
-        _alias.reset(token)
-
 
 def _sink_key(sink: Sink, key: str) -> str:
-    """Return the idempotency key that this sink gets for an effect."""
-    effect, alias = _alias.get()
-    key = alias if key == effect else key
+    """Return an idempotency key in the form that this sink takes."""
     return shorten(key) if getattr(sink, "short_key", False) else key
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import anyio
 
 from actonce.core.errors import SinkRefused, SinkUnknown
-from actonce.core.sink import SinkWrapper, shorten
+from actonce.core.sink import SinkWrapper
 from actonce.lab.sim.provider import Provider
 from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
@@ -22,10 +22,13 @@ class Posted:
 
     at: float
     key: str
+    """The id of its effect, by which the checkers know it."""
     fence: int
     replica: str
     pid: int
     body: Json
+    sent_key: str = ""
+    """Its idempotency key, by which the feed deduplicates it and looks it up."""
 
 
 @dataclass(slots=True)
@@ -41,12 +44,13 @@ class Feed:
     """Told of each request at the moment it passes the gate."""
     offline: Counter[str] = field(default_factory=Counter)
     """The replicas that cannot reach it, each with the number of faults that cause this."""
-    full_key: Callable[[SimWorld, str], str] = lambda world, key: key
-    """Returns the effect's key for a short key that this process sends. Posts are recorded under their full keys."""
+    effect_of: Callable[[SimWorld, str], str] = lambda world, key: key
+    """Returns the id of the effect for an idempotency key that this process sends."""
 
     def arrive(self, post: Posted, window_s: float) -> None:
         """Carry it out, unless the sink still refuses its key."""
-        if not window_s or all(post.at - known.at >= window_s for known in self.posts if known.key == post.key):
+        earlier = (known for known in self.posts if known.sent_key == post.sent_key)
+        if not window_s or all(post.at - known.at >= window_s for known in earlier):
             self.posts.append(post)
 
     def keys(self) -> list[str]:
@@ -70,11 +74,11 @@ class FeedSink(SinkWrapper):
         await self._world.alive()
         self._fail_if_offline(SinkRefused)
         gate()
-        if self.short_key:
-            key = self._feed.full_key(self._world, key)
-        self._feed.on_publish(self._world, key, fence, body)
+        world = self._world
+        effect = self._feed.effect_of(world, key)
+        self._feed.on_publish(world, effect, fence, body)
         travel_s = self._feed.rng.uniform(*self._feed.delay_s)
-        post = Posted(self._world.loop.time() + travel_s, key, fence, self._world.name, self._world.process.pid, body)
+        post = Posted(world.loop.time() + travel_s, effect, fence, world.name, world.process.pid, body, key)
         self._world.loop.call_later(travel_s, self._feed.arrive, post, self.dedupe_window_s)
         await anyio.sleep(2 * travel_s)
         await self._world.alive()
@@ -87,7 +91,7 @@ class FeedSink(SinkWrapper):
         await self._world.alive()
         self._fail_if_offline(SinkUnknown)
         for post in self._feed.posts:
-            if key == (shorten(post.key) if self.short_key else post.key):
+            if key == post.sent_key:
                 is_hidden = self.lookup_lag_s and self._world.loop.time() < post.at + self.lookup_lag_s
                 return None if is_hidden else {"at": post.at}
         return None
