@@ -93,7 +93,7 @@ async def test_the_payment_reaches_the_feed_with_its_key():
         agent = load_source(code("guide/effects")[0].replace("http://127.0.0.1:7430", feed.url))["agent"]
         async with start(agent) as replica:
             await enter_all(code("guide/effects", "console")[0], replica)
-    assert [(post.key, post.body) for post in posts] == [("pay/7/#1", {"euros": 40})]
+    assert [(post.key, post.body) for post in posts] == [("shop/pay/7/#1", {"euros": 40})]
 
 
 def test_only_the_mail_needs_an_operator(run_agent, capsys):

@@ -12,9 +12,10 @@ from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import DeadRow, DoubtRow
 from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.effects.doubts import error_of
+from actonce.features.effects.keys import key_of
 from actonce.features.effects.outbox import note_on
+from actonce.features.effects.resends import resent_effect
 from actonce.model.conversations import split_conversation
-from actonce.storage.ledger import Ledger
 from actonce_crdt import Done, EffectState, Note, State, Task, TaskState, stamp_wall_s
 
 HINTS = {
@@ -24,8 +25,9 @@ HINTS = {
 }
 
 
-def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") -> DoubtRow:
+def doubt_row(engine: Engine, key: str, effect: EffectState, waits: str = "") -> DoubtRow:
     """Describe an in-doubt effect. `waits` is a text from `HINTS` while it is open, and empty once it is resolved."""
+    ledger = engine.ledger
     intent = effect.intent
     doubt = effect.doubt
     preview = turn_preview(ledger, ledger.task(intent.task) if intent else TaskState())
@@ -42,9 +44,17 @@ def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") ->
         **preview,
         "error": error_of(ledger, key),
         "user": user_of(split_conversation(conversation)[1]) if conversation else None,
-        "short_key": shorten(key),
+        "short_key": shorten(_sent_key(engine, key)),
         "paused_by_error": bool(intent and note_on(ledger, intent.task, Note.DOUBTED, key)),
     }
+
+
+def _sent_key(engine: Engine, effect: str) -> str:
+    """Return the idempotency key that the service has got for an effect. A resend has that of its original."""
+    state = engine.ledger.tasks.effect(effect)
+    submission = engine.ledger.task(state.intent.task).task if state is not None and state.intent is not None else None
+    original = resent_effect(submission) if submission is not None else None
+    return key_of(engine.agent.name, submission, effect) if original is None else _sent_key(engine, original)
 
 
 def dead_row(engine: Engine, view: State, submission: Task, done: Done) -> DeadRow:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from actonce.core.sink import SINK_PREFIX
@@ -18,7 +18,7 @@ class EffectList(NamedTuple):
     """The defaults stand for a failure that was recorded without a list."""
 
     rows: Sequence[Sequence[Any]] = ()
-    """Each has the key, the sink, whether it is in doubt, and the packed body and receipt or b""."""
+    """Each has the idempotency key, the sink, whether it is in doubt, and the packed body and receipt or b""."""
     is_complete: bool = False
 
     def restore(self) -> list[PastEffect]:
@@ -36,8 +36,11 @@ class EffectList(NamedTuple):
         ]
 
 
-def list_effects(effects: Iterable[EffectState]) -> EffectList:
-    """The latest that may have happened. Names get room first, then receipts, which undoing needs, and then bodies."""
+def list_effects(effects: Iterable[EffectState], key_of: Callable[[str], str]) -> EffectList:
+    """The latest that may have happened. Names get room first, then receipts, which undoing needs, and then bodies.
+
+    `key_of` returns the idempotency key for an effect's id, since a hook asks the service by that key.
+    """
     room = BYTES_MAX
 
     def fits(size: int) -> bool:
@@ -53,10 +56,11 @@ def list_effects(effects: Iterable[EffectState]) -> EffectList:
 
     sent = [(one.intent, one) for one in effects if one.intent is not None and outcome_of(one) != "refused"]
     sent.sort(key=lambda pair: pair[0].stamp, reverse=True)
-    listed = [(intent, one) for intent, one in sent[:EFFECTS_MAX] if fits(len((intent.key + intent.sink).encode()))]
+    latest = sent[:EFFECTS_MAX]
+    listed = [(intent, one) for intent, one in latest if fits(len((key_of(intent.key) + intent.sink).encode()))]
     receipts = [b"" if one.receipt is None else copy(one.receipt.receipt) for _, one in listed]
     rows = [
-        [intent.key, intent.sink, outcome_of(one) != "posted", copy(intent.body), receipt]
+        [key_of(intent.key), intent.sink, outcome_of(one) != "posted", copy(intent.body), receipt]
         for (intent, one), receipt in zip(listed, receipts, strict=True)
     ]
     return EffectList(rows[::-1], is_complete=len(rows) == len(sent))

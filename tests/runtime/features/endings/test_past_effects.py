@@ -48,7 +48,7 @@ def test_what_happened_is_listed_in_order(fail):
 
     _, [failure] = fail(work)
     post, hotel = failure.effects
-    key = "book/1/z"
+    key = "travel/book/1/z"
     assert post == PastEffect(type="post", name="room", key=key, in_doubt=False, body="Booking", result={"id": key})
     assert (hotel.type, hotel.name, hotel.body["args"], hotel.result) == ("effect", "hotel", ["Rome"], {"booking": 7})
     assert failure.has_all_effects
@@ -81,7 +81,7 @@ def test_the_list_is_bounded(fail):
         await ctx.post("room", "x" * 200_000, key=101)
 
     _, [failure] = fail(work)
-    assert [one.result for one in failure.effects] == [{"id": f"book/1/{number}"} for number in range(2, 102)]
+    assert [one.result for one in failure.effects] == [{"id": f"travel/book/1/{number}"} for number in range(2, 102)]
     assert [failure.effects[index].body for index in (0, -2, -1)] == [None, "x" * 2000, None]
     assert not failure.has_all_effects
 
