@@ -107,7 +107,7 @@ dots = pairs(is_name, number, 1024)
 
 HEADER: tuple[Rule, ...] = (is_key, stamp, is_name)
 FIELDS: dict[str, tuple[Rule, ...]] = {
-    "task": (is_key, blob, integer(-1000, 1000), count, is_keys, flag, maybe(is_key)),
+    "task": (is_key, blob, integer(-1000, 1000), count, is_keys, flag, maybe(is_key), count),
     "claim": (count, count, maybe(is_name), count),
     "try": (count, number, count, text),
     "done": (count, flag, blob, how),
@@ -166,6 +166,10 @@ def accepted(data: bytes) -> tuple[Any, ...] | None:
     except ValueError:
         return None
     if len(values) < 4 or not is_name(values[0]):
+        return None
+    if values[0] == "task" and len(values) == 11:  # a submission without a version has version 0
+        values = (*values, 0)
+    elif values[0] == "task" and values[-1] == 0:
         return None
     rules = (*HEADER, *FIELDS.get(values[0], (is_later,) * (len(values) - 4)))
     if len(rules) != len(values) - 1 or not all(rule(one) for rule, one in zip(rules, values[1:], strict=True)):

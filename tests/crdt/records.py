@@ -71,7 +71,7 @@ blobs = st.binary(max_size=3)
 
 def tasks(keys: st.SearchStrategy[str] = task_keys) -> st.SearchStrategy[Task]:
     after = st.lists(task_keys, max_size=2).map(tuple)
-    terms = (st.integers(-2, 2), small, after, st.booleans(), st.sampled_from(["", "t1"]))
+    terms = (st.integers(-2, 2), small, after, st.booleans(), st.sampled_from(["", "t1"]), st.sampled_from([0, 8, 256]))
     return st.builds(Task, keys, stamps, names, st.sampled_from(["reply", "post"]), blobs, *terms)
 
 

@@ -73,6 +73,7 @@ EXAMPLES: list[tuple[Record, tuple[object, ...]]] = [
         Task("t", 1, "a", "reply", b"\xc0", -5, 7, ("x", "y"), False, "p"),
         ("task", "t", 1, "a", "reply", b"\xc0", -5, 7, ("x", "y"), False, "p"),
     ),
+    (Task("t", 1, "a", "reply", b"\xc0", version=8), ("task", "t", 1, "a", "reply", b"\xc0", 0, 0, (), True, "", 8)),
     (Claim("t", 2, "a", 3, 4), ("claim", "t", 2, "a", 3, 4, "", 0)),
     (Claim("t", 2, "a", 3, 4, "b", 5), ("claim", "t", 2, "a", 3, 4, "b", 5)),
     (Try("t", 2, "a", 3, 1, 99, "boom"), ("try", "t", 2, "a", 3, 1, 99, "boom")),
@@ -283,6 +284,12 @@ def test_we_do_not_write_what_peers_refuse(record: Record, wire: tuple[object, .
             encode(replace(record, **changes))
     with pytest.raises(EntryInvalid, match="surrogates"):
         encode(replace(record, key="\ud800"))
+
+
+def test_a_submission_that_states_version_0_is_refused() -> None:
+    """It would be a second form of the submission without a version."""
+    with pytest.raises(EntryInvalid, match="canonical"):
+        decode(pack(("task", "t", 1, "a", "reply", b"\xc0", 0, 0, (), True, "", 0)))
 
 
 def test_size_is_limited_both_ways() -> None:

@@ -55,7 +55,6 @@ def test_a_folder_that_joined_an_old_mesh_can_be_rolled_back(rig):
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(RELEASED_VERSION == VERSION, reason="the latest release has the newest mesh version")
 def test_a_retired_replica_is_refused_and_rejoins_once_it_is_upgraded(rig):
     old, at = old_release(LATEST), f"--at={rig.address('a')}"
     rig.start("a", "--new", "--preset=wan", program=old)

@@ -16,7 +16,7 @@ BEGAN = "began"
 PASSED = "passed"
 REFUSED = "refused"
 ENDED = "ended"
-"""A handler began (of this task); an effect (with this key) passed the gate, or did not; a handler ended, somehow."""
+"""A handler began (of this task); an effect (with this id) passed the gate, or did not; a handler ended, somehow."""
 FINISHED = "finished"
 """A handler has done its work. It also ends when it pauses, and then begins again."""
 

@@ -103,7 +103,7 @@ class Partition:
         heal_s, healed = await self._heal()
         states = await self._quiet()
         submitted = {task for tasks in await pool.all("rest") for task in tasks}
-        posted = Counter(pool.posts.read_text().split())
+        posted = Counter(key.partition("/")[2] for key in pool.posts.read_text().split())  # without the agent's name
         done = set.intersection(*({task for task, over in state.items() if over} for state in states))
         delayed, delayed_everywhere = count_delayed(at_heal, states[0])
         links = len(pool.workers) * (len(pool.workers) - 1) / 2

@@ -21,7 +21,7 @@ async def post_and_remember(ctx: Context, payload: Json) -> None:
 
 
 def task_of(key: str) -> str:
-    """The task of an effect's key."""
+    """The task of an effect's id."""
     return key.rpartition("/")[0]
 
 
