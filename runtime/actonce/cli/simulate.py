@@ -142,7 +142,8 @@ def simulate(target: str, payloads: tuple[str, ...], plan: str | None, as_json: 
     Submit any other with `--payload 'cron:NAME={"slot": "2026-11-21T07:00:00Z"}'`.
 
     A simulated operator truthfully resolves the in-doubt effects that no service can resolve. The function of an effect
-    goes on after its replica is killed, like a request that has left, and the operator waits for its end.
+    goes on after its replica is killed, like a request that has left, and the operator waits for its end. A lookup
+    lags only as much as you have declared, so the simulation does not wait the 15 minutes of an undeclared lag.
 
     The fault "offline" refuses a replica's posts, fails its lookups, and loses the answer to a post that is under way.
     So handlers may get `EffectFailed`, and a post that they give up counts as missing. The functions of steps and

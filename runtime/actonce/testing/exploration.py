@@ -10,7 +10,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -23,6 +23,7 @@ from actonce.testing.faults import DEFAULT_KINDS, Fault, check_kinds, list_fault
 from actonce.testing.harness import Harness
 from actonce.testing.progress import without_libraries
 from actonce.testing.repair import RepairStopped
+from actonce.testing.slow import CannotBeSlow
 from actonce.testing.trial import Trial
 from actonce.testing.trial_loop import TrialLoop
 
@@ -86,8 +87,11 @@ def explore(
     - "cut": The replica loses its peers, and the answer to its open side effect comes late. It returns when the others
       are at rest, or are about to finish the task.
     - "offline": The replica is cut off, its steps and side effects fail meanwhile, and it loses the lock service.
-    - "fail": One call fails. A step raises `ConnectionRefusedError`. A side effect is refused "before" it happens, or
-      loses its answer "during" it.
+    - "fail": One call fails. A step raises `ConnectionRefusedError`. A side effect cannot connect "before" it happens,
+      or loses its answer "during" it. Unless an effect is `atomic`, its failed connection needs an operator too.
+    - "slow": A side effect times out at once, as with `TimeoutError`, and its service acts later: just within the
+      declared timeout, or together with a resend. If a lookup declares no lag, the service acts after that timeout.
+      Give your fake the delays of the real service, so that this trial checks what you have declared.
     - "rerun": The replica dies, and in the replay, parallel calls end in reverse order. So do overlapping calls of
       `asyncio.sleep` of up to 3 s.
     - "repair": The task fails after an operation, as through a bug, and an operator retries it at once. No `except`
@@ -105,12 +109,12 @@ def explore(
     - Skipping days is cheap. It lets keys and idle conversations expire and renews budgets, but it does not refill a
       rate limit.
     - A wait for a rate limit, a lookup or `asyncio.sleep` passes heartbeat by heartbeat, so shorten those of more than
-      a few minutes.
+      a few minutes. A lookup's lag is skipped if the trial has kept the request from its service.
 
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
-        faults: the kinds to try: by default "crash", "cut", "offline", "fail", "rerun" and "repair". With "cancel",
-            the scenario must accept a cancelled task too.
+        faults: the kinds to try: by default "crash", "cut", "offline", "fail", "slow", "rerun" and "repair". With
+            "cancel", the scenario must accept a cancelled task too.
         sample: run only this many trials, drawn by `seed`.
         seed: for the sample, and as in `Harness`.
         only: run just this trial, such as "crash during post room", and keep its log.
@@ -130,8 +134,12 @@ def explore(
     left_out = {}
     risks: set[str] = set()
     with closing(TrialLoop()) as loop:
-        run = partial(_run, agent, scenario, loop, options)
+        durations: dict[str, float] = {}
+        run = partial(_run, agent, scenario, loop, options, durations)
         chosen = _find_faults(run, kinds) if only is None else [parse_fault(only)]
+        if only is not None and chosen[0].kind == "slow":
+            with _muted_log(), suppress(AssertionError):  # this run only measures the calls
+                run(None)
         if sample is not None and sample < len(chosen):
             chosen = random.Random(seed).sample(sorted(chosen), sample)
         for fault in _with_progress(chosen):
@@ -150,6 +158,8 @@ def explore(
 
 class _TrialHarness(Harness):
     """The harness of one trial, whose agent keeps its guards."""
+
+    _fake_timeout_s_max = 2.0  # leaves a slow service the time in which a lookup misses
 
     def __init__(self, agent: Agent, make_trial: Callable[..., Trial], options: dict[str, Any]) -> None:
         self._make_trial = make_trial
@@ -174,24 +184,30 @@ def _find_faults(run: Callable[[Fault | None], Trial], kinds: list[str]) -> list
     if differing := {*first.points.passed, *first.calls.passed} ^ {*second.points.passed, *second.calls.passed}:
         raise ConfigError(NOT_REPEATED.format(f"only one of two runs without a fault came to {min(differing)!r}"))
     repairs = first.repair_points.chosen(first.ended)
-    found = list(list_faults(kinds, points=first.points.passed, calls=first.calls.passed, repairs=repairs))
+    points, calls, actions = first.points.passed, first.calls.passed, list(first.durations)
+    found = list(list_faults(kinds, points=points, calls=calls, actions=actions, repairs=repairs))
     if not found:
         cure = "submit a task to the harness it is given, and let it run"
-        if first.points.passed:
+        if points:
             cure = "that strikes at none of its operations, so choose other faults"
         raise ConfigError(f"the scenario has no point for {' or '.join(kinds)}: {cure}")
     return found
 
 
 def _run(
-    agent: Agent, scenario: Callable[[Harness], object], loop: TrialLoop, options: dict[str, Any], fault: Fault | None
+    agent: Agent,
+    scenario: Callable[[Harness], object],
+    loop: TrialLoop,
+    options: dict[str, Any],
+    durations: dict[str, float],
+    fault: Fault | None,
 ) -> Trial:
     __tracebackhide__ = True
-    bot = _TrialHarness(agent, partial(Trial, fault=fault, loop=loop), options)
+    bot = _TrialHarness(agent, partial(Trial, fault=fault, durations=durations, loop=loop), options)
     try:
         with bot:
             returned = scenario(bot)
-    except RepairStopped:
+    except (RepairStopped, CannotBeSlow):
         return bot.trial
     except Exception as error:
         raise AssertionError(_report(bot.trial, fault, error, options["seed"])) from error

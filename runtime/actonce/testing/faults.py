@@ -8,7 +8,7 @@ from typing import NamedTuple
 from actonce.core.errors import ConfigError
 from actonce.testing.points import Points
 
-DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "rerun", "repair")
+DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "slow", "rerun", "repair")
 KINDS = (*DEFAULT_KINDS, "cancel")
 
 
@@ -28,7 +28,7 @@ class Fault(NamedTuple):
         An action's intent is replicated before its call. A cut or a rerun comes earlier, while no peer knows of it.
         """
         moment, operation, *_ = self.point.split()
-        if self.kind == "fail":
+        if self.kind in ("fail", "slow"):
             return True
         if operation not in ("post", "effect"):
             return False
@@ -50,15 +50,23 @@ def parse_fault(text: str) -> Fault:
     Points().add_trap(point)
     if kind == "repair" and not point.startswith("after"):
         raise ConfigError(f"{text!r} is no trial: a repair comes after an operation, as in 'repair after post room'")
+    if kind == "slow" and not point.startswith(("before post", "before effect")):
+        raise ConfigError(f"{text!r} is no trial: a service is slow before it acts, as in 'slow before post room'")
     return Fault(kind, point)
 
 
-def list_faults(kinds: Iterable[str], *, points: list[str], calls: list[str], repairs: list[str]) -> Iterator[Fault]:
-    """Yield the faults for a scenario whose calm run has passed these points of records, of calls and of repairs."""
+def list_faults(
+    kinds: Iterable[str], *, points: list[str], calls: list[str], actions: list[str], repairs: list[str]
+) -> Iterator[Fault]:
+    """Yield the faults for a scenario whose calm run has passed these points of records, of calls and of repairs.
+
+    `actions` are the points before those posts and effects that have returned.
+    """
     at_record, at_call = set(points), set(calls)
+    own_points = {"slow": actions, "repair": repairs}
     for kind in kinds:
-        if kind == "repair":
-            yield from (Fault(kind, point) for point in repairs)
+        if kind in own_points:
+            yield from (Fault(kind, point) for point in own_points[kind])
             continue
         for point in dict.fromkeys([*points, *calls]):
             fault = Fault(kind, point)

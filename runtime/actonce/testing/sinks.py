@@ -38,9 +38,12 @@ class RecordingSink(SinkWrapper):
         sent: list[Post],
         wall: Callable[[], float],
         loses_answer: Callable[[str], bool],
+        fake_timeout_s_max: float = 0.0,
     ) -> None:
         properties = SinkProperties.of(sink)
-        self.declare(properties if is_called else replace(properties, publish_timeout_s=0.0))
+        if not is_called:
+            properties = replace(properties, publish_timeout_s=min(properties.publish_timeout_s, fake_timeout_s_max))
+        self.declare(properties)
         self._name = name
         self._called = sink if is_called else None
         self._sent = sent

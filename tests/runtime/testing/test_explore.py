@@ -78,11 +78,12 @@ async def idle(ctx, _):
 @pytest.mark.slow
 def test_a_guarded_order_passes_every_trial(capsys):
     found = Shop().explore()
-    assert len(set(found.trials)) == 3 * 16 + 7 + 6 + 4
+    assert len(set(found.trials)) == 3 * 16 + 7 + 3 + 6 + 4
     assert found.takeovers >= 48
     assert "crash during effect charge" in found.needed_operator
     assert all(trial.endswith("effect charge") for trial in found.needed_operator)
-    assert capsys.readouterr().out.startswith(f"explore: 65 trials passed, with {found.takeovers} takeovers; 9 needed")
+    summary = f"explore: 68 trials passed, with {found.takeovers} takeovers; 11 needed"
+    assert capsys.readouterr().out.startswith(summary)
 
 
 STORIES = {
@@ -93,7 +94,8 @@ STORIES = {
     "offline before step price": ["holder step price cannot connect", "other calls step price"],
     "offline during effect charge": ["operator", "holder is connected again", "holder effect charge loses its answer"],
     "fail before step price": ["holder raises ConnectionRefusedError", "holder is replayed"],
-    "fail before effect charge": ["holder effect charge cannot connect", "holder effect charge happens"],
+    "fail before effect charge": ["holder effect charge cannot connect", "operator", "holder effect charge happens"],
+    "slow before effect charge": ["holder effect charge times out", "holder effect charge happens", "operator"],
     "fail during effect charge": ["holder effect charge loses its answer", 'operator answers "posted"', "holder done"],
     "rerun before return order": ["holder FAULT", "other takes over", "other done"],
 }

@@ -8,7 +8,7 @@ from tests.agents import new_agent
 from actonce import ConfigError, FileSink, NonRetryable, WaitTimeout
 from actonce.testing import explore
 
-EARLIER_FAULTS = ["crash", "cut", "offline", "fail", "rerun"]
+EARLIER_FAULTS = ["crash", "cut", "offline", "fail", "slow", "rerun"]
 bank = []
 
 
