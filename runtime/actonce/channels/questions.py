@@ -149,7 +149,7 @@ async def _post(question: Question, question_id: str, *, address: str, post: Pos
     bodies: list[dict[str, Any]] = [{"text": part, **form} for part in question.parts]
     bodies[-1] |= {"buttons": buttons, "signal": name}
     for number, body in enumerate(bodies, start=1):
-        # One that is in doubt may never have appeared. A second copy is harmless, because both have one answer.
+        # One that was skipped in doubt may never have appeared. A second copy is harmless, since both have one answer.
         if await post(body, f"{name}:{number}") is None:
             await post(body, f"{name}:{number}:again")
 

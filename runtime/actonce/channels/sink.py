@@ -1,20 +1,24 @@
-"""What the sinks of the chat services share: checks of the body, and pauses for rate limits."""
+"""What the sinks of the chat services share: checks of the body, pauses for rate limits, and repeats."""
 
 from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
+from contextlib import suppress
 
 import anyio
+import msgspec
 
 from actonce.channels.api import Api, RateLimited, Rejected
 from actonce.channels.files import FILE_BYTES_MAX
 from actonce.channels.markdown import Dialect
 from actonce.channels.messages import Message, Post, read_post
+from actonce.channels.repeats import ANNOUNCEMENT, MARK, RecentRepeats, Repeats
 from actonce.channels.splitting import utf16_length
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.core.limit_headers import COOL_S_MAX
-from actonce.core.sink import Gate, RecipientPaused, RecipientRefused
+from actonce.core.sending import is_repeat
+from actonce.core.sink import Gate, RecipientPaused, RecipientRefused, look_up
 from actonce_crdt import Json
 
 
@@ -24,7 +28,7 @@ class ChatSink(ABC):
     dedupe_window_s = 0.0
     can_lookup = False
     never_pauses = True
-    """A chat's reply must not wait for an operator, unless its kind itself names `on_doubt="pause"`."""
+    """A reply in doubt is repeated (`repeats.py`), unless its kind itself names `on_doubt="pause"`."""
     shares_ids = False
     """The service has no history, and numbers the messages of several chats together."""
     size_max: int
@@ -41,6 +45,7 @@ class ChatSink(ABC):
         self._chats_paused_until: dict[str, float] = {}
         self._sending: list[str] = []
         """The chat of each post in flight."""
+        self._repeats = RecentRepeats()
 
     @abstractmethod
     def render(self, text: str, *, markup: bool) -> str:
@@ -49,6 +54,10 @@ class ChatSink(ABC):
     @abstractmethod
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         """Send the message through the service's library, and return the receipt."""
+
+    @abstractmethod
+    async def _ping(self) -> None:
+        """Make a request that no user sees, to find out whether the service is up. Raises as `Api.request`."""
 
     async def edit(self, message: str, post: Post) -> None:
         """Replace the text of a message, and remove its buttons. A repeat changes nothing, so it is no effect."""
@@ -87,6 +96,8 @@ class ChatSink(ABC):
             raise RecipientPaused(f"{self.api.service}: the rate limit of chat {chat} is used up", wait_s)
         self._sending.append(chat)
         try:
+            if is_repeat():
+                return await self._find_or_repeat(body, key, gate, self._repeats.of(key, fence))
             return await self._send(post, key, gate)
         except RateLimited as limited:
             is_known = self.wait_s(chat) > 0  # only limits of several chats suggest one of the whole service
@@ -100,6 +111,34 @@ class ChatSink(ABC):
             raise
         finally:
             self._sending.remove(chat)
+
+    async def _find_or_repeat(self, body: Json, key: str, gate: Gate, repeats: Repeats) -> Json:
+        """Send a message whose earlier copy may have arrived, once the service is up."""
+        repeats.check(self.api.service)
+        with suppress(Rejected):  # that is an answer too
+            await self._ping()
+        if self.can_lookup:  # the outbox's lookup may have failed in an outage that has just ended
+            with suppress(SinkUnknown):
+                receipt: Json = await look_up(self, key, body)
+                if receipt is not None:
+                    return receipt
+        with repeats.counting():
+            return await self._send_as_repeat(read_post(body), key, gate, repeats)
+
+    async def _send_as_repeat(self, post: Post, key: str, gate: Gate, repeats: Repeats) -> Json:
+        """Tell the user that a message may be a repeat: in its own text if that has room, and otherwise before it."""
+        marked = self._with_mark(post)
+        if post.file is None and self.size(marked, markup=post.markup) <= self.size_max:
+            return await self._send(msgspec.structs.replace(post, text=marked), key, gate)
+        if not repeats.is_announced:
+            announcement = Post(chat=post.chat, thread=post.thread, reply_to=post.reply_to, text=ANNOUNCEMENT)
+            await self._send(announcement, f"{key} announcement {repeats.count}", gate)
+            repeats.is_announced = True
+        return await self._send(post, key, gate)
+
+    def _with_mark(self, post: Post) -> str:
+        """The mark comes first, since the end of a text may lie inside a quote or a code block."""
+        return f"{MARK}\n\n{post.text}"
 
     async def lookup(self, key: str) -> Json | None:
         """As `Sink.lookup`."""

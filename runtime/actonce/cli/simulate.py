@@ -34,10 +34,10 @@ FAILED = "failed "
 MEANINGS = {
     "violations": "Broken guarantees, such as a lost task or a turn out of order. There must be none.",
     "doubled": "Posts that arrived twice, and functions of `ctx.effect` that returned twice outside their "
-    "dedupe_window. This is no violation with on_doubt='repeat', with guard='available' if faults add up to a long "
-    "partition, or if a function's own lookup missed the first call.",
+    "dedupe_window. This is no violation with on_doubt='repeat', for a channel's replies, with guard='available' if "
+    "faults add up to a long partition, or if a function's own lookup missed the first call.",
     MISSING: "Side effects that were begun and never happened, such as in-doubt posts that were skipped. This is no "
-    "violation where posts need not wait for an operator, as with on_doubt='skip' and a channel's replies.",
+    "violation with on_doubt='skip'.",
     "doubts": "Side effects that a fault left in doubt.",
     "rare branches": "How often the runs came to failovers and other rare paths. A path that is not listed was not "
     "tested.",

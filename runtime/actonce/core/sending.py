@@ -24,6 +24,8 @@ class Progress:
     """The mark of the call that has not timed out."""
     judge: Callable[[Exception], SinkError] | None = None
     """Tells what an error of the user's function means."""
+    is_repeat: bool = False
+    """The policy "repeat" sends this request although an earlier one may have acted, and no service will drop it."""
     on_late_end: Callable[[list[object]], None] = nothing
     """Gets the result, if any, of a thread that has outlived its call."""
     effect: object = None
@@ -64,6 +66,12 @@ class Progress:
 
 sending: ContextVar[Progress | None] = ContextVar("actonce_sending", default=None)
 """The progress of the effect that a sink publishes here."""
+
+
+def is_repeat() -> bool:
+    """Whether the request that is published here may perform its effect a second time."""
+    progress = sending.get()
+    return progress is not None and progress.is_repeat
 
 
 def judged(error: BaseException) -> SinkError | None:

@@ -89,7 +89,7 @@ class SinkProperties:
     lookup_lag_s: float | None = None
     short_key: bool = False
     never_pauses: bool = False
-    """A post in doubt does not pause its task. Channels declare this for their replies."""
+    """A post in doubt is repeated, and does not wait for an operator. Channels declare this for their replies."""
 
     @classmethod
     def of(cls, sink: Sink) -> SinkProperties:

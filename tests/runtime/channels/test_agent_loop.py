@@ -200,7 +200,7 @@ def test_no_fault_repeats_a_refund_a_reminder_or_a_notice(by, sample):
         assert sorted(text for text in texts(bot, kind) if "40?" not in text) == [FAILED, "Reminder: *tea*"]
 
     agent, channel = make_bot(declare, retries=2)
-    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is skipped
+    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is repeated
     explore(agent, scenario, sample=sample)
 
 

@@ -7,6 +7,8 @@ import pytest
 from tests.processes import replica_of
 from tests.runtime.channels.bots import Operator
 
+from actonce.channels.repeats import ANNOUNCEMENT, MARK
+
 pytestmark = pytest.mark.slow
 
 PHOTO = bytes(range(256)) * 200
@@ -126,9 +128,12 @@ class Story:
         assert self.click(second, "No") is None
         assert self.client.result(task, 90) == ["Yes", "No"]
         assert len(server.downloads) == 1 + (point == "downloading")
-        assert [post.file for post in server.posts if post.chat == chat and post.file] == [("copy.jpg", PHOTO)]
-        copies = 2 if (server.name, point) == ("telegram", "asking") else 1
-        assert server.texts(chat) == ["", *["First?"] * copies, "Second?"]
+        repeated = point if server.name == "telegram" else None  # it can neither look up nor deduplicate
+        photos = ["", ANNOUNCEMENT, ""] if repeated == "sending" else [""]
+        questions = ["First?", f"{MARK}\n\nFirst?"] if repeated == "asking" else ["First?"]
+        files = [post.file for post in server.posts if post.chat == chat and post.file]
+        assert files == [("copy.jpg", PHOTO)] * photos.count("")
+        assert server.texts(chat) == [*photos, *questions, "Second?"]
 
 
 @pytest.mark.promise("A chat is answered once through kills")

@@ -1,11 +1,14 @@
 """Three real replicas answer 200 messages, and the one that receives them is killed in the middle of a split reply."""
 
 import contextlib
+from itertools import groupby
 
 import httpx
 import pytest
 from tests.processes import replica_of
 from tests.runtime.channels.services import NAMES, serving
+
+from actonce.channels.repeats import MARK
 
 pytestmark = pytest.mark.soak
 
@@ -33,7 +36,7 @@ async def answer(ctx: Context, message: Message) -> list:
 
 def place(text):
     """The number of the message that a post answers, and its part."""
-    return tuple(map(int, text.split()[:2]))
+    return tuple(map(int, text.removeprefix(MARK).split()[:2]))
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -88,18 +91,15 @@ def test_200_messages_are_answered_in_order_across_a_kill(name, tmp_path):
             server.redeliver()
         server.until(lambda: server.texts(server.chat(CHATS)))
         results = [receipts(number) for number in range(MESSAGES)]
-        skipped = {place(row["body"]["text"]) for row in get("/doubts?skipped=1").json()}
-        confirmed = {place(row["body"]["text"]) for row in get("/posts?state=posted&limit=1000").json()}
+        assert get("/doubts?skipped=1").json() == []
 
-    unknown = {(number, part) for number, parts in enumerate(results) for part, one in enumerate(parts) if one is None}
+    assert all(all(parts) for parts in results)
+    repeats = [place(text) for text in server.texts() if text.startswith(MARK)]
+    plain = [place(text) for text in server.texts() if not text.startswith(MARK)]
+    assert len(plain) == len(set(plain))
     for chat in dict(asked):
         posted = [place(text) for text in server.texts(chat)]
         numbers = [number for number, (asked_in, _) in enumerate(asked) if asked_in == chat]
         wanted = [(number, part) for number in numbers for part in range(3 if number in LONG else 1)]
-        assert posted == [one for one in wanted if one in posted or one not in unknown]
-    held = place(server.held.text)
-    assert held in unknown if name == "telegram" else not unknown
-    # A receipt that only the victim's disk had returns with it, and takes a skipped post off the list.
-    assert unknown - confirmed <= skipped <= unknown
-    assert confirmed <= {place(text) for text in server.texts()}
-    assert held in skipped if name == "telegram" else not skipped
+        assert [one for one, _ in groupby(posted)] == wanted
+    assert place(server.held.text) in repeats if name == "telegram" else not repeats

@@ -81,5 +81,5 @@ def test_no_fault_repeats_the_refund_or_the_notice(sample):
         assert (bot.posts("bank"), texts(bot)) == ([40], [STAFF_ASKED, "Refunded."])
 
     agent, channel = make_bot(by="operator")
-    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is skipped
+    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is repeated
     explore(agent, scenario, sample=sample)

@@ -49,7 +49,7 @@ async def changes_schedules(ctx, channel):
 def reviewing(job, *, around=None, **options):
     agent, channel = make_bot(reminder=job, reminder_options=options, around=around)
     agent.task("review")(lambda ctx, payload: None)
-    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is skipped
+    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is repeated
     return agent
 
 

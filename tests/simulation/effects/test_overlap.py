@@ -22,7 +22,7 @@ TIMEOUT_S = 12
 TAKES_S = 0.5
 
 each_mode = pytest.mark.parametrize("mode", ["pause", "reply"])
-each_way = pytest.mark.parametrize(("mode", "via"), [("pause", "post"), ("pause", "effect"), ("reply", "post")])
+each_way = pytest.mark.parametrize(("mode", "via"), [("pause", "post"), ("pause", "effect")])
 
 
 class DeclinedError(Exception):

@@ -106,7 +106,7 @@ def test_a_person_answers_for_a_paused_post_but_not_for_a_channels_reply(is_chan
         return Adopted(agent)(world, feed)
 
     found = run_seed(1, Scenario(seconds=2.0, tasks=30, mix=CRASHES, work=(Work("reply", payload),)), make_agent)
-    assert (found.violations, found.doubled) == ([], 0)
+    assert (found.violations, bool(found.doubled)) == ([], is_channel)
     assert found.doubts
     assert any(branch.startswith("a person said") for branch in found.sometimes) != is_channel
 

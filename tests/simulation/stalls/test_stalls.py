@@ -39,7 +39,8 @@ def test_a_post_that_left_as_the_disk_hung_does_not_hold_its_chat_back():
         on_publish = mesh.feed.on_publish
         mesh.feed.on_publish = lambda *post: (on_publish(*post), mesh.hang("c"))
         assert await mesh.turn_s(on="c") < 10.0
-        assert len(mesh.feed.posts) == 1
+        first, repeat = mesh.feed.posts
+        assert first.key == repeat.key
 
     run(scenario)
 

@@ -59,6 +59,9 @@ class DiscordSink(ChatSink):
         replied = (message.raw.get("message_reference") or {}).get("message_id", post)
         return [raw["id"] for raw in later] == [message.id] and replied == post
 
+    async def _ping(self) -> None:
+        await HttpClient(self.api, self._token).call("GET", "/users/@me")
+
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         try:
             return await self._create(post, key, gate)

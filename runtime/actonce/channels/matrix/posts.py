@@ -10,13 +10,14 @@ import msgspec
 from actonce.channels.api import Api, Rejected
 from actonce.channels.attachments import KINDS
 from actonce.channels.markdown import MATRIX
-from actonce.channels.matrix.homeserver import Homeserver, MatrixError, is_id
+from actonce.channels.matrix.homeserver import API, Homeserver, MatrixError, authorization, is_id
 from actonce.channels.matrix.media import upload
 from actonce.channels.matrix.plain_text import plain_text
 from actonce.channels.matrix.rooms import NOTICE
 from actonce.channels.matrix.sink import MatrixSink
 from actonce.channels.matrix.upgrades import successors
 from actonce.channels.messages import Post, read_post
+from actonce.channels.repeats import MARK
 from actonce.channels.sink import ChatSink
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.core.sink import Gate
@@ -70,6 +71,12 @@ class MatrixPosts(ChatSink):
         await self._events.aclose()
         await self._server.aclose()
         await super().aclose()
+
+    async def _ping(self) -> None:
+        await self.api.request("GET", f"{self.api.url}{API}/account/whoami", headers=authorization(self._token))
+
+    def _with_mark(self, post: Post) -> str:
+        return f"<p>{MARK}</p>{post.text}" if post.markup else super()._with_mark(post)
 
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         if not is_id(post.chat, "!"):

@@ -88,6 +88,9 @@ class SlackSink(ChatSink):
         later = [raw["ts"] async for raw in history if float(raw["ts"]) > float(post)]
         return min(later, key=float, default=None) == message.id
 
+    async def _ping(self) -> None:
+        await WebClient(self.api, self._token).auth_test()
+
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         client = WebClient(self.api, self._token, gate=gate)
         chat = _checked(post).chat

@@ -70,6 +70,9 @@ class TelegramSink(ChatSink):
         """As `ChatSink.may_skip_ids`. In a group, the bot may not hear what is said in between."""
         return message.raw.get("chat", {}).get("type") == "private" and _answers_no_other(post, message)
 
+    async def _ping(self) -> None:
+        await self._bot.call("getMe", {})
+
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         try:
             sent = await self._send_to_chat(post, gate)

@@ -1,7 +1,7 @@
 """Tells for how long the actions of an ended task may still happen, so that nobody undoes one before it is done.
 
 A request that has left needs no caller. It counts as in flight until it has an outcome, or until its timeout and its
-lookup's lag have passed. Nobody waits for a channel's reply, or for an action whose policy is "skip".
+lookup's lag have passed. Nobody waits for an action whose policy is "skip".
 """
 
 from __future__ import annotations

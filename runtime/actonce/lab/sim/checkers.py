@@ -149,13 +149,13 @@ def gate_held(cluster: Cluster) -> Iterator[str]:
 
 
 def may_repeat(cluster: Cluster, key: str) -> bool:
-    """Whether a post was in doubt, and its kind's policy is "repeat"."""
+    """Whether a post was in doubt, and its policy is "repeat"."""
     for engine in cluster.live():
         effect = engine.ledger.tasks.effect(key)
         if effect is not None and effect.intent is not None and effect.doubt is not None:
             task = engine.ledger.task(effect.intent.task).task
             spec = None if task is None else engine.agent.tasks.get(task.kind)
-            return spec is not None and spec.on_doubt == "repeat"
+            return spec is not None and spec.on_doubt_of(engine.agent.sinks.get(effect.intent.sink)) == "repeat"
     return False
 
 

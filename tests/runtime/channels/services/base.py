@@ -33,11 +33,14 @@ class Service:
         self.requests = 0
         """Attempts to post."""
         self.faults = deque()
-        """For the next posts: a response in place of the post; or "reset" or 500 after it is done."""
+        """For the next posts: a response in place of the post; or "reset", 500 or "outage" after it is done."""
         self.holds = lambda text: False
         """Chooses one post that is done but never answered."""
         self.held = None
         self.hangs = False
+        self.keeps_connections = True
+        self.is_down = False
+        """A gateway answers every request with 502."""
         self.files = {}
         """Id -> the content, or a function that responds in its place."""
         self.downloads = []
@@ -133,7 +136,8 @@ class Service:
             await asyncio.Event().wait()
         if fault == "reset":
             request.transport.abort()
-        return web.Response(status=500) if fault == 500 else response
+        self.is_down = fault == "outage"
+        return web.Response(status=500) if fault in (500, "outage") else response
 
     def stop_listening(self):
         self.call(self._site.stop())
@@ -150,7 +154,9 @@ class Service:
             if self.hangs:
                 await asyncio.Event().wait()
             try:
-                response = await handler(request)
+                response = web.Response(status=502) if self.is_down else await handler(request)
+                if not self.keeps_connections:
+                    response.force_close()
                 if not response.prepared:
                     response.headers["Date"] = formatdate(self.now(), usegmt=True)
                 return response

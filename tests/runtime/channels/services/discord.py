@@ -50,7 +50,7 @@ class Server(Service):
         self.starts_remaining = 1000
         self.limit_checks = 0
         self.limit_headers = {}
-        self._nonces = {}
+        self.nonces = {}
         self.threads = {}
         self.follow_ups = []
         self.may_read_history = True
@@ -275,8 +275,8 @@ class Server(Service):
             return web.json_response({"message": "Cannot reply without permission", "code": 160002}, status=400)
         if length(arguments["content"]) > self.size_max or len(arguments["nonce"]) > 25:
             return web.json_response({"message": "Invalid Form Body", "code": 50035}, status=400)
-        if not (arguments.get("enforce_nonce") and arguments["nonce"] in self._nonces):
-            self._nonces[arguments["nonce"]] = message = self._add(chat, arguments["content"], BOT)
+        if not (arguments.get("enforce_nonce") and arguments["nonce"] in self.nonces):
+            self.nonces[arguments["nonce"]] = message = self._add(chat, arguments["content"], BOT)
             buttons = {one["label"]: one["custom_id"] for row in arguments["components"] for one in row["components"]}
             self.posts.append(Posted(chat, arguments["content"], arguments, message["id"], buttons, file))
-        return web.json_response(self._nonces[arguments["nonce"]], headers=self.limit_headers)
+        return web.json_response(self.nonces[arguments["nonce"]], headers=self.limit_headers)

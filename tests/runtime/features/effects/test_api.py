@@ -18,7 +18,6 @@ from actonce.core.ownership import owner
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.engine.status.states import was_doubt
-from actonce.model.agent import OnDoubt
 from actonce_crdt import Claim, Intent, Json, Receipt, State, pack_value
 
 EFFECT = "post/k/#1"
@@ -103,13 +102,12 @@ def test_an_unknown_end_is_sent_again_while_the_sink_refuses_repeated_keys() -> 
     assert doubt.settled == "resent"
 
 
-@pytest.mark.parametrize(("window_s", "on_doubt"), [(0.0, None), (1.0, None), (math.inf, "skip")])
-def test_an_unknown_end_is_otherwise_given_up_and_listed(window_s: float, on_doubt: OnDoubt | None) -> None:
+@pytest.mark.parametrize("window_s", [0.0, 1.0, math.inf])
+def test_an_unknown_end_is_otherwise_given_up_and_listed(window_s: float) -> None:
     async def scenario() -> None:
         room = Room(SinkUnknown("lost"))
         room.dedupe_window_s = window_s
-        room.never_pauses = on_doubt is None
-        ok, result, lab = await attempt(room, ["x", "y"], on_doubt=on_doubt)
+        ok, result, lab = await attempt(room, ["x", "y"], on_doubt="skip")
         assert (ok, result) == (True, [None, "ok"])
         assert [body for _, body, _ in room.sent] == ["x", "y"]
         doubt = lab.engine("a").ledger.state.effects[EFFECT].doubt

@@ -323,17 +323,16 @@ def test_a_doubt_of_a_task_that_has_ended_is_listed_and_its_answer_kept_for_a_re
 
 
 def test_a_sink_that_cannot_be_asked_at_all_leaves_a_doubt_on_the_list() -> None:
-    """All tries of a channel's reply ended unknown: the handler fails, and the list says so."""
+    """A channel's reply ended unknown, and its repeat is refused: the handler fails, and the list says so."""
 
     async def scenario() -> None:
-        room = Room(*[SinkUnknown("lost")] * 99)
-        room.dedupe_window_s = 1e9
+        room = Room(SinkUnknown("lost"), SinkRefused("no more repeats", permanent=True))
         room.never_pauses = True
         lab = make_lab(room)
         await lab.form()
         assert (await lab.outcome("post", ["x"]))[0] is False
         assert doubt(lab).settled == "open"
-        assert len(room.sent) == lab.settings.effect_attempts_max
+        assert len(room.sent) == 2
 
     run(scenario)
 

@@ -263,11 +263,9 @@ class Resting(Room):
         return await super().publish(body, key, fence, gate)
 
 
-@pytest.mark.parametrize("is_reply", [False, True])
-def test_what_waited_for_an_endpoint_until_its_key_was_forgotten_is_not_sent_again(is_reply: bool) -> None:
+def test_what_waited_for_an_endpoint_until_its_key_was_forgotten_is_not_sent_again() -> None:
     async def scenario() -> None:
         room = Resting(LOST)
-        room.never_pauses = is_reply
         lab = make_lab(room)
         engine = await lab.form()
         lab.put("post", ["x"])
@@ -275,10 +273,10 @@ def test_what_waited_for_an_endpoint_until_its_key_was_forgotten_is_not_sent_aga
         for number in range(FAILURES_MAX):
             lab.put("post", ["y"], f"other{number}")
         await lab.lapse(300.0)
-        assert list(engine.claims.open) == ([] if is_reply else ["post/k"])
+        assert list(engine.claims.open) == ["post/k"]
         assert [key for key, _, _ in room.sent].count(EFFECT) == 1
         doubt = engine.ledger.state.effects[EFFECT].doubt
         assert doubt is not None
-        assert doubt.settled == ("skipped" if is_reply else "open")
+        assert doubt.settled == "open"
 
     run(scenario)

@@ -126,7 +126,7 @@ def test_an_effects_own_policy_wins(inherited, own):
 
 @pytest.mark.parametrize(
     ("of_agent", "of_kind", "acts_as"),
-    [("pause", None, "skip"), ("pause", "pause", "pause"), ("skip", "ask", "pause"), ("repeat", None, "repeat")],
+    [("pause", None, "repeat"), ("pause", "pause", "pause"), ("skip", "ask", "pause"), ("skip", None, "skip")],
 )
 def test_a_channels_reply_pauses_only_if_its_kind_says_so(of_agent, of_kind, acts_as):
     assert after_a_crash(Pager("post"), of_agent, of_kind, is_reply=True) == ENDS[acts_as]

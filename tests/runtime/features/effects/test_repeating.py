@@ -39,12 +39,13 @@ def test_all_posts_wait_once_for_what_an_earlier_holder_of_the_lock_may_have_sen
 
 def test_nothing_waits_for_a_moment_at_which_its_key_may_be_forgotten() -> None:
     room = Room(SinkUnknown("lost"))
+    room.publish_timeout_s = 10.0
     room.dedupe_window_s = CLOCK_ERROR_S + 1.75 * room.publish_timeout_s
     room.never_pauses = True
     sent_at = timed(room)
-    assert run(attempt, room, ["x", "y"])[:2] == (True, [None, "ok"])
-    first, second = sent_at
-    assert second - first < room.publish_timeout_s
+    assert run(attempt, room, ["x"])[:2] == (True, ["ok"])
+    first, repeat = sent_at
+    assert repeat - first < room.publish_timeout_s
 
 
 def test_a_sink_that_never_forgets_a_key_gets_it_again_whatever_the_clocks_show() -> None:
