@@ -36,8 +36,6 @@ class Progress:
     """Counts `forget_findings`. A call of an unloaded handler may end after a replay has made another request."""
     quiet_from: float | None = None
     """On our clock: no request was running after this."""
-    overlap_until: float | None = None
-    """On our clock: the end of the first wait for an earlier request. See `Post._may_overlap`."""
     is_absent: bool = False
     refusal: object = None
     """With `is_absent`: learned after the handler was unloaded, and kept for its replay."""

@@ -22,6 +22,7 @@ import msgspec
 
 from actonce.core.errors import told
 from actonce.core.values.annotations import is_pydantic_model
+from actonce.core.values.unknown import UnknownResult
 from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, sorted_form
 from actonce_crdt.values import field_path, plain_key
 
@@ -75,6 +76,8 @@ def to_plain(value: Any, path: str, *, depth: int = 0, in_model: bool = False) -
 
 
 def _plain_object(value: Any, path: str, *, depth: int, in_model: bool) -> Any:
+    if isinstance(value, UnknownResult):
+        raise ValueInvalid(f"{path}: {value!r}")
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, timedelta):

@@ -1,22 +1,35 @@
-"""Results of effects that are objects of a service's client, such as stripe's `PaymentIntent`.
+"""Results of effects that have no plain form: those that are unknown, and the objects of a service's client.
 
-Such an object holds its client, and so an API key. Only what its `to_dict()` returns is stored. No class is rebuilt:
-the first run and every replay get the same `Fields`.
+An object such as stripe's `PaymentIntent` holds its client, and so an API key. Only what its `to_dict()` returns is
+stored. No class is rebuilt: the first run and every replay get the same `Fields`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from actonce.core.errors import PayloadInvalid, told
 from actonce.core.values.annotations import is_model
 from actonce.core.values.exact.notes import Named, Notes, pack_notes
-from actonce.core.values.payloads import pack_payload
+from actonce.core.values.payloads import PACKED_NONE, pack_payload
 from actonce.core.values.typed import Packed, unpack_typed
+from actonce.core.values.unknown import UnknownResult
 from actonce_crdt import add_notes, notes_of
 
 FIELDS_NOTE = pack_notes(Notes([], Named("Fields")))
 """Marks a stored value whose dicts are read as `Fields`."""
+
+UNSTORABLE = add_notes(PACKED_NONE, pack_notes(Notes([], Named("Unstorable"))))
+"""The receipt of an effect whose result cannot be stored."""
+UNSUPPLIED = add_notes(PACKED_NONE, pack_notes(Notes([], Named("Unsupplied"))))
+"""Stands for the receipt of an effect that an operator has confirmed without a result."""
+NOT_STORED = "effect %s is done, but its result is unknown, and raises if it is used: %s; return an id, or plain data"
+
+_WHY_UNKNOWN = {
+    UNSTORABLE: "It cannot be stored: let the function check the response, and return an id or plain data",
+    UNSUPPLIED: "An operator has given none: run `actonce doubts resolve` with --posted --result JSON, and retry",
+}
 
 
 class Fields(dict[Any, Any]):
@@ -43,8 +56,20 @@ def pack_objects(receipt: object) -> Packed:
     return Packed(add_notes(pack_payload("the receipt", plain), FIELDS_NOTE))
 
 
+def is_unknown(packed: bytes) -> bool:
+    """Whether this receipt stands for a result that nobody has."""
+    return packed in (UNSTORABLE, UNSUPPLIED)
+
+
+def is_declared_none(packed: bytes, function: Callable[..., Any]) -> bool:
+    """Whether an operator has supplied no result for a function that is annotated to have none."""
+    return packed == UNSUPPLIED and getattr(function, "__annotations__", {}).get("return", ...) in (None, "None")
+
+
 def unpack_receipt(packed: bytes, annotation: Any, *, what: str) -> Any:
     """Unpack a result as `unpack_typed` does. The dicts that `pack_objects` has stored become `Fields`."""
+    if is_unknown(packed) and annotation is not Packed:  # `Packed` is passed on to a worker process
+        return UnknownResult(f"{what} is unknown, although the side effect has happened. {_WHY_UNKNOWN[packed]}")
     value = unpack_typed(packed, annotation, what=what)
     return _to_fields(value) if notes_of(packed) == FIELDS_NOTE else value
 

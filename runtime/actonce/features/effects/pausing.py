@@ -12,8 +12,8 @@ A call that has left is not cancelled with its handler. It runs in an asyncio ta
 it, so the handler's clients stay open and the outcome is recorded.
 
 Each replay makes a new `PausingEffect`. What one of them finds out, such as a late refusal or an empty lookup, reaches
-the next through the effect's `Progress` (`core/sending.py`). `api.py` defines *plan*, *quiet* and *overlap*. In names,
-an *action* is a post or a `ctx.effect`.
+the next through the effect's `Progress` (`core/sending.py`). `api.py` defines *plan* and *quiet*. In names, an
+*action* is a post or a `ctx.effect`.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ from typing import NoReturn, TypeVar
 
 import anyio
 
-from actonce.core.errors import EffectFailed, GateClosed, SinkRefused, SinkUnknown, storable, told
-from actonce.core.outage_errors import VERDICT, is_outage
-from actonce.core.sink import dedupes_concurrent
+from actonce.core.errors import EffectFailed, GateClosed, SinkRefused, SinkUnknown, storable
+from actonce.core.outage_errors import VERDICT, has_replayed_response, is_outage
+from actonce.core.sink import StoredRefusal, declared_lookup_lag_s, dedupes_concurrent
 from actonce.features.effects.api import EffectServices, Post, log
-from actonce.features.effects.function_sink import Failure
+from actonce.features.effects.function_sink import Failure, told_refusal
+from actonce.features.effects.lookup_controls import FailedControl
 from actonce.features.effects.outbox import Replay, Settle
 from actonce.features.effects.pauses import Ending
 from actonce.features.effects.restores import Restore
@@ -43,6 +44,11 @@ from actonce.features.steps.functions import inside
 from actonce.model.run import Run
 from actonce.tasks.executor import ERROR_CHARS_MAX
 from actonce_crdt import Json
+
+ASSUMED_LAG = (
+    "its lookup has not found it, but the service may still be at work, so it is sent again only after 15 minutes: "
+    "if the service never takes that long, declare lookup_lag (for a sink, lookup_lag_s)"
+)
 
 _Result = TypeVar("_Result")
 
@@ -100,7 +106,11 @@ class PausingEffect(Post):
     _restore: Restore | None = None
     """Set if the task may have acted in a history that was lost."""
     _failure = ""
-    """Why the latest request or lookup of this run has left the outcome unknown."""
+    """Why the latest request of this run has left the outcome unknown."""
+    _lookup_failure: SinkRefused | SinkUnknown | None = None
+    """The error of this run's latest lookup."""
+    _is_early_resend = False
+    """The resend leaves before the effect is quiet. It may be refused only because the first request still runs."""
 
     async def _perform(self) -> Json:
         """Perform the post in an asyncio task of its own, so that a cancellation does not cut off its request."""
@@ -155,6 +165,7 @@ class PausingEffect(Post):
     def _without_receipt(self, plan: Replay) -> Json:
         if plan.is_dismissed:
             raise EffectFailed(f"effect {self.key!r} was in doubt, and an operator gave it up")
+        # An answer from before version 8 has no `Note.UNSUPPLIED`, and its handler may have gone on with this value.
         return {"confirmed_by": "operator"} if plan.is_confirmed else super()._without_receipt(plan)
 
     def _is_resend_in_doubt(self, settled: str | None) -> bool:
@@ -181,21 +192,34 @@ class PausingEffect(Post):
         self._is_calling = True
 
     async def _try(self, body: Json, gate: Callable[[], None]) -> object:
-        """Make one request. A refusal that came too late for the previous run is delivered in its place."""
+        """Make one request. A refusal that an earlier try has kept is delivered in its place."""
         progress = self._progress
         progress.on_late_end = self._thread_ended
         outcome = progress.refusal
+        quiet_from = progress.quiet_from
         progress.forget_findings()
         generation = progress.generation
         if outcome is None:
             with progress.calling():
                 outcome = await self._request(body, gate)
-        if isinstance(outcome, SinkRefused | Failure) and self._is_caller_gone():
-            # Nobody takes the refusal now. Keep it for the replay, unless another request may have left meanwhile.
-            if progress.generation == generation:
-                progress.refusal = outcome
-                progress.is_absent = True
+        if not isinstance(outcome, SinkRefused | Failure):
+            return outcome
+        is_latest = progress.generation == generation  # no other request has left meanwhile
+        if self.in_doubt and not self._ends_doubt(outcome):
+            if is_latest:
+                progress.quiet_from = quiet_from  # this request did nothing, so the wait for the earlier ones goes on
+            raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told_refusal(outcome)}")
+        is_caller_gone = self._is_caller_gone()
+        resolves_doubt = self.in_doubt and _is_stored(outcome)
+        if is_latest and (is_caller_gone or resolves_doubt):
+            # Keep the refusal for the next plan, which closes the doubt and then delivers it.
+            progress.refusal = outcome
+            progress.is_absent = True
+        if is_caller_gone:
             await self._wait(0.0, lists=False)
+        if resolves_doubt:
+            self._is_calling = False
+            raise GateClosed("the service has said how the first request ended")
         if isinstance(outcome, SinkRefused):
             raise outcome
         return outcome
@@ -207,12 +231,10 @@ class PausingEffect(Post):
             self._is_calling = False
             raise
 
-    def _check_refusal(self, refusal: Failure | SinkRefused) -> None:
+    def _ends_doubt(self, refusal: Failure | SinkRefused) -> bool:
+        """Whether the handler may get the refusal of a resend, although the effect is in doubt."""
         is_lasting = not is_outage(refusal.error) if isinstance(refusal, Failure) else refusal.permanent
-        is_final = is_lasting and self.on_doubt == "repeat"
-        if self.in_doubt and (self._overlaps or not is_final):
-            error = refusal.error if isinstance(refusal, Failure) else refusal
-            raise SinkUnknown(f"a resend was refused, which says nothing of the first request: {told(error)}")
+        return _is_stored(refusal) or (self.on_doubt == "repeat" and is_lasting and not self._is_early_resend)
 
     def _thread_ended(self, results: list[object]) -> None:
         """Record the result, if any, of a sync function that has outlived its timeout. Any thread."""
@@ -251,8 +273,7 @@ class PausingEffect(Post):
         if progress.quiet_from is None:
             progress.quiet_from = doubt.quiet_from
         # These are read before the lookup, since "absent" only counts if no request could act when the lookup began.
-        quiet_at = progress.quiet_from + self.quiet_s
-        left_s = quiet_at - self.services.world.now()
+        stopped_s = self.services.world.now() - progress.quiet_from
         # "repeat" does not wait for a thread that has outlived its timeout, since that may never end.
         is_running = progress.awaited is not None if self.on_doubt == "repeat" else bool(progress.running)
         generation = progress.generation
@@ -261,18 +282,13 @@ class PausingEffect(Post):
             await self._wait(self._pool.backoff_s, backs_off=True)
 
         if not progress.is_absent and self.sink.can_lookup:
-            is_found = await self._is_found(doubt)
-            if is_found:
+            is_quiet = stopped_s >= self.quiet_s and not is_running and not self._failure
+            if await self._is_found(doubt, trusts_absence=is_quiet):
                 return True
-            self._overlaps = self._may_overlap(doubt, quiet_at)
-            if is_running or self._overlaps:
-                left_s = 0.0
-            may_still_arrive = is_running or left_s > 0
             may_be_sent_since = progress.generation != generation
-            if may_still_arrive or may_be_sent_since or self._failure:
-                await self._wait(left_s, backs_off=is_running, polls=True)
-            # An overlapping resend relies on deduplication, not on the lookup.
-            progress.is_absent = is_found is False and not self._overlaps
+            if may_be_sent_since:
+                await self._wait(0.0)
+            progress.is_absent = is_quiet and not self._lookup_failure
             if self._is_caller_gone():
                 await self._wait(0.0)
             self._is_calling = False
@@ -283,42 +299,50 @@ class PausingEffect(Post):
             return True
 
         # What is left is a resend that the service will deduplicate, or that "repeat" allows. The doubt stays open.
-        if not self._overlaps:
-            await self._wait_to_resend(doubt, left_s, is_running=is_running)
+        await self._wait_to_resend(doubt, stopped_s, is_running=is_running)
+        self._is_early_resend = self.sink.can_lookup and stopped_s < self.quiet_s
         with self.deadline.for_others(self.services.gate, self.run):
             await self.services.wait(partial(self.services.outbox.fence, self.run, self.key))
         return False
 
-    async def _wait_to_resend(self, doubt: Settle, left_s: float, *, is_running: bool) -> None:
-        """Suspend the handler, unless a resend may leave now."""
-        if dedupes_concurrent(self.sink):  # no refusal of a resend is trusted here, so a wait would gain nothing
-            left_s = 0.0
-        is_deduplicated = self._is_refused_again(doubt, in_s=max(0.0, left_s))
-        if is_running or not (is_deduplicated or self.on_doubt == "repeat"):
-            await self._wait(math.inf)  # until the earlier call ends, or an operator answers
-        wait_s = left_s if is_deduplicated else 0.0
+    async def _wait_to_resend(self, doubt: Settle, stopped_s: float, *, is_running: bool) -> None:
+        """Suspend the handler, unless a resend may leave now. The latest request has stopped `stopped_s` ago."""
+        sink = self.sink
+        if is_running:  # the end of the earlier call has the handler replayed
+            await self._wait(0.0 if sink.can_lookup else math.inf, backs_off=True)
+        # Many services deduplicate a key only once they have finished its first request.
+        resend_in_s = 0.0 if dedupes_concurrent(sink) else max(0.0, sink.publish_timeout_s - stopped_s)
+        quiet_in_s = max(0.0, self.quiet_s - stopped_s)
+        if self._is_refused_again(doubt, in_s=resend_in_s):
+            wait_s = resend_in_s
+        elif self.on_doubt == "repeat":
+            wait_s = quiet_in_s if sink.can_lookup else 0.0
+        elif not sink.can_lookup:
+            await self._wait(math.inf)  # until an operator answers
+        elif self._lookup_failure:
+            await self._wait(0.0, backs_off=True)
+        else:
+            is_lag_assumed = declared_lookup_lag_s(sink) is None and quiet_in_s > 0
+            await self._wait(quiet_in_s, polls=True, advice=ASSUMED_LAG if is_lag_assumed else "")
         if wait_s > 0 or self._failure:
-            await self._wait(wait_s)  # after a failure it backs off, so a dead service is called ever less often
+            # After a failure it backs off, so a dead service is called ever less often.
+            await self._wait(wait_s, polls=sink.can_lookup)
 
-    async def _is_found(self, doubt: Settle) -> bool | None:
-        """Look the effect up, and record its receipt if it is there. If the lookup fails, suspend the handler.
-
-        With "repeat", a failed lookup returns None instead, since the effect must not wait for it to work again.
-        """
+    async def _is_found(self, doubt: Settle, *, trusts_absence: bool) -> bool:
+        """Look the effect up, and record its receipt if it is there. If the lookup fails, set `_lookup_failure`."""
         self._is_calling = True
+        self._lookup_failure = None
         try:
-            return await self.find(doubt.body)
+            return await self.find(doubt.body, trusts_absence=trusts_absence)
         except (SinkRefused, SinkUnknown) as error:
-            if self.on_doubt == "repeat":
-                return None
-            self._failure = self._failure or f"its lookup failed: {storable(error.reason)}"
+            self._lookup_failure = error
             if not self._progress.has_lookup_failed:  # lookups are repeated for as long as the effect is in doubt
                 self._progress.has_lookup_failed = True
                 log.warning("effect %s stays in doubt, since its lookup failed: %s", self.key, storable(error.reason))
-        await self._wait(0.0)
+            return False
 
     async def _wait(
-        self, wait_s: float, *, lists: bool = True, backs_off: bool = False, polls: bool = False
+        self, wait_s: float, *, lists: bool = True, backs_off: bool = False, polls: bool = False, advice: str = ""
     ) -> NoReturn:
         """Suspend the handler, and end this post. The arguments are those of `Pauses.pause`.
 
@@ -327,9 +351,23 @@ class PausingEffect(Post):
         """
         pauses = self.services.pauses
         self._has_paused = True
-        pause = partial(pauses.pause, self.run, self.key, wait_s, error=self._failure, backs_off=backs_off, polls=polls)
+        error = self._failure
+        if isinstance(self._lookup_failure, FailedControl):
+            advice = self._lookup_failure.reason
+        elif self._lookup_failure is not None and not error:
+            error = f"its lookup failed: {storable(self._lookup_failure.reason)}"
+        pause = partial(
+            pauses.pause, self.run, self.key, wait_s, error=error, advice=advice, backs_off=backs_off, polls=polls
+        )
         await _on_engine(self.services, pause if lists else partial(pauses.resume, self.run.task))
         raise GateClosed(f"task {self.run.task!r} is paused, since effect {self.key!r} is in doubt")
+
+
+def _is_stored(refusal: Failure | SinkRefused) -> bool:
+    """Whether the service has repeated its answer to the first request with this key."""
+    if isinstance(refusal, Failure):
+        return has_replayed_response(refusal.error) and not is_outage(refusal.error)
+    return isinstance(refusal, StoredRefusal)
 
 
 async def _on_engine(services: EffectServices, call: Callable[[], None]) -> None:

@@ -10,7 +10,16 @@ import time
 from dataclasses import dataclass
 from itertools import count
 
-from actonce.core.outage_errors import ANSWER_LOST, CALL_VERDICT, VERDICT, call_verdict, is_answer_lost, outage_wait_s
+from actonce.core.outage_errors import (
+    ANSWER_LOST,
+    CALL_VERDICT,
+    REPLAYED,
+    VERDICT,
+    call_verdict,
+    has_replayed_response,
+    is_answer_lost,
+    outage_wait_s,
+)
 from actonce.features.steps.diagnostics import WORKER_TRACEBACK
 from actonce.features.steps.errors import RECORD, pack_error, rebuild_error, related
 
@@ -26,7 +35,8 @@ class SentError:
     """The copy cannot tell, if only the sender has imported the error's library."""
     call_verdict: str
     is_answer_lost: bool
-    """Nor can it tell these two, because it lacks the errors that were being handled."""
+    is_replayed: bool
+    """Nor can it tell these three, because it lacks the errors that were being handled."""
 
 
 class ErrorTable:
@@ -48,6 +58,7 @@ class ErrorTable:
             outage_wait_s=outage_wait_s(error, time.time()),
             call_verdict=call_verdict(error).value,
             is_answer_lost=is_answer_lost(error),
+            is_replayed=has_replayed_response(error),
         )
 
     def receive(self, sent: SentError) -> Exception:
@@ -59,6 +70,7 @@ class ErrorTable:
             vars(error)[VERDICT] = sent.outage_wait_s
             vars(error)[CALL_VERDICT] = sent.call_verdict
             vars(error)[ANSWER_LOST] = sent.is_answer_lost
+            vars(error)[REPLAYED] = sent.is_replayed
             self._add(sent.number, error)
         if sent.traceback:
             vars(error)[WORKER_TRACEBACK] = sent.traceback
