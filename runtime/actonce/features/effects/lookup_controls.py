@@ -26,7 +26,8 @@ from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.storage.archive_rows import DONE, read_contents
 from actonce.storage.ledger import Ledger
-from actonce_crdt import EffectState, State, stamp_wall_s, to_stamp
+from actonce.storage.retention import to_stamp
+from actonce_crdt import EffectState, State, stamp_wall_s
 
 RECENT_S = 86_400.0
 """How long before the doubt a post is recent. A service may have forgotten an older one."""
