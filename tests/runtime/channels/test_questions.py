@@ -18,6 +18,7 @@ class Sink(ChatSink):
 
     size_max = 2000
     _send = None
+    _ping = None
 
     def render(self, text, *, markup):
         return text

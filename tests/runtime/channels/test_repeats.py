@@ -63,11 +63,13 @@ def test_a_reply_in_doubt_is_sent_again_and_says_so(server, is_delivered):
 
 @only("slack", "discord")
 @pytest.mark.parametrize("is_delivered", [False, True])
-def test_a_service_that_looks_up_or_deduplicates_shows_one_plain_copy(server, is_delivered):
-    server.faults.append(500 if is_delivered else bad_gateway(server))
-    with chatting(server) as (_, say):
-        say().result(within="1m")
-    assert server.texts() == [CODE]
+def test_a_service_that_looks_up_or_deduplicates_shows_no_repeat(server, is_delivered):
+    server.faults.extend([None, 500 if is_delivered else bad_gateway(server)])
+    with chatting(server) as (bot, say):
+        say().result()  # the lookup's control must find this post
+        bot.skip("1m")
+        say("2").result(within="1m")
+    assert server.texts() == [CODE, CODE]
 
 
 @only("slack")

@@ -20,6 +20,7 @@ from actonce.testing import Harness
 class RoomSink(ChatSink):
     size_max = 4_000
     can_lookup = True
+    lookup_lag_s = 0.0
 
     def __init__(self, feed_sink):
         super().__init__(Api("http://127.0.0.1:9", service="Room", tokens=[], timeout_s=0.1, proxy=None, keeps=False))
@@ -28,6 +29,9 @@ class RoomSink(ChatSink):
 
     def render(self, text, *, markup):
         return text
+
+    async def _ping(self):
+        pass
 
     async def _send(self, post, key, gate):
         return await self._feed.publish(post.text, key, 0, gate)
