@@ -26,7 +26,7 @@ class PastEffect:
     key: str
     """Its idempotency key."""
     in_doubt: bool
-    """It may or may not have happened: it was under way, its outcome is unknown, or its function raised."""
+    """It may or may not have happened: it was under way, its outcome is unknown, or its error proves nothing."""
     body: Any
     """The post's body, or the effect's shortened "args" and "kwargs", as plain data. None if it is too large."""
     result: Any

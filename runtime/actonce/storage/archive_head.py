@@ -10,6 +10,7 @@ from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import ArchiveRow, OpenTask, RowFlag
 from actonce.storage.archive_rows import OPEN, RowInvalid, is_task_key, read_contents, subject
+from actonce.storage.refusals import count_refusals
 from actonce_crdt import ERASED, MOVED, Cell, Clear, Erase, Tally, cleared_name
 from actonce_crdt.memory.clears import OTHERS, join_writers, note_writer
 
@@ -65,6 +66,8 @@ class ArchiveHead(Struct):
     """By key, the last entries of the open rows that were found damaged here and wait for a repair."""
     open_size: int = 0
     """Bytes of the open rows' data. It is too low while there are rows that were stored before it was counted."""
+    refusals: int = 0
+    """How many of the dismissed effects are refusals. It can be too low in the same way."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""
@@ -74,6 +77,7 @@ class ArchiveHead(Struct):
             self.open_size = max(0, self.open_size + sign * len(row.data))
         if row.flags & RowFlag.DISPUTED:
             self.disputed = max(0, self.disputed + sign)
+            self.refusals = max(0, self.refusals + sign * count_refusals(row))
         group = (row.kind, row.state)
         self.rows[group] = self.rows.get(group, 0) + sign
         if self.rows[group] <= 0:

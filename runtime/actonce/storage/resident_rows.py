@@ -8,6 +8,7 @@ from typing import Any
 
 from actonce.core.archive import ArchiveRow, RowFlag
 from actonce.core.events import Event
+from actonce.storage.refusals import count_refusals
 
 
 class ResidentRows(MutableMapping[str, ArchiveRow]):
@@ -21,6 +22,8 @@ class ResidentRows(MutableMapping[str, ArchiveRow]):
         """The number of open rows by kind and `OpenTask.awaits`."""
         self.effects: Counter[str] = Counter()
         """The number of effects by state."""
+        self.refusals = 0
+        """How many of the dismissed effects are refusals."""
         self.disputed: set[str] = set()
         """The tasks whose rows have `RowFlag.DISPUTED`."""
         self.resized: Event[[str, int]] = Event()
@@ -61,6 +64,8 @@ class ResidentRows(MutableMapping[str, ArchiveRow]):
             self.awaiting[row.open_task.kind, row.open_task.awaits] += sign
         for label in row.effects.split(",") if row.effects else ():
             self.effects[label] += sign
+        if row.flags & RowFlag.DISPUTED:
+            self.refusals += sign * count_refusals(row)
         if sign < 0:
             self.disputed.discard(task)
         elif row.flags & RowFlag.DISPUTED:

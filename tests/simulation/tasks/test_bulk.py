@@ -1,11 +1,13 @@
 """Filters and bulk actions, through a client's network in virtual time: what they select, and what survives a fault."""
 
 import asyncio
+import inspect
 import json
 from collections import Counter
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
+import click
 import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import run
@@ -13,12 +15,13 @@ from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 
 from actonce import NonRetryable
+from actonce.cli.main import commands
 from actonce.client.http_backend import HttpBackend
 from actonce.client.network import Fault, NoAnswer
 from actonce.client.operations import Operations, TaskOperations
 from actonce.client.session import RouteCall, Session
 from actonce.core.errors import NeedsUpgrade, NoSuchTarget, NotSettled, PayloadInvalid
-from actonce.core.filters import error_group
+from actonce.core.filters import Filters, error_group
 from actonce.core.settings import LAN
 from actonce.engine.bulk import BulkAction
 from actonce.server.http.route import RouteTable
@@ -407,3 +410,68 @@ def test_a_turn_that_is_replaced_or_overtaken_after_the_selection_is_skipped():
 )
 def test_errors_that_differ_in_numbers_and_ids_are_one_group(error, group):
     assert error_group(error) == group
+
+
+@pytest.mark.parametrize(
+    ("words", "method"), [("dead retry", "retry_tasks"), ("dead drop", "drop_tasks"), ("cancel", "cancel_tasks")]
+)
+def test_a_client_takes_each_option_that_a_command_takes_for_many_tasks(words, method):
+    command = commands
+    for word in words.split():
+        command = command.get_command(click.Context(command), word)
+    options = {option.opts[0] for option in command.params if isinstance(option, click.Option)}
+    for_one_task = {"--from", "--void-answers", "--repeat", "--yes"}
+    for_the_connection = {one for one in options if one in ("--at", "--json") or one.endswith("-file") or "tls" in one}
+    parameters = {*inspect.signature(getattr(Operations, method)).parameters, *Filters.__annotations__}
+    assert options - for_one_task - for_the_connection <= {"--" + name.replace("_", "-") for name in parameters}
+
+
+@pytest.mark.parametrize(
+    ("deployed", "answer", "sent"),
+    [
+        ("pay", {"accept_differences": True}, []),
+        ("transfer", {"same": "pay"}, []),
+        ("transfer", {"unrelated": ["pay"]}, ["new"]),
+    ],
+)
+def test_a_client_answers_the_stops_of_many_tasks(deployed, answer, sent):
+    class Deployed(Shop):
+        def _agent(self, world, feed):
+            agent = new_agent(AGENT)
+
+            async def pay(account):
+                self.runs[account] += 1
+
+            @agent.task("job", retries=0)
+            async def job(ctx, _):
+                name, account = ("pay", "old") if self.is_down else (deployed, "new")
+                await ctx.effect(name, pay, account)
+                if self.is_down:
+                    raise NonRetryable("down")
+
+            return agent
+
+    async def scenario():
+        shop = Deployed()
+        await shop.add("home", "a")
+        await shop.fail(5)
+        shop.is_down = False
+        for options in ({}, answer):  # the first retry stops
+            assert states(await shop.client().retry_tasks(kind="job", **options)) == {("retried", None): 5}
+            await asyncio.sleep(3)
+        assert shop.runs == Counter(["old", *sent] * 5)
+        assert await shop.client().dead_letters() == []
+
+    run(scenario)
+
+
+def test_a_client_repairs_one_cell_while_another_is_down():
+    async def scenario():
+        shop = await start(two="d")
+        await shop.fail(9)
+        at_home = ids(await shop.client().dead_letters(cell="home"))
+        assert 0 < len(at_home) < 9
+        shop.cells["two"].kill("d")
+        assert sorted(ids(await shop.client().drop_tasks(all=True, cell="home"))) == sorted(at_home)
+
+    run(scenario)

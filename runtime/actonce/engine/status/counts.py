@@ -22,7 +22,8 @@ from actonce.engine.status.states import (
     was_doubt,
 )
 from actonce.engine.status.steps import Steps, slices
-from actonce.storage.archive_rows import SKIPPED
+from actonce.features.effects.refusals import Refusals
+from actonce.storage.archive_rows import DISMISSED, SKIPPED
 from actonce.storage.ledger import Ledger
 from actonce_crdt import EffectState, State, TaskState
 
@@ -98,7 +99,7 @@ def effects(ledger: Ledger, state_of: Callable[[EffectState], str]) -> Counter[s
     """
     state = ledger.state
     unsettled = unsettled_effects(state)
-    found = Counter(state_of(state.effects[key]) for key in unsettled)
+    found = Counter(map(state_of, map(Refusals(state).effect, unsettled)))
     found["posted"] += len(state.effects) - len(unsettled)
     for label, count in _archived_effects(ledger).items():
         found[archived_effect_state(label)] += count
@@ -108,7 +109,8 @@ def effects(ledger: Ledger, state_of: Callable[[EffectState], str]) -> Counter[s
 def doubts(ledger: Ledger) -> int:
     """The number of effects that were ever in doubt."""
     state = ledger.state
-    resident = sum(was_doubt(state.effects[key]) for key in state.effects.keys() & state.disputes.disputed.keys())
+    refusals = Refusals(state)
+    resident = sum(was_doubt(refusals.effect(key)) for key in state.effects.keys() & state.disputes.disputed.keys())
     return resident + sum(count for label, count in _archived_effects(ledger).items() if archived_was_doubt(label))
 
 
@@ -120,5 +122,10 @@ def skipped(ledger: Ledger) -> int:
 
 
 def _archived_effects(ledger: Ledger) -> Counter[str]:
-    """The effects of the tasks that are not resident, by their label in `ArchiveRow.effects`."""
-    return Counter(ledger.archive.head.effects) - ledger.residency.rows.effects
+    """The effects of the tasks that are not resident, by their label in `ArchiveRow.effects`, or as "refused"."""
+    found = Counter(ledger.archive.head.effects) - ledger.residency.rows.effects
+    refusals = min(ledger.archive.head.refusals - ledger.residency.rows.refusals, found[DISMISSED])
+    if refusals > 0:
+        found[DISMISSED] -= refusals
+        found["refused"] += refusals
+    return found

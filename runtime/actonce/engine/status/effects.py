@@ -14,6 +14,7 @@ from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.effects.doubts import error_of
 from actonce.features.effects.keys import key_of
 from actonce.features.effects.outbox import note_on
+from actonce.features.effects.refusals import Refusals
 from actonce.features.effects.resends import resent_effect
 from actonce.model.conversations import split_conversation
 from actonce_crdt import Done, EffectState, Note, State, Task, TaskState, stamp_wall_s
@@ -61,7 +62,8 @@ def dead_row(engine: Engine, view: State, submission: Task, done: Done) -> DeadR
     """A dead letter with its unposted effects, from a state that holds the task."""
     task = submission.key
     known = view.tasks[task]
-    effects = {key: effect_state(view.effects[key]) for key in view.effects_of(task)}
+    refusals = Refusals(view)
+    effects = {key: effect_state(refusals.effect(key)) for key in view.effects_of(task)}
     return {
         "task": task,
         "state": outcome_state(done),

@@ -36,6 +36,7 @@ from typing import Any
 from actonce.core.values.typed import json_default, to_json
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.steps import Steps, finish, slices
+from actonce.features.effects.refusals import Refusals
 from actonce.features.memory.scopes import is_index, is_scoped, local_name
 from actonce.features.memory.store import MemoryStore
 from actonce.mesh.texts import Texts
@@ -209,10 +210,10 @@ def summary(found: dict[str, Any]) -> str | None:
 def _why_twice(state: State, task: str, history: list[Record]) -> list[str]:
     """Return the evidence that two processes worked on a task without knowing of each other, as phrases."""
     evidence = _rival_outcomes(history)
-    for key in state.effects_of(task):
-        senders = {(send["by"], send["epoch"]) for send in _effect(state, key)["sends"]}
+    for row in _effects(state, list(state.effects_of(task))):
+        senders = {(send["by"], send["epoch"]) for send in row["sends"]}
         if len(senders) > 1:
-            evidence.append(f"effect {key} sent by {_names(senders)}")
+            evidence.append(f"effect {row['effect']} sent by {_names(senders)}")
     return evidence + _late_work(history)
 
 
@@ -256,12 +257,13 @@ def _late_work(history: list[Record]) -> list[str]:
 
 
 def _effects(state: State, keys: list[str]) -> Iterator[Row]:
-    return (_effect(state, key) for key in keys if key in state.effects)
+    refusals = Refusals(state)
+    return (_effect(state, key, refusals) for key in keys if key in state.effects)
 
 
-def _effect(state: State, key: str) -> Row:
+def _effect(state: State, key: str, refusals: Refusals) -> Row:
     """Describe one effect: which processes sent it, which only looked it up, and whose attempt has an unknown fate."""
-    history = state.history_of_effect(key)
+    history = [refusals.entry(record) for record in state.history_of_effect(key)]
     intents = [record for record in history if isinstance(record, Intent)]
     receipts = [record for record in history if isinstance(record, Receipt)]
     resolutions = [record for record in history if isinstance(record, Doubt)]

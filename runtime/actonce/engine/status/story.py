@@ -26,6 +26,7 @@ from actonce.engine.status.states import outcome_state
 from actonce.engine.status.steps import Steps, slices
 from actonce.engine.status.story_lines import Line, Routine, as_json, cut, preview, shortened
 from actonce.engine.status.timeline import RUNTIME_STEPS, classify
+from actonce.features.effects.refusals import Refusals
 from actonce.features.replay import records as operations
 from actonce.features.replay.history import packed_record
 from actonce.features.replay.matching import DRAWS
@@ -113,7 +114,8 @@ def story(engine: Engine, task: str) -> Steps[list[StoryLine]]:
 
     This is a generator, as `Steps` says: at each `yield` the engine may do other work, and `return` gives the result.
     """
-    records = engine.ledger.view_of(task).history(task)
+    view = engine.ledger.view_of(task)
+    records = list(map(Refusals(view).entry, view.history(task)))
     evidence = _Evidence()
     for batch in slices(records):
         for record in batch:

@@ -32,7 +32,7 @@ const KINDS = {
   post: ["teal", ({ sink }) => `Posting to ${sink}`],
   receipt: ["teal", () => "Posted"],
   doubt: ["warn", () => "Effect in doubt"],
-  resolution: ["teal", () => "Effect resolved"],
+  resolution: ["teal", ({ resolution }) => (resolution === "refused" ? "Effect refused" : "Effect resolved")],
   wait: ["wait", (event) => (event.name === "sleep" ? "Sleeps" : `Waits for ${awaitedText(event)}`)],
   wake: ["wait", () => "Woke up"],
   unload: ["wait", () => "Unloaded"],
