@@ -97,7 +97,7 @@ def test_cases(
 
 def test_a_look_that_counts_as_a_send_would_be_seen(bug_patch: pytest.MonkeyPatch) -> None:
     effect = partition_report._effect
-    bug_patch.setattr(partition_report, "_effect", lambda state, key: looks_sent(effect(state, key)))
+    bug_patch.setattr(partition_report, "_effect", lambda *arguments: looks_sent(effect(*arguments)))
     assert partition_report.report(state_of(*FOUND, receipt("a", 3, 12)))["doubled"] != []
 
 

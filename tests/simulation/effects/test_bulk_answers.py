@@ -7,8 +7,8 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.cells.deployment import AGENT
-from tests.simulation.tasks import test_bulk
-from tests.simulation.tasks.test_bulk import LosesAnswers, small_pages, states  # noqa: F401
+from tests.simulation.tasks import bulk
+from tests.simulation.tasks.bulk import LosesAnswers, small_pages, states  # noqa: F401
 
 from actonce import EffectFailed
 from actonce.client.router import GaveUp
@@ -19,7 +19,7 @@ from actonce.engine import bulk_answers
 RESOLVED = ("resolved", None)
 
 
-class Shop(test_bulk.Shop):
+class Shop(bulk.Shop):
     """Each request of an effect or a post ends in doubt, until `is_down` is cleared. `runs` counts the requests."""
 
     def _agent(self, world, feed):

@@ -7,7 +7,7 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.cells.deployment import AGENT
-from tests.simulation.tasks import test_bulk
+from tests.simulation.tasks import bulk
 
 from actonce import Effect, NonRetryable, SinkRefused, WrongState
 from actonce.client.session import RouteCall
@@ -29,7 +29,7 @@ ERRORS = {
 }
 
 
-class Shop(test_bulk.Shop):
+class Shop(bulk.Shop):
     """While `is_down`, its charge raises the error that the order names. The order also says how the handler ends."""
 
     def _agent(self, world, feed):
