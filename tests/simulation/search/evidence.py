@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 PRIVATE_NAMES = ("state", "cart", "tags", "items", "count", "draft")
 COMMON_NAMES = ("total", "log", "words", "notes")
 CANCELLED = (False, "cancelled")
+KEY_PREFIX = "shop/"
+"""Begins each idempotency key. The services record an action under the rest, which is its effect's id."""
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 from collections import Counter
 from itertools import combinations
 
-from tests.simulation.search.evidence import CANCELLED, Difference
+from tests.simulation.search.evidence import CANCELLED, KEY_PREFIX, Difference
 
 
 def broken_promises(program, evidence):
@@ -64,7 +64,7 @@ def check_undoing(evidence):
         for action in evidence.actions:
             if not action.key.startswith(f"{hook.task}/") or (retry and action.sent_at >= retry.at):
                 continue
-            if action.key not in hook.effects:
+            if KEY_PREFIX + action.key not in hook.effects:
                 yield Difference("hidden action", f"the hook of {hook.task} was not told of {action.key}")
             elif action.sent_at > hook.at:
                 yield Difference("action after the hook", f"{action.key} was sent after its task's hook began")

@@ -12,7 +12,7 @@ from collections import Counter
 from contextlib import asynccontextmanager
 from enum import StrEnum
 
-from tests.simulation.search.evidence import Action, Answer
+from tests.simulation.search.evidence import KEY_PREFIX, Action, Answer
 from tests.simulation.search.plans import Kind, Place
 
 from actonce import Effect, SinkRefused, SinkUnknown
@@ -134,6 +134,7 @@ class Services:
 
     async def call(self, world, name, request, key, *, is_post):
         """Ask a service to act, and return its receipt."""
+        key = key.removeprefix(KEY_PREFIX)
         word = request.partition("~")[0]
         unsent, lost = (SinkRefused, SinkUnknown) if is_post else (ConnectionRefusedError, ConnectionResetError)
         is_declined = word.startswith("declined")
@@ -173,6 +174,7 @@ class Services:
             loop.call_later({Acts.NOW: 0, Acts.SLOWLY: SLOW_S, Acts.LATE: LATE * service.timeout_s}[acts], carry_out)
 
     async def look_up(self, world, name, key):
+        key = key.removeprefix(KEY_PREFIX)
         await world.alive()
         self.calls[key] += 1
         if self.setup.is_flaky and self.calls[key] <= self.dice("lookups", key).choice((0, 0, 0, 0, 1, 3)):
