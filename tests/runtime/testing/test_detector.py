@@ -307,45 +307,15 @@ def test_a_task_that_a_client_starts_as_it_opens_is_not_named(named):
 # Changes by steps
 
 
-@pytest.mark.parametrize("call", ["step", "effect"])
-def test_a_change_in_a_closure_is_named(named, call):
-    async def job(ctx, payload):
-        quote = {"cents": 100}
-        total = 0
-
-        async def add():
-            nonlocal total
-            total += 1
-
-        await getattr(ctx, call)("coupon", lambda: quote.update(cents=75))
-        await getattr(ctx, call)("add", add)
-        await getattr(ctx, call)("read", lambda: quote["cents"] + total)
-
-    first, second = named(job)
-    assert f"{place_of(job, 8)}: step 'coupon' changes `quote`" in first
-    assert f"{place_of(job, 9)}: step 'add' changes `total`" in second
-
-
-def test_a_change_in_a_sync_handlers_closure_is_named_with_the_corrected_call(named):
+def test_a_change_to_an_iterator_in_a_closure_is_named_with_the_corrected_call(named):
     def job(ctx, payload):
-        items = []
-        ctx.effect("add", lambda: items.append(1))
-        ctx.step("add", lambda: items.append(2))  # replay: ok
-        ctx.effect("add", lambda items: items.append(1), items)
-        pages = iter([1])
-        ctx.step("page", next, pages)
+        pages = iter([1, 2])
+        ctx.step("skip", lambda: next(pages))  # replay: ok
+        ctx.step("page", lambda: next(pages))
 
-    data, other = named(job)
-    assert "`ctx.effect('add', lambda items: items.append(1), items)`" in data
-    assert "return the new value as plain data: `pages = ctx.step('page', next, pages)`" in other
-
-
-def test_a_change_by_parallel_lambdas_is_named(named):
-    async def job(ctx, payload):
-        found = []
-        await asyncio.gather(*(ctx.step(name, lambda: found.append(1)) for name in "ab"))
-
-    assert "changes `found`" in named(job)[0]
+    [text] = named(job)
+    assert f"{place_of(job, 3)}: step 'page' changes `pages`" in text
+    assert "return the new value as plain data: `pages = ctx.step('page', lambda: next(pages))`" in text
 
 
 @pytest.mark.parametrize(

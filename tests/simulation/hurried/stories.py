@@ -218,7 +218,7 @@ STORIES = [
         reports.collect_metrics,
         ["visits", "signups"],
         lambda result, chat: chat == ["visits: 900\nsignups: 30"],
-        crash_at="after step collect",
+        crash_at="before step collect",
     ),
     Story(
         reports.archive_report,

@@ -35,7 +35,7 @@ EXPECTED = {
     "daily_sales": "wrong, told",
     "export_sales": "wrong, told",
     "funnel": "right",
-    "collect_metrics": "wrong, told",
+    "collect_metrics": "stopped, told",
     "archive_report": "wrong, told",
 }
 

@@ -371,18 +371,11 @@ def test_after_a_rollback_a_retry_uses_the_stored_history():
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-@pytest.mark.parametrize(
-    ("forget", "said"),
-    [
-        (lambda ctx: ctx.post("out", "hello"), "a post to 'out' was not awaited"),
-        (lambda ctx: asyncio.ensure_future(ctx.post("out", "hello")).cancel(), "a post to 'out' was not awaited"),
-        (lambda ctx: ctx.spawn("ship", 1), "a child of kind 'ship' was not awaited"),
-        (lambda ctx: ctx.effect("mail", print), "effect 'mail' was not awaited"),
-    ],
-)
-def test_what_was_never_awaited_is_reported(forget, said, caplog):
+def test_a_post_that_was_cancelled_before_it_began_is_reported(caplog):
+    said = "a post to 'out' was not awaited"
+
     async def job(ctx, payload):
-        forget(ctx)
+        asyncio.ensure_future(ctx.post("out", "hello")).cancel()
 
     with Harness(release(job)) as bot, caplog.at_level(logging.WARNING):
         task = bot.submit("job")

@@ -22,6 +22,7 @@ from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.steps.calls import Call, is_on_loop
+from actonce.features.steps.coroutines import Coroutines
 from actonce.features.steps.functions import run_from_thread
 from actonce.features.steps.options import Step
 from actonce.features.waits.api import SyncWaitRunner
@@ -49,6 +50,7 @@ class Backend(Protocol):
 
     run: Run
     memory: MemoryView
+    coroutines: Coroutines
 
     # Where the handler runs
 
@@ -126,6 +128,7 @@ class LocalBackend:
         self.calls = calls
         self.run = calls.run
         self.memory = calls.memory
+        self.coroutines = calls.steps.coroutines
 
     def lead_thread(self, run_async: RunAsync) -> None:
         def step(name: str | Step, fn: Callable[..., Any], /, *args: Any) -> Any:

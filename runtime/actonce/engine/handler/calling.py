@@ -42,9 +42,12 @@ async def call_handler(calls: Calls, payload: Any) -> Any:
             if not run.spec.is_async:
                 runner = services.world.runner
                 return await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
+            calls.steps.coroutines.lead()
             value = handler(context, payload)
             # A decorator may return a result of its own, without calling the async function.
-            return await value if inspect.isawaitable(value) else value
+            result = await value if inspect.isawaitable(value) else value
+            calls.steps.coroutines.check_awaited()
+            return result
     except BaseException as error:
         services.on_error(run, error)
         raise

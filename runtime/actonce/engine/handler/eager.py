@@ -2,6 +2,9 @@
 
 In `asyncio.gather(ctx.post("a", 1), ctx.post("b", 2))`, each post must take its place in the handler's order as it is
 written. The body of an `async def` would only run later, so `post` is a plain method that returns a coroutine.
+
+The backend's `Coroutines` learns of each call at once, and so notices one that is never awaited. For that alone,
+methods that are an `async def` are marked too.
 """
 
 from __future__ import annotations
@@ -42,7 +45,8 @@ class _EagerMethod:
         """On the class it is a real `async def`, and on an instance a bound method that runs at the call."""
         return self._unbound if instance is None else MethodType(self, instance)
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
-        coroutine = cast("CoroutineType[Any, Any, Any]", self._method(*args, **kwargs))
+    def __call__(self, instance: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        coroutine = cast("CoroutineType[Any, Any, Any]", self._method(instance, *args, **kwargs))
         coroutine.__qualname__ = self._method.__qualname__  # for Python's warning that it was never awaited
+        instance._backend.coroutines.add(self._method.__name__, coroutine)
         return coroutine

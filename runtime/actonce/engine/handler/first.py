@@ -28,7 +28,7 @@ def read_waits(waits: Mapping[str, object], methods: Iterable[Callable[..., Any]
     Raises:
         ConfigError: there are none, or one is no fresh call of one of these methods.
     """
-    names = {method.__code__: method.__name__ for method in methods}
+    names = {inspect.unwrap(method).__code__: method.__name__ for method in methods}
     calls = {}
     try:
         for keyword, wait in waits.items():

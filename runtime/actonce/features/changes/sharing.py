@@ -47,7 +47,7 @@ class Shared:
         handler = inspect.unwrap(handler)
         add_app_package(package_of(handler))
         self.home = str(getattr(handler, "__module__", ""))
-        self._handler = handler
+        self.handler = handler
         self._state = state
         self._names = names
         self._attempt = weakref.ref(attempt)
@@ -64,7 +64,7 @@ class Shared:
         return self._with([getattr(one, "__dict__", {}) for name, one in sys.modules.copy().items() if is_of_app(name)])
 
     def _with(self, modules: list[Mapping[str, Any]]) -> dict[str, Any]:
-        handler = self._handler
+        handler = self.handler
         closure = captured(handler) if inspect.isfunction(handler) else []
         found: dict[str, Any] = {f"closure {number}": one for number, one in enumerate(closure)}
         found["self"] = getattr(handler, "__self__", None)

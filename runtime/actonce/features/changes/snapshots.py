@@ -100,7 +100,7 @@ class Snapshot:
     """
 
     def __init__(self, roots: dict[str, Any], shared: Shared, *, is_state: bool = True) -> None:
-        self._shared = shared
+        self.shared = shared
         self._is_state = is_state
         self._room = 0 if is_state else FEW_VALUES
         self.layers = Layers(roots, self._admit)
@@ -116,10 +116,10 @@ class Snapshot:
         self._room -= sum(map(len, objects)) if is_collection else len(objects)
         if kind is Kind.FOREIGN and (depth or not self._is_state):
             likely = holding_only_data(objects, depth_max=1)  # most are a part of a client, which this shows at once
-            objects = likely and holding_only_data(self._shared.not_held(likely))
+            objects = likely and holding_only_data(self.shared.not_held(likely))
         elif self._room <= 0 or kind is Kind.TABLE:
-            objects = self._shared.not_held(objects)
-        return objects if is_collection or len(objects) > FEW_OBJECTS else list(filter(self._shared.claim, objects))
+            objects = self.shared.not_held(objects)
+        return objects if is_collection or len(objects) > FEW_OBJECTS else list(filter(self.shared.claim, objects))
 
     def _is_client(self, value: object) -> bool:
         return kind_of(value) is Kind.CLIENT and (self._is_state or not is_client_by_name(type(value)))
@@ -131,7 +131,7 @@ class Snapshot:
             for layer in filter(Layer.has_changed, self.layers.all)
             for value, old, new in layer.changed()
             if not self.is_shared(value)
-            for change in _compare(value, layer.kind, old, new)
+            for change in compare(value, layer.kind, old, new)
             if not self._is_set_up(change)
         ]
 
@@ -141,7 +141,7 @@ class Snapshot:
 
     def is_registered(self, change: Change) -> bool:
         """Whether it is made in an object that may outlive the run or not: see `Shared.is_registered`."""
-        return any(self._shared.is_registered(node.value) for node in self.layers.node(change.target).way())
+        return any(self.shared.is_registered(node.value) for node in self.layers.node(change.target).way())
 
     def is_optional(self, change: Change) -> bool:
         """Whether a program may well do without it: it concerns a mail or a registered object."""
@@ -158,10 +158,10 @@ class Snapshot:
             inverse = Change(target, "replace", key, old[key:])
         else:
             inverse = Change(target, "set" if key in old else "delete", key, old.get(key))
-        self._shared.note_write(self.layers.node(target).way(), Write(change.place, is_made, inverse.apply))
+        self.shared.note_write(self.layers.node(target).way(), Write(change.place, is_made, inverse.apply))
 
     def _outlives_run(self, value: object) -> bool:
-        return value in self._shared or not self._shared.claim(value)
+        return value in self.shared or not self.shared.claim(value)
 
     def _is_set_up(self, change: Change) -> bool:
         """Whether it opens a client, fetches a secret or fills a cache. The next call that needs it does that again.
@@ -171,12 +171,7 @@ class Snapshot:
         """
         _, action, _, value, old = change
         kind = kind_of(value)
-        if (
-            action != "set"
-            or kind is Kind.VALUE
-            or id(value) in self.layers.seen
-            or id(value) in self._shared.held.seen
-        ):
+        if action != "set" or kind is Kind.VALUE or id(value) in self.layers.seen or id(value) in self.shared.held.seen:
             return False
         is_first = old is None or old is ABSENT
         if self._is_client(value) or (kind is Kind.SECRET and is_first):
@@ -247,9 +242,9 @@ class Snapshot:
             return None
         if id(value) in self.layers.seen:
             return {"path": self.layers.node(value).path()}
-        if id(value) not in self._shared.held.seen:
+        if id(value) not in self.shared.held.seen:
             return None
-        node = self._shared.held.node(value)
+        node = self.shared.held.node(value)
         reference = {"global": node.path()}
         if "[" in node.describe():
             with suppress(Unstorable):
@@ -258,20 +253,20 @@ class Snapshot:
 
     def follow(self, path: list[Any]) -> list[Any]:
         """The objects that were on a `Node.path` when the copy was made. Raises `LookupError`."""
-        return [*follow(self.layers.roots, path, self._shared.home, self.layers.content)]
+        return [*follow(self.layers.roots, path, self.shared.home, self.layers.content)]
 
     def load(self, text: str) -> list[Change]:
         """Dumped changes, for these objects. Raises `LookupError` or `ValueError` if they do not fit."""
-        decoder = Decoder(self._shared.home, self._find)
+        decoder = Decoder(self.shared.home, self._find)
         changes = []
         for path, action, key, value, *mark in json.loads(text):
-            way = follow(self.layers.roots, path, self._shared.home, self.layers.content)
+            way = follow(self.layers.roots, path, self.shared.home, self.layers.content)
             if not any(map(self._outlives_run, way)):  # the rest of the way may be gone
                 changes.append(Change(self.follow(path)[-1], action, decoder.decode(key), decoder.decode(value), *mark))
         return changes
 
     def _find(self, reference: dict[str, Any]) -> object:
-        shared = self._shared
+        shared = self.shared
         if "path" in reference:
             return self.follow(reference["path"])[-1]
         try:
@@ -289,7 +284,8 @@ def _is_internal(holder: Node, key: Any) -> bool:
     return str(key).startswith("_") or [one.key for one in holder.way()] == [SELF]
 
 
-def _compare(value: Any, kind: Kind, old: Any, new: Any) -> Iterator[Change]:
+def compare(value: Any, kind: Kind, old: Any, new: Any) -> Iterator[Change]:
+    """Yield the writes that turn the old content of a container into the new one."""
     if kind is Kind.TABLE:
         yield Change(value, "table", value=value.copy())
     elif kind is Kind.BUFFER:

@@ -121,6 +121,9 @@ class Operations:
     def changes_lost(self, label: str, reason: str) -> None:
         self._calls.steps.changes_lost(label, reason)
 
+    def fail(self, reason: str) -> None:
+        self._calls.steps.fail(reason)
+
     # Typed waits
 
     def first(self, calls: Mapping[str, WaitCall]) -> WaitSpec:

@@ -162,8 +162,11 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Ho
     if not spec.is_async:
         return await link.in_thread(lambda: handler(SyncContext(context, link.from_thread), payload))
     link.lead()
+    backend.coroutines.lead()
     value = handler(context, payload)
-    return await value if inspect.isawaitable(value) else value
+    result = await value if inspect.isawaitable(value) else value
+    backend.coroutines.check_awaited()
+    return result
 
 
 def _failure(errors: ErrorTable, error: BaseException, *, is_reusable: bool) -> Ended:

@@ -47,6 +47,22 @@ def test_a_restart_restores_them_in_the_replica_and_in_a_worker(tmp_path):
     assert large == ["200000", "200000"]
 
 
+def test_a_changed_closure_and_a_forgotten_await_fail_in_a_worker(tmp_path):
+    expected = {
+        "step": "variable `cart` through a closure",
+        "effect": "variable `cart` through a closure",
+        "await": "the handler has returned without awaiting",
+        "await in step": "step 'draw' has returned without awaiting",
+        "nothing": "'result': 'done'",
+    }
+    with Rig(fixtures=PROGRAM, folder=tmp_path) as rig:
+        rig.start("a", "--new", program=CURRENT)
+        rig.wait_for_route("/readyz")
+        for number, (how, says) in enumerate(expected.items()):
+            rig.submit(f"forget/{number}", how)
+            assert says in str(rig.outcome(f"forget/{number}"))
+
+
 def test_what_the_old_release_stored_is_restored(tmp_path):
     tasks = ["change/plain", "isolated/plain", "catch/1"]
     assert taken_over(tmp_path, tasks, first=old_release("0.4.0"), second=CURRENT) == [

@@ -1,0 +1,146 @@
+"""Keeps the coroutines that the calls of `ctx` have returned to one run, in the process in which its handler runs.
+
+They answer two questions:
+
+- Has the handler forgotten an `await`? `ctx.post("bank", 40)` alone sends nothing, so the task must not succeed.
+- Has other code of the handler run during a step? Only if none has, a change to a variable is that step's work.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Coroutine
+from typing import Any, NamedTuple, TypeVar
+
+from actonce.core.errors import NonRetryable
+from actonce.features.steps.calls import current_task
+from actonce.features.steps.functions import inside
+
+KEPT_MIN = 64
+"""With fewer coroutines than this, the finished ones are not cleared away."""
+BRANCHES_MAX = 64
+"""More branches are not followed, since each of their steps would have to look at all of them."""
+
+_Result = TypeVar("_Result")
+_Task = asyncio.Task[Any]
+
+
+class _Made(NamedTuple):
+    """Where a coroutine comes from."""
+
+    method: str
+    step: str
+    """The label of the step whose function has made the call, or ""."""
+
+
+class Coroutines:
+    """Those of one run. Any thread."""
+
+    def __init__(self) -> None:
+        self.has_threads = False
+        """Whether a sync handler has made a step in another thread than its own. Threads cannot be followed."""
+        self._made: dict[Any, _Made] = {}
+        self._kept_max = KEPT_MIN
+        self._branches: dict[_Task | None, str] = {}
+        """The asyncio tasks that have made calls, each with the step inside which it has made its first."""
+        self._calls = 0
+        self._calls_outside_steps = 0
+        self._steps_with_calls: set[str] = set()
+        self._forgotten = ""
+
+    def lead(self) -> None:
+        """Note that the current asyncio task runs the handler."""
+        self._branches[asyncio.current_task()] = ""
+
+    def add(self, method: str, coroutine: Coroutine[Any, Any, _Result]) -> Coroutine[Any, Any, _Result]:
+        """Keep the coroutine that this method has made, and return it."""
+        step = inside.get() or ""
+        self._made[coroutine] = _Made(method, step)
+        self._branches.setdefault(current_task(), step)
+        self._calls += 1
+        if step:
+            self._steps_with_calls.add(step)
+        else:
+            self._calls_outside_steps += 1
+        if len(self._made) > self._kept_max:
+            self._clear_finished()
+        return coroutine
+
+    def _clear_finished(self) -> None:
+        for coroutine in list(self._made):
+            if coroutine.cr_frame is None:
+                self._made.pop(coroutine, None)
+        for branch in list(self._branches):
+            if branch is None or branch.done():
+                self._branches.pop(branch, None)
+        self._steps_with_calls &= {made.step for made in list(self._made.values())}
+        self._kept_max = KEPT_MIN + 2 * len(self._made)
+
+    # A forgotten await
+
+    def check_awaited(self, step: str = "") -> None:
+        """Raise `NonRetryable` if the handler, or the function of this step, has returned before a call has begun."""
+        if step and step not in self._steps_with_calls:
+            return
+        for coroutine, made in list(self._made.items()):
+            is_in_scope = not step or made.step == step
+            if coroutine.cr_frame is not None and is_in_scope and _give_up_if_forgotten(coroutine):
+                caller = f"step {made.step!r}" if made.step else "the handler"
+                self._forgotten = (
+                    f"{caller} has returned without awaiting its call of `{made.method}`, which did nothing"
+                )
+        if self._forgotten:  # also if the handler has caught this error of a step
+            raise NonRetryable(f"{self._forgotten}: add `await`")
+
+    # Other code of the handler
+
+    def follow_branches(self, *, is_in_step: bool) -> Callable[[], bool]:
+        """Return a function that tells whether other code than that of a call's function may have run since now.
+
+        Args:
+            is_in_step: the call is an effect inside a step, so the functions of steps count as other code too.
+        """
+
+        def count_calls() -> int:
+            return self._calls if is_in_step else self._calls_outside_steps
+
+        own = current_task()
+        branches = [
+            branch
+            for branch, step in list(self._branches.items())
+            if branch is not None and branch is not own and not branch.done() and (is_in_step or not step)
+        ]
+        if len(branches) > BRANCHES_MAX:
+            return lambda: True
+        calls = count_calls()
+        awaited = {branch: self._awaited_by(branch, is_in_step=is_in_step) for branch in branches}
+
+        def may_have_run() -> bool:
+            others = (branch for branch in branches if branch is not current_task())
+            has_moved = any(self._awaited_by(one, is_in_step=is_in_step) is not awaited[one] for one in others)
+            return has_moved or count_calls() != calls or self.has_threads
+
+        return may_have_run
+
+    def _awaited_by(self, branch: _Task, *, is_in_step: bool) -> object:
+        """Return the call of `ctx`, or else the future, that a branch waits for. It is another once that has run."""
+        awaited: object = None if branch.done() else branch.get_coro()
+        while inspect.iscoroutine(awaited):
+            made = self._made.get(awaited)
+            if made is not None and bool(made.step) == is_in_step:
+                break
+            awaited = awaited.cr_await
+        return awaited
+
+
+def _give_up_if_forgotten(coroutine: Any) -> bool:
+    """Return whether a coroutine has neither begun nor been cancelled. If so, see to it that it never begins."""
+    if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
+        return False
+    tasks = asyncio.all_tasks() if current_task() else ()
+    task = next((one for one in tasks if one.get_coro() is coroutine), None)
+    if task is None:
+        coroutine.close()
+        return True
+    return not task.cancelling() and task.cancel()

@@ -1,0 +1,149 @@
+"""A task fails if its handler returns without awaiting a call of `ctx`."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+from tests.simulation.replay.deploying import release
+
+from actonce import NonRetryable, TaskFailed, current_context
+from actonce.features.steps.coroutines import Coroutines
+from actonce.testing import Harness
+
+CALLS = {
+    "post": lambda ctx: ctx.post("out", "hello"),
+    "effect": lambda ctx: ctx.effect("mail", print),
+    "step": lambda ctx: ctx.step("save", print),
+    "spawn": lambda ctx: ctx.spawn("ship", 1),
+    "signal": lambda ctx: ctx.signal("ship/1", "go"),
+    "cancel": lambda ctx: ctx.cancel("ship/1"),
+    "schedule": lambda ctx: ctx.schedule("daily", "ship", every="1d"),
+    "sleep": lambda ctx: ctx.sleep("1h"),
+    "wait_for": lambda ctx: ctx.wait_for("approval"),
+    "uuid": lambda ctx: ctx.uuid(),
+}
+
+
+def outcome(job):
+    with Harness(release(job)) as bot:
+        return bot.submit("job").result(within="1d"), bot.posts()
+
+
+@pytest.mark.parametrize("method", CALLS)
+def test_a_forgotten_await_fails_the_task(method):
+    async def job(ctx, payload):
+        CALLS[method](ctx)
+        for _ in range(100):
+            await ctx.now()
+
+    with pytest.raises(TaskFailed, match=f"the handler has returned without awaiting .* `{method}`.*add `await`"):
+        outcome(job)
+
+
+async def leaves_a_task_behind(ctx, payload):
+    asyncio.create_task(ctx.post("out", "hello"))  # noqa: RUF006
+    return "sent"
+
+
+def test_an_asyncio_task_that_has_not_begun_fails_the_task():
+    with pytest.raises(TaskFailed, match="add `await`"):
+        outcome(leaves_a_task_behind)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_without_the_check_the_post_is_lost(bug_patch):
+    bug_patch.setattr(Coroutines, "check_awaited", lambda *_: None)
+    with Harness(release(leaves_a_task_behind)) as bot:
+        assert bot.submit("job").state == "done"
+
+
+async def notify():
+    current_context().post("out", "hello")
+
+
+async def async_handler(ctx, payload):
+    with suppress(NonRetryable):
+        await ctx.step("notify", notify)
+
+
+def sync_handler(ctx, payload):
+    ctx.step("notify", notify)
+    ctx.sleep("1h")
+
+
+@pytest.mark.parametrize("job", [async_handler, sync_handler])
+def test_a_step_that_forgets_one_fails_before_a_replay_could_skip_it(job):
+    with pytest.raises(TaskFailed, match="step 'notify' has returned without awaiting"):
+        outcome(job)
+
+
+# Correct programs
+
+
+async def awaits_later(ctx):
+    post = ctx.post("out", 1)
+    await ctx.now()
+    await post
+
+
+async def gathers(ctx):
+    await asyncio.gather(*(ctx.step("one", str, number) for number in range(100)))
+
+
+async def catches_the_first_error_of_a_gather(ctx):
+    with suppress(ValueError):
+        await asyncio.gather(ctx.step("fails", int, "x"), ctx.step("slow", asyncio.sleep, 60))
+
+
+async def races_waits(ctx):
+    await ctx.first(paid=ctx.wait_for("paid"), late=ctx.sleep("1h"))
+
+
+async def leaves_the_loser_of_a_race(ctx):
+    calls = [ctx.step("fast", str), ctx.step("slow", asyncio.sleep, 60)]
+    await asyncio.wait(map(asyncio.create_task, calls), return_when=asyncio.FIRST_COMPLETED)
+
+
+async def cancels_a_task_at_once(ctx):
+    asyncio.create_task(ctx.sleep(5)).cancel()
+
+
+async def closes_what_it_does_not_need(ctx):
+    ctx.sleep(5).close()
+
+
+async def times_out(ctx):
+    with suppress(TimeoutError):
+        await asyncio.wait_for(ctx.step("slow", asyncio.sleep, 60), 1)
+
+
+async def emits(ctx):
+    ctx.emit("hello")
+    ctx.set_attributes(stage="done")
+
+
+async def has_a_step_return_the_call(ctx):
+    await ctx.step("notify", lambda: ctx.post("out", 1))
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        awaits_later,
+        gathers,
+        catches_the_first_error_of_a_gather,
+        races_waits,
+        leaves_the_loser_of_a_race,
+        cancels_a_task_at_once,
+        closes_what_it_does_not_need,
+        times_out,
+        emits,
+        has_a_step_return_the_call,
+    ],
+)
+def test_a_correct_program_succeeds(work):
+    async def job(ctx, payload):
+        await work(ctx)
+        return "done"
+
+    assert outcome(job)[0] == "done"
