@@ -5,6 +5,7 @@
     python -m tests.simulation.search 7 1 --every         # a cut and a crash at every point
     python -m tests.simulation.search 1 100 --members a   # crashes of a lone replica
     python -m tests.simulation.search 1 100 --cart        # calls, ctx.first, signals from a handler and attributes
+    python -m tests.simulation.search 1 100 --quirks      # services that invite a wrong guess, as with a 408
 
 A seed gives a program of three turns, and a setup. Trial 0 has no faults, and lists the *points*: the journal appends
 and outside calls of all replicas, and the statements of a chore. Each other trial repeats that run up to one point, and

@@ -48,13 +48,16 @@ def parse_arguments():
     )
     parser.add_argument("--uneven", action="store_true", help="add far members, blobs, roster changes and deploys")
     parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
+    parser.add_argument("--quirks", action="store_true", help="give the services quirks that invite a wrong guess")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="repeat and print this trial of the first program")
     return parser.parse_args()
 
 
 def subject_of(arguments, seed):
-    return Subject.draw(seed, members=arguments.members, uneven=arguments.uneven, cart=arguments.cart)
+    return Subject.draw(
+        seed, members=arguments.members, uneven=arguments.uneven, cart=arguments.cart, quirks=arguments.quirks
+    )
 
 
 def command_for(arguments, seed, number):
@@ -67,6 +70,8 @@ def command_for(arguments, seed, number):
         words.append("--uneven")
     if arguments.cart:
         words.append("--cart")
+    if arguments.quirks:
+        words.append("--quirks")
     return " ".join(words)
 
 

@@ -9,7 +9,7 @@ from functools import lru_cache, partial
 from tests.agents import new_agent
 from tests.simulation.search.evidence import Hook, hook_word, reason
 from tests.simulation.search.programs import UNLOADING_SLEEP_S
-from tests.simulation.search.services import ServiceSink
+from tests.simulation.search.services import WARM_UP, ServiceSink
 from tests.simulation.search.setups import SERVICES, WITNESS
 
 from actonce import Agent, WaitTimeout, idempotency_key
@@ -116,6 +116,12 @@ def make_agent(mesh, world):
     async def target(ctx, key):
         await ctx.wait_for("end")
         return "spared"
+
+    async def warm_up(ctx, service):
+        await ctx.post(service, WARM_UP)
+
+    if setup.blind_sinks:
+        agent.task("warm_up")(warm_up)
 
     @agent.task("reminder")
     async def reminder(ctx, word):

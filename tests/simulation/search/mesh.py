@@ -165,6 +165,8 @@ class Mesh(Lab):
         await self.until(condition, self.limit_s)
 
     async def run_tasks(self):
+        for name in self.setup.blind_sinks:
+            await self.users.run_task("warm_up", name)
         for key in self.program.targets:
             await self.users.send_task("target", key)
         self.faults.is_armed = True

@@ -3,6 +3,9 @@
 import asyncio
 
 from tests.simulation.search.evidence import Retry
+from tests.simulation.search.setups import Quirk
+
+from actonce.features.effects.doubts import error_of
 
 LOOK_S = 0.2
 
@@ -36,12 +39,15 @@ class Operator:
         return {
             (doubt.key, repr(doubt.effect.doubt))
             for doubt in engine.doubts.open()
-            if doubt.waits == "person" and self.needs_a_person(doubt)
+            if doubt.waits == "person" and self.needs_a_person(doubt, error_of(engine.ledger, doubt.key) or "")
         }
 
-    def needs_a_person(self, doubt):
+    def needs_a_person(self, doubt, cause):
+        """Of a broken lookup, the operator knows only what the doubt's cause says."""
         service = next(one for name, one in self.mesh.setup.services.items() if name in doubt.effect.intent.sink)
-        return not service.can_lookup and (not service.dedupes or doubt.key in self.services.declined)
+        is_broken = service.quirk in (Quirk.FINDS_NOTHING, Quirk.FINDS_ANYTHING) and "lookup is not trusted" in cause
+        has_lookup = service.can_lookup and not is_broken
+        return not has_lookup and (not service.dedupes or doubt.key in self.services.declined)
 
     def answer(self, key):
         if key in self.services.done:

@@ -14,25 +14,32 @@ from enum import StrEnum
 
 from tests.simulation.search.evidence import KEY_PREFIX, Action, Answer
 from tests.simulation.search.plans import Kind, Place
+from tests.simulation.search.setups import Quirk
 
 from actonce import Effect, SinkRefused, SinkUnknown
 from actonce.core.hooks import HandlerRestarts
+from actonce.core.sending import judged
 
 CALL_S = 0.02
 SLOW_S = 0.15
 OFFLINE_TIMEOUT_S = 0.25
 LATE = 0.9
 """The share of its declared timeout after which a late action happens."""
+ASSUMED_LAG_S = 1.5
+"""Stands for the 15 minutes of an undeclared lag, and is scaled down like the times of `mesh.SETTINGS`."""
 HANG_S = 0.35
 DEDUPE_WINDOW_S = 3600.0
 UNRELIABLE_CALLS = 5
 """After this many calls for one action, its service works."""
+WARM_UP = "warm-up"
+"""The post that precedes the program. Without a known post, nobody can tell that a lookup always misses."""
 
 
 class Acts(StrEnum):
     NOW = "acts"
     SLOWLY = "acts slowly"
     LATE = "acts late"
+    AFTER_TIMEOUT = "acts long after its timeout"
     NEVER = "does nothing"
 
 
@@ -42,12 +49,25 @@ class Ends(StrEnum):
     GARBLED = "answers nonsense"
     HANGS = "stays silent"
     UNREACHED = "refuses the connection"
+    TIMED_OUT = "answers 408"
 
 
 STEADY = {(Acts.NOW, Ends.WELL): 3, (Acts.SLOWLY, Ends.WELL): 3}
 """The weight of each way that a call can go."""
 FLAKY = STEADY | {(Acts.NEVER, Ends.UNREACHED): 4}
 FLAKY |= dict.fromkeys(itertools.product((Acts.NOW, Acts.LATE, Acts.NEVER), (Ends.RESET, Ends.GARBLED, Ends.HANGS)), 1)
+QUIRKY = {
+    Quirk.TWO_REQUESTS: {(Acts.NOW, Ends.UNREACHED): 10},
+    Quirk.ANSWERS_408: {(acts, Ends.TIMED_OUT): 4 for acts in (Acts.NOW, Acts.LATE, Acts.NEVER)},
+    Quirk.UNDECLARED_LAG: {(Acts.AFTER_TIMEOUT, ends): 4 for ends in (Ends.RESET, Ends.HANGS, Ends.TIMED_OUT)},
+}
+"""The further ways of a service with a quirk."""
+
+
+class RequestTimeout(Exception):
+    """What a client raises for a 408."""
+
+    status_code = 408
 
 
 class Services:
@@ -66,6 +86,8 @@ class Services:
         """By key, the number of the latter. The operator waits for them."""
         self.declined = set()
         """The keys that were declined. A declined resend proves nothing about the first request."""
+        self.stored_refusals = set()
+        """The keys under which a service has stored a refusal. Its repeat does prove that."""
 
     def dice(self, *about):
         return random.Random(repr((self.mesh.seed, *about)))
@@ -118,7 +140,7 @@ class Services:
             raise OSError(f"<{text}>")
         return text
 
-    def behaviour(self, word):
+    def behaviour(self, word, quirk, *, is_post):
         """Choose how a call goes. That depends on the statement which makes it, and not on earlier answers."""
         self.calls[word] += 1
         count = self.calls[word]
@@ -130,6 +152,8 @@ class Services:
         if self.setup.is_flaky and count > 1 and self.dice("outage", statement).random() < 0.25:
             return Acts.NEVER, Ends.UNREACHED
         weights = FLAKY if self.setup.is_flaky else STEADY
+        if not (is_post and quirk is Quirk.TWO_REQUESTS):  # a sink makes one request
+            weights = weights | QUIRKY.get(quirk, {})
         return self.dice(statement, count).choices(list(weights), list(weights.values()))[0]
 
     async def call(self, world, name, request, key, *, is_post):
@@ -137,24 +161,33 @@ class Services:
         key = key.removeprefix(KEY_PREFIX)
         word = request.partition("~")[0]
         unsent, lost = (SinkRefused, SinkUnknown) if is_post else (ConnectionRefusedError, ConnectionResetError)
+        service = self.setup.services[name]
         is_declined = word.startswith("declined")
         place = Place.ACTION if key.startswith("turn/") else Place.CALL
         async with self.request(world, unsent, place=place):
-            acts, ends = self.behaviour(word)
+            acts, ends = self.behaviour(word, service.quirk, is_post=is_post)
             self.mesh.note(f"{world.name} sends {request} as {key}: {name} {acts} and {ends}")
             if acts is not Acts.NEVER and not is_declined:
                 self.accepted.add(request)
-                self.accept(self.setup.services[name], acts, word, key, is_post=is_post)
+                self.accept(service, acts, word, key, is_post=is_post)
+            is_replayed = key in self.stored_refusals
+            if acts is not Acts.NEVER and is_declined and service.quirk is Quirk.STORES_REFUSALS:
+                self.stored_refusals.add(key)
         if ends is Ends.UNREACHED:
             raise unsent(ends.value)
         if acts is Acts.SLOWLY or ends is Ends.HANGS:
             await asyncio.sleep(HANG_S if ends is Ends.HANGS else SLOW_S)
         await self.fail_if_offline(world, lost)
+        if ends is Ends.TIMED_OUT:
+            raise judged(RequestTimeout()) if is_post else RequestTimeout()  # a sink judges it, as `CallableSink` does
         if ends is not Ends.WELL:
             raise (KeyError if ends is Ends.GARBLED else lost)(ends.value)
         if is_declined:
-            self.declined.add(key)
-            raise PermissionError(f"<{self.answer(world.name, word, is_error=True)}>")
+            if service.quirk is not Quirk.STORES_REFUSALS:
+                self.declined.add(key)
+            refusal = PermissionError(f"<{self.answer(world.name, word, is_error=True)}>")
+            refusal.headers = {"Idempotent-Replayed": "true"} if is_replayed else {}
+            raise refusal
         return self.receipt(world.name, key)
 
     def accept(self, service, acts, word, key, *, is_post):
@@ -171,7 +204,9 @@ class Services:
 
         if not (service.dedupes and key in self.done):
             self.under_way[key] += 1
-            loop.call_later({Acts.NOW: 0, Acts.SLOWLY: SLOW_S, Acts.LATE: LATE * service.timeout_s}[acts], carry_out)
+            delays_s = {Acts.NOW: 0, Acts.SLOWLY: SLOW_S, Acts.LATE: LATE * service.timeout_s}
+            delays_s[Acts.AFTER_TIMEOUT] = service.timeout_s + LATE * (ASSUMED_LAG_S - service.lookup_lag_s)
+            loop.call_later(delays_s[acts], carry_out)
 
     async def look_up(self, world, name, key):
         key = key.removeprefix(KEY_PREFIX)
@@ -184,6 +219,8 @@ class Services:
             indexed_until = world.loop.time() - self.setup.services[name].lookup_lag_s
             is_found = key in self.done and self.done[key].at <= indexed_until
             self.mesh.note(f"{world.name} looks up {key}: {'found' if is_found else 'absent'}")
+        if not is_found and self.setup.services[name].quirk is Quirk.FINDS_ANYTHING:
+            return "the receipt of somebody else"
         return self.receipt(world.name, key) if is_found else None
 
     def report_failure(self, world, request, error):
@@ -205,18 +242,23 @@ class ServiceSink:
         service = services.setup.services[name]
         self.publish_timeout_s = service.timeout_s
         self.can_lookup = service.can_lookup
-        self.lookup_lag_s = service.lookup_lag_s
+        self.quirk = service.quirk
+        self.lookup_lag_s = None if service.quirk is Quirk.UNDECLARED_LAG else service.lookup_lag_s
         self.dedupe_window_s = DEDUPE_WINDOW_S if service.dedupes else 0.0
         self.dedupe_concurrent = service.dedupes_concurrent
 
     def effect(self, name, key):
         """Declare the same properties for a function."""
+        atomic = True
+        if self.quirk is Quirk.TWO_REQUESTS:
+            atomic = False if self.dedupe_window_s else None  # a window would imply one request
         return Effect(
             name,
             key=key,
             timeout=self.publish_timeout_s,
-            lookup=self.lookup if self.can_lookup else None,
-            lookup_lag=self.lookup_lag_s or None,
+            atomic=atomic,
+            lookup=self.find if self.can_lookup else None,
+            lookup_lag=self.lookup_lag_s,
             dedupe_window=self.dedupe_window_s or None,
             dedupe_concurrent=self.dedupe_concurrent,
             refusals=(PermissionError,),
@@ -225,9 +267,15 @@ class ServiceSink:
     async def publish(self, body, key, fence, gate):
         await self.world.alive()
         gate()
+        if body == WARM_UP:
+            return True
         return await self.services.call(self.world, self.name, str(body), key, is_post=True)
 
     async def lookup(self, key):
+        receipt = await self.find(key)
+        return None if self.quirk is Quirk.FINDS_NOTHING else receipt
+
+    async def find(self, key):
         return await self.services.look_up(self.world, self.name, key)
 
     async def aclose(self):

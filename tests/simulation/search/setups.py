@@ -2,10 +2,22 @@
 
 import random
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 
 WITNESS = "w"
 SERVICES = ("feed", "bank", "mail")
 """Each is the name of a sink, and of a function for `ctx.effect`."""
+
+
+class Quirk(StrEnum):
+    """A way in which a real service invites a wrong guess. Nothing that the program declares of it is untrue."""
+
+    TWO_REQUESTS = "the function of its effects acts, and then cannot connect for a second request"
+    ANSWERS_408 = "it answers 408, and may act all the same"
+    UNDECLARED_LAG = "it acts long after its timeout, and its lookup declares no lag"
+    FINDS_NOTHING = "the lookup of its sink always misses"
+    FINDS_ANYTHING = "its lookup always finds"
+    STORES_REFUSALS = "it repeats the refusal that it has stored under a key, and says so"
 
 
 @dataclass(frozen=True)
@@ -17,6 +29,7 @@ class Service:
     lookup_lag_s: float = 0.0
     dedupes: bool = False
     dedupes_concurrent: bool = False
+    quirk: Quirk | None = None
 
 
 @dataclass(frozen=True)
@@ -40,6 +53,11 @@ class Setup:
     changes_roster: bool = False
     deployed_guard: str | None = None
     """The guard that a rolling deploy brings during the turns. Before it, the agent has the other one."""
+
+    @property
+    def blind_sinks(self):
+        """The names of the sinks whose lookups always miss."""
+        return [name for name, service in self.services.items() if service.quirk is Quirk.FINDS_NOTHING]
 
     @property
     def is_pair(self):
@@ -71,6 +89,25 @@ def draw_setup(seed, *, members=None):
         archives_early=rng.random() < 0.3,
         unloads=rng.random() < 0.9,
     )
+
+
+def with_quirk(service, quirk):
+    """Give a service this quirk, and the properties under which it matters."""
+    needs = {
+        Quirk.TWO_REQUESTS: {"can_lookup": False},  # a lookup declares one request
+        Quirk.UNDECLARED_LAG: {"can_lookup": True, "dedupes": service.dedupes_concurrent},
+        Quirk.FINDS_NOTHING: {"can_lookup": True, "lookup_lag_s": 0.0},
+        Quirk.FINDS_ANYTHING: {"can_lookup": True},
+        Quirk.STORES_REFUSALS: {"can_lookup": False, "dedupes": True},
+    }
+    return replace(service, quirk=quirk, **needs.get(quirk, {}))
+
+
+def make_quirky(setup, seed):
+    """Give each service a quirk, and let it fail without a fault."""
+    rng = random.Random(f"quirks/{seed}")
+    services = {name: with_quirk(service, rng.choice(list(Quirk))) for name, service in setup.services.items()}
+    return replace(setup, services=services, is_flaky=True)
 
 
 def make_uneven(setup, seed):

@@ -110,9 +110,10 @@ def kinds_on_one_replica(seed, place):
 
 @pytest.mark.slow
 def test_a_lookup_that_misses_a_post_is_caught(catch, bug_patch):
-    async def find_nothing(sink, key):
+    async def find_nothing(*_):
         return None
 
+    bug_patch.setattr(Post, "_control_absence", find_nothing)  # it would keep the doubt open
     bug_patch.setattr(ServiceSink, "lookup", find_nothing)
     catch(401, lambda seed: "posts" in kinds_on_one_replica(seed, Place.ACTION))
 

@@ -17,8 +17,10 @@ from tests.simulation.search.oracle import judge_history
 from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans, without_cuts
 from tests.simulation.search.programs import Generator, Program
 from tests.simulation.search.promises import broken_promises, compare_replicas, repeated_actions
-from tests.simulation.search.setups import draw_setup, make_uneven
+from tests.simulation.search.services import ASSUMED_LAG_S
+from tests.simulation.search.setups import draw_setup, make_quirky, make_uneven
 
+from actonce.core import sink
 from actonce.features.effects import pauses
 from actonce.lab.sim.run import quiet_handlers
 
@@ -53,9 +55,11 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, uneven=False, cart=False):
+    def draw(cls, seed, *, members=None, uneven=False, cart=False, quirks=False):
         program = Program(cart=draw_cart(seed)) if cart else Generator(seed).program()
         setup = draw_setup(seed, members=members)
+        if quirks:
+            setup = make_quirky(setup, seed)
         return cls(program, make_uneven(setup, seed) if uneven else setup, seed)
 
     @cached_property
@@ -96,7 +100,7 @@ class Subject:
 
     async def play(self, plan_at):
         mesh = Mesh(self.seed, self.program, self.setup, plan_at)
-        with patch.object(pauses, "POLL_S_MIN", POLL_S):
+        with patch.object(pauses, "POLL_S_MIN", POLL_S), patch.object(sink, "ASSUMED_LOOKUP_LAG_S", ASSUMED_LAG_S):
             has_finished = await mesh.play()
         breakdowns = [Difference("engine failed", text) for text in mesh.failures]
         if not has_finished:
