@@ -36,7 +36,9 @@ def shop(calls, style="async", *, version=1, can_lookup=True, **options):
 
     async def in_loop(ctx, _):
         call("handler")
-        await ctx.post("room", await ctx.step("draft", call, "draft"))
+        with ctx.may_differ():  # `call` has captured the version, and the source shows no deploy
+            draft = await ctx.step("draft", call, "draft")
+        await ctx.post("room", draft)
         await ctx.wait_for("approval")
         await ctx.effect(charge, charge_card)
         await ctx.spawn("ship", None, delay="1h")
@@ -47,7 +49,9 @@ def shop(calls, style="async", *, version=1, can_lookup=True, **options):
 
     def in_thread(ctx, _):
         call("handler")
-        ctx.post("room", ctx.step("draft", call, "draft"))
+        with ctx.may_differ():
+            draft = ctx.step("draft", call, "draft")
+        ctx.post("room", draft)
         ctx.wait_for("approval")
         ctx.effect(charge, charge_card)
         ctx.spawn("ship", None, delay="1h")

@@ -1,8 +1,6 @@
 """A rerun keeps old memory only if a finished operation needs it, and reports a draw that another task has made too."""
 
 import asyncio
-import itertools
-import json
 import uuid
 from datetime import UTC, datetime
 
@@ -14,9 +12,7 @@ from actonce import CallableSink, Step
 from actonce.cli.report import _lines
 from actonce.engine.queries import Queries
 from actonce.engine.status.steps import finish
-from actonce.features.replay.memory import experiments as memory_trials
-
-TICKS = itertools.count()
+from actonce.features.replay.memory.reads import Reads
 
 
 async def echo(value=None, *_):
@@ -92,18 +88,22 @@ def captured(ctx, value):
     return ctx.step("model", lambda: echo(messages[0]["content"]))
 
 
+def unchecked(ctx, *arguments):
+    with ctx.may_differ():
+        return ctx.step("model", echo, *arguments)
+
+
 STEPS = {
     "plain": lambda ctx, value: ctx.step("model", echo, value),
     "time": lambda ctx, value: ctx.step("model", echo, value, f"It is {now()}."),
-    "id": lambda ctx, value: ctx.step("model", echo, value, uuid.uuid4()),
-    "one text": lambda ctx, value: ctx.step("model", echo, json.dumps([value, next(TICKS)], separators=",:")),
+    "may differ": lambda ctx, value: unchecked(ctx, value, f"It is {now()}."),
+    "new object": lambda ctx, value: ctx.step("model", Model(value).ask, now()),
     "captured": captured,
     "client": lambda ctx, value: ctx.step("model", MODEL.ask, f"{now()} {value}"),
     "key": lambda ctx, value: ctx.step(Step("model", key="k"), echo, value, now()),
 }
 """Ways to give a value to a step, most of them with something that differs in each run."""
 HIDING_STEPS = {
-    "new object": lambda ctx, value: ctx.step("model", Model(value).ask, now()),
     "key and closure": lambda ctx, value: ctx.step(Step("model", key="k"), lambda held=[value]: echo(held[0])),
 }
 
@@ -187,9 +187,13 @@ def test_a_rerun_keeps_what_a_step_was_given(desk, step):
     assert clears_what_it_has_handled(desk, (STEPS | HIDING_STEPS)[step], "a", "b")
 
 
-def test_a_trial_that_takes_all_for_noise_is_caught(desk, bug_patch):
-    bug_patch.setattr(memory_trials, "_is_alike", lambda *_: True)
-    assert not clears_what_it_has_handled(desk, STEPS["time"], "a", "b")
+def test_a_rerun_keeps_what_a_step_was_given_beside_a_fresh_id(desk):
+    assert clears_what_it_has_handled(desk, lambda ctx, value: unchecked(ctx, value, uuid.uuid4()), "a", "b")
+
+
+def test_an_experiment_that_never_keeps_old_memory_is_caught(desk, bug_patch):
+    bug_patch.setattr(Reads, "_advance_experiment", lambda *_: None)
+    assert not clears_what_it_has_handled(desk, STEPS["key"], "a", "b")
 
 
 @pytest.mark.parametrize("make", [now, lambda: str(uuid.uuid4())], ids=["time", "id"])
@@ -202,27 +206,6 @@ def test_a_time_or_an_id_from_memory_counts(desk, make):
 
     desk.retried(job, f"m.list('queue').append({first!r})", f"m.list('queue').append({second!r})")
     assert desk.bot.memory("queue") == [second]
-
-
-def test_memory_that_changes_during_a_trial_is_no_noise(desk):
-    runs = []
-
-    async def job(ctx, who):
-        runs.append(who)
-        if len(runs) == 4:  # the trial's last
-            await asyncio.sleep(10)
-        count = ctx.memory.counter("mails").value
-        await STEPS["time"](ctx, count)
-        await desk.service(ctx, who)
-        return count
-
-    bot = desk.start(job, "m.counter('mails').add(1)", retries=0)
-    failed = bot.submit("job", "ann")
-    bot.submit("do", "m.counter('mails').add(1)")
-    desk.is_down = False
-    bot.submit("do", "m.counter('mails').add(1)", delay="5s", run=False)
-    failed.retry()
-    assert (failed.result(within="1m"), len(runs)) == (1, 5)
 
 
 def test_a_rerun_keeps_what_a_child_was_given(desk):

@@ -9,7 +9,7 @@ import pytest
 from tests.agents import new_agent
 from tests.marks import require
 
-from actonce import CallableSink, Step
+from actonce import CallableSink, Step, TaskFailed
 from actonce.testing import Harness
 
 
@@ -56,7 +56,8 @@ def test_a_retry_with_a_new_token(start):
 
     async def job(ctx, _):
         token = ctx.memory["r"]
-        await ctx.step("fetch", echo, token)
+        with ctx.may_differ():
+            await ctx.step("fetch", echo, token)
         await ctx.step("send", send, token)
 
     assert across_wait(start, job, "m['r']='old'", "m['r']='new'", "r", retry_for="10m") == (None, "new")
@@ -65,12 +66,26 @@ def test_a_retry_with_a_new_token(start):
 def test_a_retry_until_all_parts_are_there(start):
     async def job(ctx, _):
         parts = list(ctx.memory.list("l"))
-        await ctx.step("log", echo, parts)
+        with ctx.may_differ():
+            await ctx.step("log", echo, parts)
         if len(parts) < 2:
             raise ConnectionError
         return parts
 
     assert across_wait(start, job, "l.append(1)", "l.append(2)", "l", retry_for="10m") == ([1, 2], [1, 2])
+
+
+def test_a_retry_does_not_get_the_sum_of_fewer_parts(start, caplog):
+    async def job(ctx, _):
+        parts = list(ctx.memory.list("l"))
+        total = await ctx.step("sum", sum, parts)
+        if len(parts) < 2:
+            raise ConnectionError
+        return total
+
+    with pytest.raises(TaskFailed, match="ConnectionError"):
+        across_wait(start, job, "l.append(1)", "l.append(2)", "l", retry_for="10m")
+    assert "a retry cannot see newer memory: raise before that call" in caplog.text
 
 
 def test_an_increment_before_a_wait(start):
@@ -265,7 +280,11 @@ def test_a_map(start):
     def take(m):
         return ([m.map("d")[x] for x in m.map("d")], m.map("d").clear())[0]
 
-    assert digest(start, take, "d['a']=1", "d['a']=2", "d") == ([1], {"a": 2})
+    def unchecked(ctx, values):
+        with ctx.may_differ():  # no replay has the value of a field that was overwritten
+            return ctx.step("model", echo, values)
+
+    assert digest(start, take, "d['a']=1", "d['a']=2", "d", call=unchecked) == ([1], {"a": 2})
 
 
 def test_a_merged_register(start):
@@ -378,7 +397,8 @@ def test_a_strict_test_names_the_line_that_clears_what_a_retry_has_read_anew():
     @agent.task("join", retry_for="10m")
     async def join(ctx, _):
         parts = list(ctx.memory.list("parts"))
-        await ctx.step("count", len, parts)
+        with ctx.may_differ():
+            await ctx.step("count", len, parts)
         if len(parts) < 2:
             raise ConnectionError
         ctx.memory.list("parts").clear()

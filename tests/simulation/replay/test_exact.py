@@ -122,9 +122,10 @@ def test_may_differ_holds_after_an_edit_of_the_handlers_file(world):
         assert (task.result(within="2h"), world.done) == ("new", ["code-1".upper()])
 
 
-def test_the_input_of_a_step_is_not_compared(world):
+def test_the_input_of_a_step_inside_may_differ_is_not_compared(world):
     async def job(ctx, topics):
-        notes = [await ctx.step("model", str, f"Today is {world.fresh()}: {topic}") for topic in topics]
+        with ctx.may_differ():
+            notes = [await ctx.step("model", str, f"Today is {world.fresh()}: {topic}") for topic in topics]
         await ctx.sleep("1h")
         return notes
 

@@ -1,6 +1,7 @@
 """Differences in a rerun that stop no task: comments, and extra work in a retry."""
 
 import runpy
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -55,6 +56,8 @@ def test_a_record_of_release_0_4_0_is_compared_by_its_own_digest(load, monkeypat
         with monkeypatch.context() as patch:
             stored = records._stored_values
             patch.setattr(records, "_stored_values", lambda one: stored(one)[: records._STORED.index("version")])
+            pack = records.Record.pack
+            patch.setattr(records.Record, "pack", lambda one: pack(replace(one, fields=None)))
             task = bot.submit("job", ["tea", "milk"])
             bot.skip("1m")
         bot.deploy(load(STAMPED))

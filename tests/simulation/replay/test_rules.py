@@ -98,7 +98,7 @@ def shop(done, limit_s):
     async def job(ctx, payload):
         try:
             async with asyncio.timeout(limit_s):
-                await ctx.step("stock", asyncio.sleep, 0 if done else 60)
+                await ctx.step("stock", lambda: asyncio.sleep(0 if done else 60))
         except TimeoutError:
             await ctx.effect("refund", done.append, "refund")
         else:
@@ -150,7 +150,8 @@ def test_what_a_step_changes_in_its_arguments_is_restored_or_stops_the_rerun(ite
 
     async def job(ctx, payload):
         basket = Basket(items=[clock()])
-        await ctx.step("fill", fill, basket, calls)
+        with ctx.may_differ():
+            await ctx.step("fill", fill, basket, calls)
         await ctx.sleep("1h")
         return [basket.items[1:], sorted(basket.tags), basket.notes, basket.total]
 
@@ -448,7 +449,8 @@ async def shares_a_list(ctx):
 
     async def one(name):
         async with limit:
-            await ctx.step("load", load, rows, name)
+            with ctx.may_differ():  # what `rows` holds by now depends on the other steps' speed
+                await ctx.step("load", load, rows, name)
 
     await asyncio.gather(*map(one, "abc"))
     return rows

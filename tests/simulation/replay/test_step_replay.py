@@ -127,7 +127,7 @@ async def lost_claim(seed):
         @agent.task("write")
         async def write(ctx, payload):
             for name in ("one", "two"):
-                await ctx.step(name, str, world.name)
+                await ctx.step(name, lambda: world.name)
             await may_end.wait()
 
         return agent

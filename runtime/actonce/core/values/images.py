@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from msgspec.msgpack import Encoder
+from msgspec import json, msgpack
 
-_encode = Encoder(enc_hook=attrgetter("__dict__", "__pydantic_extra__"), order="deterministic").encode
+_fields_of_model = attrgetter("__dict__", "__pydantic_extra__")
 """Raises for any other object, such as a client."""
+_encode = msgpack.Encoder(enc_hook=_fields_of_model, order="deterministic").encode
+_encode_json = json.Encoder(enc_hook=_fields_of_model, order="deterministic").encode
 
 
 def image_of(value: object) -> bytes | None:
@@ -19,4 +21,12 @@ def image_of(value: object) -> bytes | None:
     try:
         return _encode(value)
     except Exception:  # the fields of a dataclass may be any code
+        return None
+
+
+def json_of(value: object) -> bytes | None:
+    """As `image_of`, but as text, in which times and numbers can be searched for."""
+    try:
+        return _encode_json(value)
+    except Exception:
         return None

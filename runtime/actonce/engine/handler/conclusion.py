@@ -13,7 +13,8 @@ from functools import partial
 from actonce.engine.handler.actions import Actions
 from actonce.engine.handler.services import HandlerServices
 from actonce.features.conversations.taking import TAKE
-from actonce.features.replay.records import ACTIONS
+from actonce.features.replay.exact import STEP_ADVICE
+from actonce.features.replay.records import ACTIONS, STEP
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.attempt import Replay
 from actonce.model.run import Run
@@ -64,6 +65,11 @@ def differences_of(replay: Replay) -> Iterator[str]:
     for record, operation in replay.matcher.stand_ins.items():
         if record.group.type in ACTIONS and not operation.has_statement_of(record) and not record.is_legacy:
             yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
+        # The record of an earlier release does not show whether its step was given the current time.
+        has_unproven_input = record.fields is None and operation.fields is not None and operation.readings is None
+        is_unchanged_step = record.group.type == STEP and record.has_outcome and not replay.matcher.is_deployed(record)
+        if has_unproven_input and is_unchanged_step and not (record.is_legacy or operation.may_differ):
+            yield f"step {record.id!r} had finished with other input, which would stop a newer task: {STEP_ADVICE}"
     for key in replay.questions.answered_otherwise:
         yield f"it took an answer to {key} as that was sent, but a replay computed other content: use a step"
 

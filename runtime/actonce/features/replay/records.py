@@ -178,6 +178,14 @@ class Record:
     item: bytes = b""
     """The digest of the variables of the `for` loops around it, which name the item that it serves; empty for none."""
     debt: Debt | None = None
+    fields: bytes | None = None
+    """A digest of the data that `input` leaves out, such as that of plain objects; b"" if there is none.
+
+    It is None if the record does not state the whole input: for a step with a key, a step of the runtime, the agent
+    loop or an adapter, and any record of release 0.9.0 or before.
+    """
+    clock_mark: bytes = b""
+    """For a step whose input holds the current time: where it does. See `clock_readings.py`."""
 
     # The fields below are not stored. `History` derives them.
     began: Moment = NOW
@@ -223,9 +231,11 @@ class Record:
 
     def pack(self) -> bytes:
         """Return the stored form of the record."""
-        optional: list[object] = [self.shown] if self.shown else []
+        # Only a wait has `shown`, and no release reads it in another record. So a call's `fields` take its place.
+        shown = self.shown if self.fields is None else (self.fields, self.clock_mark)
+        optional: list[object] = [shown] if shown else []
         if self.debt is not None:
-            optional = [self.shown, self.debt[:-1]]  # without `siblings`
+            optional = [shown, self.debt[:-1]]  # without `siblings`
         packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self), *optional])
         return packed
 
@@ -235,6 +245,8 @@ class Record:
         group, position, *values = msgpack.unpackb(packed, use_list=False)
         # Another release may have stored fewer fields, or more.
         fields = dict(zip((*_STORED, "shown", "debt"), values, strict=False))
+        if isinstance(fields.get("shown"), tuple):
+            fields["fields"], fields["clock_mark"], *_ = fields.pop("shown")
         if "debt" in fields:
             run, starter, within, slots, *_ = fields["debt"]
             fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))

@@ -72,7 +72,8 @@ def test_a_rerun_pops_as_it_would_read_and_delete(run_agent, cause, meanwhile):
         @agent.task("ship", retry_for="1h")
         async def ship(ctx, _):
             item = take(ctx.memory.map("orders"))
-            await ctx.step("ship", shipped.append, item)
+            with ctx.may_differ():  # a value that another task has deleted is gone
+                await ctx.step("ship", shipped.append, item)
             if cause != "retry":
                 await ctx.sleep("1h" if cause == "wait" else "10s")
             elif "open" not in ctx.memory:

@@ -14,6 +14,7 @@ from actonce.features.replay import identity, long_lists
 from actonce.features.replay.long_lists import LongLists
 from actonce.features.replay.records import Packing
 from actonce.features.steps import attempt
+from actonce.features.steps.identities import Identities
 from actonce.testing import Harness
 
 
@@ -29,7 +30,7 @@ def record_with(packing, monkeypatch):
     def begin_with_packing(replay, **parts):
         begin(replay, **parts)
         replay.packing = packing
-        replay._long_lists = None
+        replay.identities = Identities(parts["run"].spec.handler, packing)
 
     if packing is not Packing.CONTINUED:
         monkeypatch.setattr(attempt.Replay, "__init__", begin_with_packing)

@@ -109,7 +109,8 @@ def test_a_branch_with_a_name_of_its_own_may_change_its_arguments():
     @script.task()
     async def job(ctx, payload):
         async def branch(city):
-            return await ctx.step(f"read {city}", script.tool, f"{city} {script.crashes}")
+            with ctx.may_differ():
+                return await ctx.step(f"read {city}", script.tool, f"{city} {script.crashes}")
 
         found = await asyncio.gather(*map(branch, "ab"))
         await script.crash()
