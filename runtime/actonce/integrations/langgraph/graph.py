@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import aclosing, closing
+from dataclasses import replace
 from typing import Any, TypeVar, cast
 
 from langchain_core.runnables import RunnableConfig
@@ -17,10 +18,12 @@ from langgraph.pregel import Pregel
 
 from actonce import ConfigError
 from actonce.integrations.approvals import Approver
+from actonce.integrations.declarations import names_of_reads
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.langgraph.approving import is_question
 from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.compatibility import allow_subgraphs_without_checkpoints
+from actonce.integrations.langgraph.declared import check_tool_calls, check_tools
 from actonce.integrations.langgraph.hooks import use_hooks
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.inner_work import number_inner_work
@@ -44,6 +47,7 @@ _FIRST_RUN_OPTIONS = ("checkpoint_id", "checkpoint_map")
 def durable(
     graph: _Graph,
     *,
+    reads: Collection[str] = (),
     quota: str | None = None,
     thread: str | None = None,
     stream: bool | Collection[str] = False,
@@ -78,6 +82,8 @@ def durable(
         graph: from `StateGraph.compile`, `@entrypoint` or a prebuilt agent. Its checkpointer is replaced, but for its
             serializer, and each thread is imported from it on first use. So is one that is assigned to the copy later.
             It gets a `Store` unless it has one.
+        reads: names of the tools that are safe to repeat, also in subgraphs and in agents that a tool runs. Any other
+            tool needs `@effect`, unless it is the framework's own, such as `write_todos`.
         quota: the name of a quota of the agent, to which every model call of a run is charged.
         thread: gives the graph a thread of its own, beside those of the conversation's other graphs.
         stream: `invoke` and `ainvoke` emit the models' text and the tool calls to the task's readers: those of all
@@ -91,20 +97,32 @@ def durable(
             request that allows a response but no approval.
 
     Raises:
-        ConfigError: this is not a compiled graph, or an option has a value that it cannot use.
+        ConfigError: this is not a compiled graph, an option has a value that it cannot use, or a tool is not declared.
     """
     if not isinstance(graph, Pregel):
         raise ConfigError(f"durable() needs a compiled graph, not {type(graph).__name__}: pass builder.compile()")
-    options = Options(quota=quota, thread=thread, stream=stream, tool_details=tool_details, approve=approve)
+    options = Options(
+        reads=names_of_reads(reads),
+        quota=quota,
+        thread=thread,
+        stream=stream,
+        tool_details=tool_details,
+        approve=approve,
+    )
     options.check(graph)
     original: Any = graph
+    graphs = [original, *(subgraph for _, subgraph in original.get_subgraphs(recurse=True))]
+    nodes = [node.bound for part in graphs for node in getattr(part, "nodes", {}).values()]
+    tool_nodes = [node for node in nodes if isinstance(node, ToolNode)]
+    all_reads = options.reads.union(*(part._options.reads for part in graphs if isinstance(part, _Durable)))
+    options = replace(options, reads=all_reads)
+    check_tools([tool for node in tool_nodes for tool in node.tools_by_name.values()], all_reads)
     owner = getattr(graph, "_owner", None)
     if owner is None or thread is not None:
         owner = Owner(graph, thread=thread, previous=_old_saver(original.checkpointer), caller=sys._getframe(1))
     checkpointer = _checkpointer_for(owner, original.checkpointer)
     store = store_for(original.store)
     bases = (type(graph),) if isinstance(graph, _Durable) else (_Durable, type(graph))
-    graphs = [original, *(subgraph for _, subgraph in original.get_subgraphs(recurse=True))]
     channels = [channel for part in graphs for channel in getattr(part, "channels", {}).items()]
     settings = {
         "_options": options,
@@ -121,10 +139,9 @@ def durable(
     number_inner_work()
     record_streams()
     check_interrupts()
-    for part in graphs:
-        for node in getattr(part, "nodes", {}).values():
-            if isinstance(node.bound, ToolNode):
-                mark_as_node(node.bound)
+    check_tool_calls()
+    for node in tool_nodes:
+        mark_as_node(node)
     return cast(_Graph, copy)
 
 
@@ -189,6 +206,7 @@ class _Durable:
         mode = options.pop(_INVOKED_MODE, None)
         if outer := current_run():
             check_subgraph(self, options, outer.options)
+            outer.reads |= self._options.reads
             yield from self._plain.stream(input, merge_configs(config, {"configurable": {RUN_KEY: outer}}), **options)
             return
         require_context()
@@ -209,6 +227,7 @@ class _Durable:
         mode = options.pop(_INVOKED_MODE, None)
         if outer := current_run():
             check_subgraph(self, options, outer.options)
+            outer.reads |= self._options.reads
             async with aclosing(self._plain.astream(input, config, **options)) as chunks:
                 async for chunk in chunks:
                     yield chunk

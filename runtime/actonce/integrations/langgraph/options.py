@@ -23,6 +23,7 @@ _OF_LANGGRAPH = frozenset(inspect.signature(Pregel.stream).parameters)
 class Options:
     """The arguments of `durable`. A call may override the last three."""
 
+    reads: frozenset[str]
     quota: str | None
     thread: str | None
     stream: bool | Collection[str]
@@ -74,6 +75,6 @@ def check_subgraph(graph: Any, arguments: dict[str, Any], outer: Options) -> Non
     given = {name: arguments.pop(name) for name in _OF_CALLS if name in arguments}
     if given.get("approve"):
         raise ConfigError("a subgraph's interrupts go to the graph that runs it: pass approve= to that one")
-    for name in Options.__annotations__:
+    for name in ("quota", "thread", *_OF_CALLS):
         if (value := given.get(name, getattr(graph._options, name))) and value != getattr(outer, name):
             warn_once(f"{name}={value!r} has no effect on a subgraph: pass it to the durable graph that runs this one")

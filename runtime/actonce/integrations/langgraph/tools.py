@@ -24,6 +24,7 @@ from actonce import NonRetryable
 from actonce.integrations.effects import guarding_tool
 from actonce.integrations.langgraph.breakpoints import denial
 from actonce.integrations.langgraph.calls import SCRATCHPAD, NodeCall, is_in, tasks_in, unstored_graph
+from actonce.integrations.langgraph.declared import check_in_run
 from actonce.integrations.langgraph.interrupts import has_asked
 from actonce.integrations.langgraph.journal import SEALED
 from actonce.integrations.langgraph.noted_calls import note_request, note_result
@@ -76,6 +77,8 @@ def _recording(run_one: Callable[..., Any]) -> Callable[..., Any]:
             return call.recorded_result()
         with _noting(run, call, tool_call, runtime) as returned, call.running(), guarding_tool():
             result = run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.tool_config))
+        if run.undeclared is not None:
+            raise run.undeclared
         note_result(returned, tool_call, result)
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
@@ -97,6 +100,8 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
             return call.recorded_result()
         with _noting(run, call, tool_call, runtime) as returned, call.running(), guarding_tool():
             result = await run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.tool_config))
+        if run.undeclared is not None:
+            raise run.undeclared
         note_result(returned, tool_call, result)
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
@@ -195,7 +200,8 @@ class _Sibling:
 def _listing(parse_input: Callable[..., Any]) -> Callable[..., Any]:
     def listing(node: ToolNode, input: Any) -> Any:
         tool_calls, input_type = parse_input(node, input)
-        if current_run():
+        if run := current_run():
+            check_in_run(run, node.tools_by_name.values())  # all at once, so that the error names them all
             tool_calls = [dict(tool_call) for tool_call in tool_calls]
             _siblings.set({id(tool_call): Future() for tool_call in tool_calls})
         return tool_calls, input_type

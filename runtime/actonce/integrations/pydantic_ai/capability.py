@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
@@ -31,11 +31,13 @@ from pydantic_ai.durable_exec import (
 from pydantic_ai.models import Model, ModelRequestContext
 
 from actonce import ConfigError, Duration, GateClosed, NonRetryable, Step, StepsChanged, current_context
+from actonce.integrations.declarations import names_of_reads
 from actonce.integrations.effects import tool_call
 from actonce.integrations.events import check_tool_details
 from actonce.integrations.pydantic_ai import events, waits
 from actonce.integrations.pydantic_ai.approvals import by_signals
 from actonce.integrations.pydantic_ai.backend import StepBackend
+from actonce.integrations.pydantic_ai.declared import check_tools
 from actonce.integrations.pydantic_ai.history import DEFAULT_NAME, with_history
 from actonce.integrations.pydantic_ai.keys import call_log, current_attempt, executing
 from actonce.integrations.pydantic_ai.loops import is_ordered
@@ -77,6 +79,8 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
     pass `workspace=`.
 
     Args:
+        reads: names of the tools that are safe to repeat. Any other tool needs `@effect` or `durable=False`, unless
+            it is PydanticAI's own. A run checks that before it asks its model.
         history: keep the messages in `ctx.conversation`, in the list "messages" or in the one of this name. A run
             with `message_history=` starts from those messages instead, and appends only its new ones.
         stream: emit the model's text and the tool calls to the task's stream.
@@ -104,6 +108,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
     def __init__(
         self,
         *,
+        reads: Collection[str] = (),
         history: bool | str = False,
         stream: bool = False,
         tool_details: bool = False,
@@ -124,6 +129,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
             warn_once(f"ActonceDurability(stream={stream!r}) counts as True: for the events, use event_stream_handler=")
         handler = events.emitting_deltas(event_stream_handler) if stream else event_stream_handler
         super().__init__(models=models, event_stream_handler=handler, name=name)
+        self._reads = names_of_reads(reads)
         self._history = DEFAULT_NAME if history is True else history or None
         self._streams = stream
         self._has_details = tool_details
@@ -206,6 +212,14 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
     def get_wrapper_model(self, model: Model) -> Model | None:
         """Charge the requests to the quota."""
         return None if self._quota is None else MeteredModel(model, self._quota)
+
+    async def before_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        """Refuse the tools that are not declared."""
+        if self.in_durable_context and ctx.tool_manager is not None:
+            check_tools(ctx.tool_manager.tools or {}, self._reads)
+        return await super().before_model_request(ctx, request_context)
 
     async def after_model_request(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, response: ModelResponse
@@ -291,3 +305,9 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
                 await waits.keep_arguments(ctx, call)
             return None
         return await by_signals(ctx, requests, None if self._approvals is True else self._approvals)
+
+
+def reads_of(run: RunContext[Any]) -> frozenset[str] | None:
+    """Return the `reads=` of a run, or None if it lacks the capability."""
+    capability = ActonceDurability.from_run_context(run)
+    return None if capability is None else capability._reads
