@@ -18,7 +18,7 @@ def names_of_reads(reads: Collection[str]) -> frozenset[str]:
     """Return the names in the option `reads=`. Raises `ConfigError`."""
     is_list = isinstance(reads, Collection) and not isinstance(reads, str)
     if not is_list or not all(isinstance(name, str) for name in reads):
-        raise ConfigError('reads must be a list of names, as in reads=["search"]')
+        raise ConfigError('tools are declared in lists of names, as in reads=["search"]')
     return frozenset(reads)
 
 
