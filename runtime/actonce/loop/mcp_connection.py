@@ -74,9 +74,10 @@ class _Session:
             self.has_closed.set()
 
     async def check(self) -> None:
-        """Find out whether this session is lost, and raise the error of an outage. Any other error is an answer.
+        """Find out whether this session is lost, and raise the error of an outage.
 
-        It lists the tools, since not all servers and protocol versions have a ping.
+        It lists the tools, since not all servers and protocol versions have a ping. Servers report a lost session with
+        all kinds of codes. But this session has listed its tools before, so it is lost if the server now declines that.
         """
         try:
             with watching() as posts:
@@ -84,8 +85,10 @@ class _Session:
         except Exception as error:
             self.note_failure(error, posts)
             posts.explain(error)
-            if is_outage(error) and not self.is_lost:
+            is_down = is_outage(error) and not posts.is_answered_by_server
+            if is_down and not self.is_lost:
                 raise
+            self.is_lost = True
 
     async def cancel_when_silent(self, call: anyio.CancelScope, own: anyio.CancelScope, patience_s: float) -> None:
         """Check the server at intervals until `own` is cancelled. Cancel the call if a check gets no answer in time."""
@@ -143,12 +146,16 @@ class Connection:
             session = await self._session(limit_s)
             try:
                 with watching() as posts, self._while_alive(session, limit_s):
-                    return await _call(session.client, name, arguments, None)
+                    return await session.client.call_tool(name, arguments)
             except Exception as error:
                 session.note_failure(error, posts)
+                posts.explain(error)
+                is_servers_answer = posts.is_answered_by_server or not is_outage(error)
+                if may_repeat and is_servers_answer and not session.is_lost:
+                    with anyio.move_on_after(limit_s), suppress(Exception):  # an outage says nothing about the session
+                        await session.check()
                 if not (session.is_lost and may_repeat):
-                    posts.explain(error)
-                    raise
+                    return _result_or_raise(error)
             may_repeat = False
 
     async def prepare(self, limit_s: float) -> None:
@@ -167,7 +174,7 @@ class Connection:
             raise unavailable(checked) from checked
         try:
             with watching() as posts:
-                return await _call(checked.client, name, arguments, {"actonce/idempotency-key": key})
+                return await checked.client.call_tool(name, arguments, meta={"actonce/idempotency-key": key})
         except Exception as error:
             checked.note_failure(error, posts)
             if posts.is_throttled:  # a check before the next try would use up the request that the server then allows
@@ -177,7 +184,7 @@ class Connection:
                 raise Unsent(f"the MCP server has not taken the call: {_told(error)}") from error
             if isinstance(error.__cause__, httpx2.RequestError) and not posts.has_streamed:
                 raise SinkUnknown(f"the MCP server has not answered: {_told(error)}") from error
-            raise
+            return _result_or_raise(error)
 
     async def close(self) -> None:
         """End all sessions, and wait for that."""
@@ -295,14 +302,12 @@ async def _list_tools(client: Any) -> list[Any]:
     return [tool for page in pages for tool in page.tools]
 
 
-async def _call(client: Any, name: str, arguments: dict[str, Any], meta: dict[str, str] | None) -> Any:
-    try:
-        return await client.call_tool(name, arguments, meta=meta)
-    except MCPError as error:
-        if error.code != INVALID_PARAMS:
-            raise
-        # This is no refusal: the TypeScript SDK also sends it after a tool has acted, if its result is malformed.
-        return CallToolResult(content=[TextContent(type="text", text=error.message)], is_error=True)
+def _result_or_raise(error: Exception) -> CallToolResult:
+    """Turn a server's complaint about a call's arguments into a result that the model reads. Raise any other error."""
+    if not (isinstance(error, MCPError) and error.code == INVALID_PARAMS):
+        raise error
+    # This is no refusal: the TypeScript SDK also sends it after a tool has acted, if its result is malformed.
+    return CallToolResult(content=[TextContent(type="text", text=error.message)], is_error=True)
 
 
 def _told(error: BaseException) -> str:

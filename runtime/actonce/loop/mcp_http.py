@@ -69,6 +69,14 @@ class Posts:
         return any(post.status in (400, 404) and post.has_session for post in self.sent[-1:])
 
     @property
+    def is_answered_by_server(self) -> bool:
+        """Whether the last answer came from the MCP server itself, and not from a proxy or a rate limit."""
+        if not self.sent:
+            return False
+        last = self.sent[-1]
+        return last.status == 200 or (last.status == 500 and _has_type(last.response, "application/json"))
+
+    @property
     def is_throttled(self) -> bool:
         """Whether the last answer was a 429."""
         return any(post.status == 429 for post in self.sent[-1:])
@@ -91,7 +99,7 @@ class Posts:
         if not self.sent or error.__cause__ is not None:
             return
         last = self.sent[-1]
-        is_tools_own_error = last.status == 500 and last.is_tool_call and _has_type(last.response, "application/json")
+        is_tools_own_error = last.is_tool_call and self.is_answered_by_server
         if self.is_session_refused:
             error.__cause__ = ConnectionError("the MCP server has lost the session")
         elif last.response is not None and last.response.is_error and not is_tools_own_error:

@@ -21,6 +21,8 @@ class Server:
         self.faults = {}
         self.outage = None
         """What every request gets."""
+        self.lost_session = None
+        """The status and the error code with which it reports a lost session, in place of a bare 404."""
         self.calls = []
         self.sessions = set()
         self.opened = 0
@@ -44,8 +46,9 @@ class Server:
             return self.fail(self.faults.get(request.method, 405))
         message = json.loads(request.content)
         method, params = message["method"], message.get("params", {})
-        if faults := self.faults.get(params.get("name", method)):
-            return self.fail(faults.pop(0))
+        faults = self.faults.get(params.get("name", method))
+        if faults and (fault := faults.pop(0)) is not None:
+            return self.fail(fault)
         if method == "initialize":
             self.opened += 1
             self.sessions.add(str(self.opened))
@@ -53,7 +56,7 @@ class Server:
             result = {"protocolVersion": "2025-11-25", "capabilities": {"tools": {}}, "serverInfo": about}
             return self.answer(message, result=result)
         if request.headers.get("mcp-session-id") not in self.sessions:
-            return self.httpx.Response(404)
+            return self.refuse_session(message)
         if method == "tools/list":
             tools = [{"name": name, "inputSchema": schema} for name, schema in self.schemas.items()]
             return self.answer(message, result={"tools": tools})
@@ -69,6 +72,13 @@ class Server:
         if isinstance(fault, Exception):
             raise fault
         return self.httpx.Response(fault) if isinstance(fault, int) else fault
+
+    def refuse_session(self, message):
+        if self.lost_session is None:
+            return self.httpx.Response(404)
+        status, code = self.lost_session
+        body = {"jsonrpc": "2.0", "id": message.get("id"), "error": {"code": code, "message": "No."}}
+        return self.httpx.Response(status, json=body)
 
     def answer(self, message, **fields):
         body = {"jsonrpc": "2.0", "id": message["id"], **fields}

@@ -78,7 +78,7 @@ def test_a_call_that_has_not_reached_its_tool_is_sent_again(server, fault, on_do
 def test_no_check_comes_between_a_429_and_the_next_try(server):
     def allow_the_check_and_then_only_calls():
         server.faults["send_mail"] = [429]
-        server.faults["tools/list"] = [422] + [429] * 100  # an error that is no outage shows that the server is there
+        server.faults["tools/list"] = [None] + [429] * 100
 
     assert answer(agent_with([offering(server)], SEND, turn=then(allow_the_check_and_then_only_calls))) == ["Done."]
 
@@ -142,6 +142,23 @@ def then(action):
 def test_a_lost_session_is_renewed(server, call):
     assert answer(agent_with([offering(server)], call, turn=then(server.sessions.clear))) == ["Done."]
     assert (server.ran, server.opened) == ([call[0]], 2)
+
+
+@pytest.mark.parametrize("optional", [False, True])
+@pytest.mark.parametrize(
+    "report", [(200, -32603), (200, -32602), (200, -32600), (200, -32000), (200, 7), (500, -32603)]
+)
+@pytest.mark.parametrize("call", [SEARCH, SEND])
+def test_a_lost_session_is_renewed_whatever_its_code(server, call, report, optional):
+    server.lost_session = report
+    agent = agent_with([offering(server, optional=optional)], call, turn=then(server.sessions.clear))
+    assert (answer(agent), server.ran, server.opened) == (["Done."], [call[0]], 2)
+
+
+def test_a_tools_own_error_keeps_the_session_and_is_not_repeated(server):
+    server.results["search"] = {"code": -32603, "message": "Session not found"}
+    assert answer(agent_with([offering(server)], SEARCH)) == ["The tool has failed, and has changed nothing."]
+    assert (server.ran, server.opened) == (["search"], 1)
 
 
 def test_a_proxy_that_is_down_before_a_call_causes_no_doubt(server):
