@@ -4,6 +4,7 @@ The frameworks walk their histories themselves, so the calls of the same loop wi
 """
 
 import asyncio
+from functools import partial
 
 import pytest
 from tests.agents import new_agent
@@ -54,7 +55,7 @@ def test_pydantic_ai_with_a_tool_that_takes_the_run_context():
 
         return run
 
-    check_adapter("PydanticAI with RunContext", alone=loop(), durably=loop(ActonceDurability()))
+    check_adapter("PydanticAI with RunContext", alone=loop(), durably=loop(ActonceDurability(reads=["look"])))
 
 
 def test_langgraph_with_a_node_that_adds_a_message():
@@ -116,4 +117,4 @@ def test_openai_agents_with_a_function_tool():
 
         return run
 
-    check_adapter("OpenAI Agents", alone=loop(Runner.run), durably=loop(openai_agents.run))
+    check_adapter("OpenAI Agents", alone=loop(Runner.run), durably=loop(partial(openai_agents.run, reads=["look"])))

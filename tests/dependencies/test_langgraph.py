@@ -29,7 +29,7 @@ def hooks_around(tool, run_agent):
     from actonce.integrations.langgraph import durable
 
     builder = StateGraph(MessagesState).add_node("tools", ToolNode([tool])).add_edge(START, "tools")
-    graph = durable(builder.compile())
+    graph = durable(builder.compile(), reads=["search"])
     agent = new_agent("bot")
     hooks = []
 

@@ -23,7 +23,9 @@ def outputs_of_both_attempts(run_agent, tool_name, **options):
 
     @agent.task("job", retries=1)
     async def job(ctx, _):
-        result = await openai_agents.run(bot, "go", run_config=agents.RunConfig(tracing_disabled=True))
+        result = await openai_agents.run(
+            bot, "go", reads=["book", "read"], run_config=agents.RunConfig(tracing_disabled=True)
+        )
         outputs.extend(item for item in result.new_items if isinstance(item, agents.ToolCallOutputItem))
         if ctx.attempt == 1:
             raise RuntimeError("replay it")

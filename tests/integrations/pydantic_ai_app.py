@@ -40,7 +40,7 @@ assistant = Agent(
     tools=[search, draw, mail, Tool(refund, requires_approval=True)],
     capabilities=[
         ModelFallback("openai-chat:second", fallback_on=(ModelHTTPError,)),
-        ActonceDurability(history=True, stream=True, approvals=True),
+        ActonceDurability(reads=["draw", "refund", "search"], history=True, stream=True, approvals=True),
     ],
 )
 

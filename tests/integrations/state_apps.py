@@ -13,6 +13,9 @@ from actonce.testing import Harness
 
 MCP_SERVER = str(Path(__file__).with_name("state_mcp_server.py"))
 
+READS = "add ask book confirm connect early edit flaky late login note put report reprice search stamp stock".split()
+"""The names of the tests' tools, which change only their run's state."""
+
 
 class Pydantic:
     history = "messages"
@@ -44,7 +47,7 @@ class Pydantic:
                 else:
                     yield {index: function.DeltaToolCall(part.tool_name, part.args, tool_call_id=part.tool_call_id)}
 
-        durable = self.adapter.ActonceDurability(history=name == "desk", **durability or {})
+        durable = self.adapter.ActonceDurability(reads=READS, history=name == "desk", **durability or {})
         model = function.FunctionModel(respond, stream_function=stream)
         return ai.Agent(model, name=name, tools=tools, capabilities=[*capabilities, durable], **options)
 
@@ -97,7 +100,9 @@ class OpenAI:
 
     async def run(self, ctx, agent, state, approve=None, **options):
         options["session"] = self.adapter.ConversationSession() if agent.name == "desk" else None
-        result = await self.adapter.run(agent, "go", context=state, approve=approve or approver(ctx), **options)
+        result = await self.adapter.run(
+            agent, "go", reads=READS, context=state, approve=approve or approver(ctx), **options
+        )
         return [result.final_output, result.context_wrapper.usage.requests, result.context_wrapper.usage.total_tokens]
 
     def run_sync(self, ctx, agent, state):

@@ -48,7 +48,7 @@ def langgraph(pay):
     from langgraph.prebuilt import ToolNode
 
     builder = StateGraph(MessagesState).add_node("tools", ToolNode([pay])).add_edge(START, "tools")
-    graph = adapter.durable(builder.compile(interrupt_before=["tools"]))
+    graph = adapter.durable(builder.compile(interrupt_before=["tools"]), reads=["pay"])
     state = {"messages": [AIMessage("", tool_calls=[{"name": "pay", "args": {"euros": 40}, "id": "1"}])]}
     return lambda approver, is_async: (graph.ainvoke if is_async else graph.invoke)(state, approve=approver)
 
@@ -58,7 +58,9 @@ def pydantic_ai_by_signals(pay):
     import pydantic_ai as ai
 
     tools = [ai.Tool(pay, requires_approval=True)]
-    desk = ai.Agent("test", name="desk", tools=tools, capabilities=[adapter.ActonceDurability(approvals=True)])
+    desk = ai.Agent(
+        "test", name="desk", tools=tools, capabilities=[adapter.ActonceDurability(reads=["pay"], approvals=True)]
+    )
     return lambda approver, is_async: (desk.run if is_async else desk.run_sync)("go")
 
 

@@ -34,7 +34,7 @@ def openai_agents(pay):
     desk = agents.Agent("desk", model=testing.ScriptedModel(steps * 2), tools=tools)
     config = agents.RunConfig(tracing_disabled=True)
     return lambda approver, is_async: (adapter.run if is_async else adapter.run_sync)(
-        desk, "go", approve=approver, run_config=config
+        desk, "go", reads=["pay"], approve=approver, run_config=config
     )
 
 
@@ -43,7 +43,7 @@ def pydantic_ai(pay):
     import pydantic_ai as ai
 
     tools = [ai.Tool(pay, requires_approval=True)]
-    desk = ai.Agent("test", name="desk", tools=tools, capabilities=[adapter.ActonceDurability()])
+    desk = ai.Agent("test", name="desk", tools=tools, capabilities=[adapter.ActonceDurability(reads=["pay"])])
     return lambda approver, is_async: (desk.run if is_async else desk.run_sync)(
         "go", capabilities=[adapter.Approvals(approver)]
     )

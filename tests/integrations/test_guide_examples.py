@@ -260,7 +260,9 @@ def test_a_run_asks_again_for_a_new_price(sdk, run_agent):
 
     @turn(sdk.agent, "buy")
     async def buy(ctx, message):
-        return (await sdk.run(clerk, message["text"], approve=price_approver(ctx, prices))).final_output
+        return (
+            await sdk.run(clerk, message["text"], reads=["buy_lamp"], approve=price_approver(ctx, prices))
+        ).final_output
 
     bot = run_agent(sdk.agent)
     task = bot.submit("buy", HELLO)
@@ -322,7 +324,7 @@ def test_approvals_ask_again_for_a_new_price(ai, run_agent):
     from actonce.integrations.pydantic_ai import Approvals
 
     prices = {"lamp": 40}
-    clerk = ai.Agent("test", name="clerk", capabilities=[ai.ActonceDurability()])
+    clerk = ai.Agent("test", name="clerk", capabilities=[ai.ActonceDurability(reads=["buy_lamp"])])
     ai.agent.chat("buy")
 
     @clerk.tool_plain(requires_approval=True)

@@ -69,7 +69,7 @@ def test_pydantic_ai(run_agent, app, is_async):
     from actonce.integrations.pydantic_ai import ActonceDurability
 
     agent, tools, _, seen = app
-    bot = pydantic_ai.Agent(TestModel(), tools=tools, capabilities=[ActonceDurability()])
+    bot = pydantic_ai.Agent(TestModel(), tools=tools, capabilities=[ActonceDurability(reads=["fetch", "read"])])
     run(run_agent, agent, is_async, lambda: bot.run("go"), lambda: bot.run_sync("go"))
     assert seen["read"] == ("function", True)
     assert (seen["fetch"][0], seen["pay"]) == ("step", ("effect", True))
@@ -121,6 +121,6 @@ def test_langgraph(run_agent, app, is_async):
         return {"messages": [AIMessage("", tool_calls=[{"name": name, "args": {}, "id": name} for name in names])]}
 
     builder = StateGraph(MessagesState).add_sequence([plan, ("tools", ToolNode([*tools, Search()]))])
-    graph = durable(builder.add_edge(START, "plan").compile())
+    graph = durable(builder.add_edge(START, "plan").compile(), reads=["fetch", "read", "search"])
     run(run_agent, agent, is_async, lambda: graph.ainvoke({"messages": []}), lambda: graph.invoke({"messages": []}))
     assert seen == {name: ("effect" if name == "pay" else "function", True) for name in ["plan", *names]}

@@ -114,7 +114,7 @@ def tool_graph(lg, *tools):
     builder = lg.StateGraph(lg.MessagesState)
     builder.add_node("tools", lg.ToolNode(tools))
     builder.add_edge(lg.START, "tools")
-    return lg.durable(builder.compile())
+    return lg.durable(builder.compile(), reads=["quick", "slow"])
 
 
 def asking_for(lg, *names):
@@ -889,7 +889,7 @@ async def test_a_tool_node_that_a_function_calls_records_its_calls(lg, turn):
         crash_once()
         return {"log": [result["messages"][0].content]}
 
-    graph = lg.durable(chain(lg, Counter(), ("node", node)))
+    graph = lg.durable(chain(lg, Counter(), ("node", node)), reads=["look"])
     assert await turn(lambda ctx: graph.invoke({"log": []})) == {"log": ["seen"]}
     assert calls == {"look": 1}
 

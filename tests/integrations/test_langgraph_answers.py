@@ -69,7 +69,7 @@ class Shop:
             self.pay(euros)
 
     def start(self, graph, *, waits=True, first="hi", **options):
-        graph = durable(graph)
+        graph = durable(graph, reads=["pay"])
         agent = new_agent("shop")
         self.waits = waits
         self.values = [{"messages": [first]}]

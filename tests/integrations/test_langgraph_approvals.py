@@ -80,7 +80,9 @@ def test_each_of_parallel_tools_gets_its_own_answer(way):
         finally:
             last_has_asked.set()
 
-    graph = durable(StateGraph(MessagesState).add_node(ToolNode([pay])).add_edge(START, "tools").compile())
+    graph = durable(
+        StateGraph(MessagesState).add_node(ToolNode([pay])).add_edge(START, "tools").compile(), reads=["pay"]
+    )
     assert converse(graph, way, CALLS) == ["False", "True", "False"]
 
 
@@ -112,7 +114,9 @@ def test_the_middleware_of_langchain_is_answered(options):
         return "paid"
 
     review = agents.middleware.HumanInTheLoopMiddleware({"pay": True}, **options)
-    graph = durable(agents.create_agent(Model(responses=[CALLS, AIMessage("done")]), [pay], middleware=[review]))
+    graph = durable(
+        agents.create_agent(Model(responses=[CALLS, AIMessage("done")]), [pay], middleware=[review]), reads=["pay"]
+    )
     denied, approved, expired = converse(graph, "ainvoke", "pay")
     assert ("too much" in denied, approved, "Nobody approved" in expired) == (True, "paid", True)
 

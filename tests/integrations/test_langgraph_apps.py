@@ -43,7 +43,7 @@ async def converse(ctx, graph):
 
 
 def outcome_of(graph):
-    graph = durable(graph)
+    graph = durable(graph, reads=["delegate", "transfer", "write"])
 
     async def handler(ctx, _):
         return await converse(ctx, graph)

@@ -40,7 +40,7 @@ def inbox(*allowed):
 
 @contextlib.contextmanager
 def chat_with(graph, *, is_sync=False, approve=True):
-    graph = durable(graph, stream=True, approve=approve)
+    graph = durable(graph, reads=["pay"], stream=True, approve=approve)
     agent = new_agent("shop")
     agent.chat("reply", history="client")
 

@@ -199,7 +199,7 @@ WAYS = [
 def test_a_crash_changes_neither_the_result_nor_the_stream(way, build):
     is_async = inspect.iscoroutinefunction(way)
     expected = asyncio.run(way(build(is_async))) if is_async else way(build(is_async))
-    agent = agent_for(way, durable(build(is_async)))
+    agent = agent_for(way, durable(build(is_async), reads=["look"]))
     for number in itertools.count(1):  # parallel nodes may share a step, so the number of steps varies
         result = None
         with contextlib.suppress(AssertionError), Harness(agent) as bot:  # the last crash never comes
@@ -227,7 +227,10 @@ async def log(graph):
     ],
 )
 def test_an_unsupported_way_raises(way, message):
-    with Harness(agent_for(way, durable(nested_graph()))) as bot, pytest.raises(TaskFailed, match=message):
+    with (
+        Harness(agent_for(way, durable(nested_graph(), reads=["look"]))) as bot,
+        pytest.raises(TaskFailed, match=message),
+    ):
         bot.submit("turn", conversation="ada").result()
 
 

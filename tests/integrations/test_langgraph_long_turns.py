@@ -46,7 +46,7 @@ def handbook(*, is_sync=False):
     graph = graphs.StateGraph(graphs.MessagesState).add_node("model", model if is_sync else async_model)
     graph.add_node("tools", prebuilt.ToolNode([search])).add_edge(graphs.START, "model").add_edge("tools", "model")
     graph.add_conditional_edges("model", prebuilt.tools_condition)
-    assistant = require("actonce.integrations.langgraph").durable(graph.compile())
+    assistant = require("actonce.integrations.langgraph").durable(graph.compile(), reads=["search"])
 
     def reply(ctx, message):
         return assistant.invoke({"messages": [("user", message["text"])]})["messages"][-1].content

@@ -52,7 +52,7 @@ async def open_page():
     """The handler is that of the example, and the graph is the clerk."""
     source = (DOCS.parent / "examples" / "integrations" / "langgraph_editable.py").read_text()
     agent = new_agent("shop")
-    graph = durable(create_agent(Clerk(lines=[]), [buy]), stream=True, approve=True)
+    graph = durable(create_agent(Clerk(lines=[]), [buy]), reads=["buy"], stream=True, approve=True)
     exec(source[source.index("agent.chat(") :], {"agent": agent, "graph": graph, "Context": Context, "Any": Any})
     lab = Lab(agent, "abc", SETTINGS, roster=tuple("abc"))
     await lab.form()

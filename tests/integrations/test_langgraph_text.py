@@ -25,7 +25,7 @@ def chain(**nodes):
 
 
 def handler_of(builder, stream=True):
-    graph = durable(builder.compile(), stream=stream)
+    graph = durable(builder.compile(), reads=["look"], stream=stream)
     return lambda ctx, _: history(graph.invoke({"messages": [("ai", "Earlier.")]}, approve=approver(ctx)))
 
 

@@ -41,7 +41,7 @@ def graph_of(tools, calls, **node_options):
 
 def events_of(graph, *, crash_at=None, answer=True, **options):
     """The values of a turn's events without its deltas, and its crash points."""
-    graph = durable(graph, **{"stream": True, "approve": True, **options})
+    graph = durable(graph, reads=["buy", "delegate", "find", "flaky"], **{"stream": True, "approve": True, **options})
     agent = new_agent("shop")
 
     @agent.task("chat", retries=0)
@@ -121,7 +121,7 @@ def test_a_failure_that_a_retry_repairs_is_not_shown():
 
 
 def test_a_failure_that_ends_the_graph_is_shown():
-    graph = durable(graph_of(ToolNode([find]), [("find", {"order": 8})]), stream=True)
+    graph = durable(graph_of(ToolNode([find]), [("find", {"order": 8})]), reads=["find"], stream=True)
     agent = new_agent("shop")
 
     @agent.task("chat")

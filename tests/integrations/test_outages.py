@@ -126,7 +126,7 @@ def async_client(url):
 def pydantic_ai(url, tool, *, streams):
     provider = require("pydantic_ai.providers.openai").OpenAIProvider(openai_client=async_client(url))
     model = require("pydantic_ai.models.openai").OpenAIChatModel("m", provider=provider)
-    durability = require("actonce.integrations.pydantic_ai").ActonceDurability()
+    durability = require("actonce.integrations.pydantic_ai").ActonceDurability(reads=["look_up"])
     assistant = require("pydantic_ai").Agent(model, tools=[tool], capabilities=[durability])
 
     async def answer(text):
@@ -141,7 +141,9 @@ def pydantic_ai(url, tool, *, streams):
 def langgraph(url, tool, *, streams):
     chat = require("langchain_openai").ChatOpenAI
     model = chat(model="m", base_url=url, api_key="unused", max_retries=0, streaming=streams)
-    graph = require("actonce.integrations.langgraph").durable(require("langchain.agents").create_agent(model, [tool]))
+    graph = require("actonce.integrations.langgraph").durable(
+        require("langchain.agents").create_agent(model, [tool]), reads=["look_up"]
+    )
 
     async def answer(text):
         return (await graph.ainvoke({"messages": [("user", text)]}))["messages"][-1].text
@@ -157,8 +159,8 @@ def openai_agents(url, tool, *, streams, model_class="OpenAIChatCompletionsModel
 
     async def answer(text):
         if not streams:
-            return (await adapter.run(assistant, text)).final_output
-        result = adapter.run_streamed(assistant, text)
+            return (await adapter.run(assistant, text, reads=["look_up"])).final_output
+        result = adapter.run_streamed(assistant, text, reads=["look_up"])
         async for _ in result.stream_events():
             pass
         return result.final_output

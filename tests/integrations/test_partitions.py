@@ -66,7 +66,9 @@ def pydantic_ai():
         return ai.ModelResponse([ai.ToolCallPart("pay", {"number": int(messages[0].parts[0].content)})])
 
     tools = [ai.Tool(pay, requires_approval=True)]
-    desk = ai.Agent(FunctionModel(model), name="desk", tools=tools, capabilities=[adapter.ActonceDurability()])
+    desk = ai.Agent(
+        FunctionModel(model), name="desk", tools=tools, capabilities=[adapter.ActonceDurability(reads=["pay"])]
+    )
     return lambda number: desk.run(str(number), capabilities=[adapter.Approvals(ask)])
 
 

@@ -51,7 +51,14 @@ def scripted(ai, adapter):
             return ai.ModelResponse([ai.TextPart(" ".join([parts[start].content, *results[-1:]]))])
 
         model = require("pydantic_ai.models.function").FunctionModel(respond)
-        return ai.Agent(model, tools=tools, capabilities=[*capabilities, adapter.ActonceDurability(**options)])
+        return ai.Agent(
+            model,
+            tools=tools,
+            capabilities=[
+                *capabilities,
+                adapter.ActonceDurability(reads=["connect", "delegate", "pay", "whose"], **options),
+            ],
+        )
 
     return SimpleNamespace(build=build, asked=asked)
 
@@ -359,7 +366,7 @@ async def test_the_users_event_handler_sees_each_event_once(ai, adapter, tmp_pat
             seen[event.event_kind] += 1
 
     tools = [ai.Tool(lambda: "ok", name=name) for name in ("first", "second")]
-    durability = adapter.ActonceDurability(stream=True, event_stream_handler=count)
+    durability = adapter.ActonceDurability(reads=["first", "second"], stream=True, event_stream_handler=count)
     assistant = ai.Agent("test", tools=tools, capabilities=[durability])
 
     async def work(ctx, payload):

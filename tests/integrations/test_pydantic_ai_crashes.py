@@ -47,7 +47,12 @@ def scripted(ai, adapter):
                 yield part.content[2:]
 
         model = function.FunctionModel(respond, stream_function=stream)
-        return ai.Agent(model, name=name, tools=tools, capabilities=[adapter.ActonceDurability(**options)])
+        return ai.Agent(
+            model,
+            name=name,
+            tools=tools,
+            capabilities=[adapter.ActonceDurability(reads=["ask", "closure", "deps", "search"], **options)],
+        )
 
     return build
 

@@ -21,7 +21,7 @@ def weather(city: str) -> str:
 def pydantic_ai(client, mode):
     provider = require("pydantic_ai.providers.openai").OpenAIProvider(openai_client=client)
     model = require("pydantic_ai.models.openai").OpenAIChatModel("scripted", provider=provider)
-    durability = require("actonce.integrations.pydantic_ai").ActonceDurability()
+    durability = require("actonce.integrations.pydantic_ai").ActonceDurability(reads=["weather"])
     assistant = require("pydantic_ai").Agent(model, instructions=SYSTEM, tools=[weather], capabilities=[durability])
 
     async def handler(ctx, text):
@@ -50,9 +50,9 @@ def openai_agents(client, mode):
     )
 
     async def handler(ctx, text):
-        return await adapter.run(assistant, text, stream=mode == "streamed")
+        return await adapter.run(assistant, text, reads=["weather"], stream=mode == "streamed")
 
-    return (lambda ctx, text: adapter.run_sync(assistant, text)) if mode == "sync" else handler
+    return (lambda ctx, text: adapter.run_sync(assistant, text, reads=["weather"])) if mode == "sync" else handler
 
 
 def langgraph(client, mode):
@@ -70,7 +70,7 @@ def langgraph(client, mode):
     builder = graphs.StateGraph(graphs.MessagesState).add_node("ask", ask_sync if mode == "sync" else ask)
     builder.add_node("tools", require("langgraph.prebuilt").ToolNode([weather]))
     builder.add_edge(graphs.START, "ask").add_edge("ask", "tools").add_edge("tools", "ask")
-    graph = require("actonce.integrations.langgraph").durable(builder.compile())
+    graph = require("actonce.integrations.langgraph").durable(builder.compile(), reads=["weather"])
 
     async def handler(ctx, text):
         return await graph.ainvoke({"messages": [("user", text)]})

@@ -25,7 +25,7 @@ def pydantic_ai(model, pay, *, rewrites=False):
         return ai.ModelResponse([ai.ToolCallPart(tool, {}) if tool else ai.TextPart("ok")])
 
     tools = [ai.Tool(pay, requires_approval=True), ai.Tool(pay, name="tip")]
-    durability = adapter.ActonceDurability(history=True)
+    durability = adapter.ActonceDurability(reads=["pay", "tip"], history=True)
     desk = ai.Agent(FunctionModel(respond), name="desk", tools=tools, capabilities=[durability])
     if rewrites:
         desk.system_prompt(dynamic=True)(lambda: current_context().task)
@@ -55,7 +55,7 @@ def openai_agents(model, pay):
     tools = [agents.function_tool(pay, needs_approval=True), agents.function_tool(pay, name_override="tip")]
     desk = agents.Agent("desk", model=Model(), tools=tools)
     options = {"session": adapter.ConversationSession(), "run_config": agents.RunConfig(tracing_disabled=True)}
-    return lambda text: adapter.run(desk, text, approve=approver, **options)
+    return lambda text: adapter.run(desk, text, reads=["pay", "tip"], approve=approver, **options)
 
 
 def langgraph(model, pay):

@@ -330,12 +330,12 @@ def test_a_call_does_not_run_unapproved_when_a_replay_no_longer_asks():
 
 
 def test_the_guide_keeps_the_agent_and_the_context_across_turns(run_agent):
-    async def book(run) -> str:
+    async def book_seat(run) -> str:
         run.context.seats += 1
         return "booked"
 
     kit = OpenAI()
-    booking = kit.agent(["", "book"], [kit.tool(book)], name="booking")
+    booking = kit.agent(["", "book_seat"], [kit.tool(book_seat)], name="booking")
     triage = kit.agent(["transfer_to_booking"], [], name="triage", handoffs=[booking])
     trip = require("pydantic").create_model("Trip", seats=(int, 0))
     agent = new_agent("app")

@@ -51,7 +51,7 @@ class Shop:
             return ai.ModelResponse([call if len(messages) == 1 else ai.TextPart("done")])
 
         model = function.FunctionModel(respond)
-        agent = ai.Agent(model, name="shop", tools=[order], capabilities=[adapter.ActonceDurability()])
+        agent = ai.Agent(model, name="shop", tools=[order], capabilities=[adapter.ActonceDurability(reads=["order"])])
 
         async def handler(ctx, payload):
             return (await agent.run("Order it")).output
@@ -85,7 +85,7 @@ class Shop:
         config = agents.RunConfig(tracing_disabled=True)
 
         async def handler(ctx, payload):
-            return (await adapter.run(agent, "Order it", run_config=config)).final_output
+            return (await adapter.run(agent, "Order it", reads=["order"], run_config=config)).final_output
 
         return handler
 
@@ -106,7 +106,9 @@ class Shop:
             return {"messages": [messages.AIMessage("", tool_calls=[call])]}
 
         builder = graphs.StateGraph(graphs.MessagesState).add_node(model).add_node(prebuilt.ToolNode([order]))
-        graph = adapter.durable(builder.add_edge(graphs.START, "model").add_edge("model", "tools").compile())
+        graph = adapter.durable(
+            builder.add_edge(graphs.START, "model").add_edge("model", "tools").compile(), reads=["order"]
+        )
 
         async def handler(ctx, payload):
             await graph.ainvoke({"messages": [("user", "Order it")]})

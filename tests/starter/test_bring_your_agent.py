@@ -116,7 +116,7 @@ MARKING
 server = FastMCP("files")
 server.tool(write_file)
 files = MCPToolset(server, id="files", process_tool_call=call_mcp_tool)
-durability = ActonceDurability(history=True)
+durability = ActonceDurability(reads=["write_file"], history=True)
 assistant = Agent("openai-chat:model", toolsets=[files], capabilities=[durability])
 """,
 }

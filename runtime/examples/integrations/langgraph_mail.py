@@ -20,18 +20,16 @@ from actonce import Agent, Context
 from actonce.integrations.langgraph import durable, effect
 
 
-@effect
-def deliver(to: str, text: str) -> str:
-    with open("outbox.txt", "a") as outbox:
-        print(f"To {to}: {text}", file=outbox)
-    return "sent"
-
-
 @tool
+@effect
 def send_mail(to: str, text: str) -> str:
     """Send an e-mail."""
     answer = interrupt(f"Send {text!r} to {to}? (yes or no)")
-    return deliver(to, text) if answer.strip().lower() == "yes" else "the user said no"
+    if answer.strip().lower() != "yes":
+        return "the user said no"
+    with open("outbox.txt", "a") as outbox:
+        print(f"To {to}: {text}", file=outbox)
+    return "sent"
 
 
 model = ChatOpenAI(model=os.environ.get("MODEL", "gpt-4o-mini")).bind_tools([send_mail])

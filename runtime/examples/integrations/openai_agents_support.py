@@ -61,5 +61,7 @@ class Message:
 @agent.task("chat", conversation=lambda message: message.user, timeout="10m")
 async def chat(ctx: actonce.Context, message: Message) -> str:
     """One turn of a user's conversation."""
-    result = await run(front_desk, message.text, session=ConversationSession(), quota="llm", stream=True)
+    result = await run(
+        front_desk, message.text, reads=["look_up_order"], session=ConversationSession(), quota="llm", stream=True
+    )
     return str(result.final_output)

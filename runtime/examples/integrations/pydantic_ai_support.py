@@ -36,7 +36,7 @@ assistant = Agent(
     instructions="You work for a tea shop. Look an order up before you refund it.",
     tools=[find_order, Tool(refund, requires_approval=True)],
     defer_model_check=True,
-    capabilities=[ActonceDurability(history=True, stream=True, quota="llm", approvals="2d")],
+    capabilities=[ActonceDurability(reads=["find_order"], history=True, stream=True, quota="llm", approvals="2d")],
 )
 
 agent = actonce.Agent("support")

@@ -6,6 +6,7 @@ function from the user's text to the answer, which takes an approver as `approve
 
 import json
 from dataclasses import dataclass, field
+from importlib.util import find_spec
 
 from tests.agents import new_agent
 from tests.marks import require
@@ -22,6 +23,13 @@ class Reply:
 
 def numbered_calls(reply, answers):
     return [(f"call_{len(answers) + index}", *call) for index, call in enumerate(reply.calls)]
+
+
+def with_reads(tools, options):
+    """Declare all tools as safe to repeat, unless the test gives `reads=`. An effect's mark counts all the same."""
+    if find_spec("actonce.integrations.declarations") is None:  # tests/release runs this on old releases too
+        return options
+    return {"reads": [getattr(one, "name", None) or one.__name__ for one in tools]} | options
 
 
 def langchain_model(script):
@@ -69,7 +77,7 @@ def langgraph(script, tools, *, asks=(), middleware=(), node=None, node_options=
         builder = graphs.StateGraph(graphs.MessagesState).add_node(think).add_edge(graphs.START, "think")
         builder.add_node("tools", node, **node_options or {}).add_edge("tools", "think")
         compiled = builder.add_conditional_edges("think", require("langgraph.prebuilt").tools_condition).compile()
-    graph = adapter.durable(compiled, **options)
+    graph = adapter.durable(compiled, **with_reads(tools, options))
 
     async def answer(text, approve=True):
         state = await graph.ainvoke({"messages": [("user", text)]}, approve=approve if asks else None)
@@ -103,7 +111,9 @@ def openai_agents(script, tools, *, asks=(), tool_options=None, **options):
     config = require("agents").RunConfig(tracing_disabled=True)
 
     async def answer(text, approve=True):
-        return (await adapter.run(agent, text, approve=approve, run_config=config, **options)).final_output
+        return (
+            await adapter.run(agent, text, approve=approve, run_config=config, **with_reads(tools, options))
+        ).final_output
 
     return answer
 
@@ -135,7 +145,7 @@ def pydantic_ai(script, tools, *, asks=(), tool_options=None, capabilities=(), *
         function.FunctionModel(respond, stream_function=stream),
         name="shop",
         tools=[ai.Tool(one, requires_approval=one.__name__ in asks, **tool_options or {}) for one in tools],
-        capabilities=[*capabilities, adapter.ActonceDurability(approvals=True, **options)],
+        capabilities=[*capabilities, adapter.ActonceDurability(approvals=True, **with_reads(tools, options))],
         retries=9,
     )
 

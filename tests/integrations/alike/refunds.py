@@ -51,7 +51,7 @@ def chat_model(desk):
 
 
 def answer_of_graph(compiled):
-    graph = require("actonce.integrations.langgraph").durable(compiled, stream=True, approve=True)
+    graph = require("actonce.integrations.langgraph").durable(compiled, reads=["read_page"], stream=True, approve=True)
 
     async def answer(ctx, message):
         return (await graph.ainvoke({"messages": [("user", message["text"])]}))["messages"][-1].text

@@ -241,7 +241,7 @@ def assistant(request):
             if request.param == "pydantic_ai":
                 return (await agent.run(prompt, deps=given)).output
             config = loop.sdk.RunConfig(tracing_disabled=True)
-            return (await loop.run(agent, prompt, context=given, run_config=config)).final_output
+            return (await loop.run(agent, prompt, reads=["notify"], context=given, run_config=config)).final_output
 
         return ask
 

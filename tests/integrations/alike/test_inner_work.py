@@ -216,7 +216,7 @@ def test_parallel_tools_resume_their_own_sub_agents(bank):
         return {"messages": [AIMessage("", tool_calls=calls)]}
 
     builder = StateGraph(MessagesState).add_sequence([supervisor, ("tools", ToolNode([delegate]))])
-    graph = durable(builder.add_edge(START, "supervisor").compile())
+    graph = durable(builder.add_edge(START, "supervisor").compile(), reads=["delegate"])
 
     async def work(text):
         return [one.text for one in (await graph.ainvoke({"messages": [("user", text)]}))["messages"][-3:]]

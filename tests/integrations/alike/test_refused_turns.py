@@ -30,7 +30,7 @@ def openai_agents(desk, tools):
     options = {"session": adapter.ConversationSession(), "run_config": agents.RunConfig(tracing_disabled=True)}
 
     async def answer(ctx, message):
-        return (await adapter.run(assistant, message["text"], stream=True, **options)).final_output
+        return (await adapter.run(assistant, message["text"], reads=["read_page"], stream=True, **options)).final_output
 
     return answer
 
@@ -38,7 +38,9 @@ def openai_agents(desk, tools):
 def pydantic_ai(desk, tools):
     provider = require("pydantic_ai.providers.openai").OpenAIProvider(openai_client=desk.client)
     model = require("pydantic_ai.models.openai").OpenAIChatModel("m", provider=provider)
-    durability = require("actonce.integrations.pydantic_ai").ActonceDurability(history=True, stream=True)
+    durability = require("actonce.integrations.pydantic_ai").ActonceDurability(
+        reads=["read_page"], history=True, stream=True
+    )
     assistant = require("pydantic_ai").Agent(model, tools=tools, capabilities=[durability])
 
     async def answer(ctx, message):

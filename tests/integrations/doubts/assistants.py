@@ -33,7 +33,7 @@ class Shop:
     def __init__(self, place=None, *, service=None, items=("lamp",), **options):
         self.service = service
         self.items = items
-        self.options = options
+        self.options = options = {"atomic": True} | options
         self.told = []
 
         if inspect.iscoroutinefunction(place):

@@ -138,7 +138,8 @@ def test_the_detector_warns_only_of_a_second_order(client, caplog):
 
     @agent.task("buy")
     async def buy(ctx, references):
-        await ctx.effect("order", place_async if inspect.iscoroutinefunction(client.order) else place, references)
+        function = place_async if inspect.iscoroutinefunction(client.order) else place
+        await ctx.effect(actonce.Effect("order", atomic=True), function, references)
 
     with Harness(agent, strict=True) as bot:
         bot.submit("buy", ["a"]).result()

@@ -45,6 +45,8 @@ async def chat(ctx, message):
     clerk = agents.Agent(name="clerk", model=model, tools=[mail])
     desk = agents.Agent(name="desk", model=model, tools=[search, draw], handoffs=[clerk])
     session = ConversationSession()
-    result = await run(desk, message["input"], session=session, quota="llm", stream=message["stream"])
+    result = await run(
+        desk, message["input"], reads=["draw", "search"], session=session, quota="llm", stream=message["stream"]
+    )
     await ctx.effect(actonce.Effect("reply", on_doubt="skip"), report, "reply", result.final_output)
     return result.final_output

@@ -62,7 +62,7 @@ def test_each_way_to_run(way, sdk, durable, scripted):
 
     def start(ctx):
         options = {"session": durable.ConversationSession(), "approve": approver(ctx), "stream": bool(stream)}
-        return getattr(durable, method)(starting_agent=desk, input=f"{clock()} go", **options)
+        return getattr(durable, method)(starting_agent=desk, input=f"{clock()} go", reads=["search"], **options)
 
     async def run(ctx, _):
         return [(await start(ctx)).final_output]
@@ -105,7 +105,9 @@ def test_an_agent_in_a_tool_keeps_its_finished_calls(way, sdk, durable, scripted
     desk = scripted("desk", sdk.function_tool(locals()[way], failure_error_function=None))
 
     async def handler(ctx, _):
-        return (await durable.run(desk, "go")).final_output
+        return (
+            await durable.run(desk, "go", reads=["durable_sync", "own_loop", "plain", "search", "streamed"])
+        ).final_output
 
     outcome, calls = crash_at_each_call(handler, history=HISTORY)
     assert (outcome[0], calls) == ("go owls found", {"desk": 2, "expert": 2, "search": 1})
@@ -132,7 +134,7 @@ def test_a_tool_that_runs_again_gets_nothing_stale_from_its_agent(through, sdk, 
         return " ".join([*notes, (await sdk.Runner.run(scripted("expert"), next(tickets))).final_output])
 
     async def handler(ctx, _):
-        return (await durable.run(scripted("desk", ask), "go")).final_output
+        return (await durable.run(scripted("desk", ask), "go", reads=["ask", "closure", "context"])).final_output
 
     outcome, calls, _ = turn(agent_of(handler), HISTORY, "during step tool ask")
     assert (outcome[0], calls["clerk"]) == ("go noted open", 2)
@@ -169,7 +171,9 @@ def test_guardrails_keep_their_own_verdicts_when_the_time_differs(way, sdk, dura
 
 def test_a_cancelled_stream_asks_for_no_approval(sdk, durable, scripted):
     async def handler(ctx, _):
-        result = durable.run_streamed(scripted("desk", sdk.function_tool(pay, needs_approval=True)), "go")
+        result = durable.run_streamed(
+            scripted("desk", sdk.function_tool(pay, needs_approval=True)), "go", reads=["pay"]
+        )
         async for event in result.stream_events():
             if event.type == "run_item_stream_event":
                 result.cancel("after_turn")

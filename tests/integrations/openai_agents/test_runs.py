@@ -134,7 +134,7 @@ async def test_a_replay_equals_the_run_and_calls_nothing(api, stream, sdk, durab
     clerk.model_settings = sdk.ModelSettings(include_usage=True)
 
     async def work(ctx):
-        result = await durable.run(clerk, f"attempt {ctx.attempt}", stream=stream)
+        result = await durable.run(clerk, f"attempt {ctx.attempt}", reads=["fail", "roll"], stream=stream)
         assert result.last_agent is clerk
         return result.final_output, result.to_input_list()[1:], result.context_wrapper.usage.total_tokens
 
@@ -168,7 +168,9 @@ async def test_results_and_changes_of_the_context_keep_their_types(sdk, durable,
 
     async def work(ctx):
         booking = Booking()
-        result = await durable.run(sdk.Agent(name="clerk", tools=[book, note]), "Go", context=booking)
+        result = await durable.run(
+            sdk.Agent(name="clerk", tools=[book, note]), "Go", reads=["book", "note"], context=booking
+        )
         outputs = [item.output for item in result.new_items if item.type == "tool_call_output_item"]
         return outputs, booking.seat, booking.notes, result.final_output
 
@@ -191,7 +193,7 @@ async def test_a_field_of_an_undefined_type_spoils_no_other_of_the_context(sdk, 
 
     async def work(ctx):
         trip = names["Trip"]()
-        await durable.run(sdk.Agent(name="clerk", tools=[book]), "Go", context=trip)
+        await durable.run(sdk.Agent(name="clerk", tools=[book]), "Go", reads=["book"], context=trip)
         return trip.seat
 
     assert await replayed(work, tmp_path) == Seat(row=7)
@@ -258,7 +260,7 @@ async def test_agents_in_tools_and_guardrails_are_replayed(how, sdk, durable, se
     desk = sdk.Agent(name="desk", instructions="desk", tools=[tool], input_guardrails=[check])
 
     async def work(ctx):
-        result = await durable.run(desk, "Go")
+        result = await durable.run(desk, "Go", reads=["ask", "count"])
         return result.final_output, result.input_guardrail_results[0].output.output_info
 
     assert await replayed(work, tmp_path) == ("3|3", "fine")
@@ -319,7 +321,7 @@ async def test_mcp_tools_are_recorded_and_can_be_effects(sdk, durable, server, t
 
     async def work(ctx):
         clerk = sdk.Agent(name="clerk", mcp_servers=[Files()])
-        return (await durable.run(clerk, "Go", effects=["write"])).final_output
+        return (await durable.run(clerk, "Go", reads=["read"], effects=["write"])).final_output
 
     text = await replayed(work, tmp_path, key="k")
     assert "did read" in text
@@ -347,7 +349,7 @@ async def test_control_errors_pass_the_sdk_and_its_failure_function(fault, strea
 
     async def work(ctx):
         try:
-            await durable.run(desk, "Go", stream=stream)
+            await durable.run(desk, "Go", reads=["act"], stream=stream)
         except actonce.ActonceError as error:
             return type(error).__name__
 
@@ -409,7 +411,7 @@ async def test_a_key_in_the_url_of_a_tools_error_is_not_stored(sdk, durable, ser
     server.script = calling(("forecast", {}))
 
     async def work(ctx):
-        return (await durable.run(sdk.Agent(name="clerk", tools=[forecast]), "Go")).final_output
+        return (await durable.run(sdk.Agent(name="clerk", tools=[forecast]), "Go", reads=["forecast"])).final_output
 
     assert await once(work, tmp_path) == "https://example.org/forecast?api_key=***"
 
@@ -443,7 +445,7 @@ async def test_a_cancelled_task_stops_its_run(during, stream, sdk, durable, serv
     @agent.task("work")
     async def work(ctx, payload):
         try:
-            await durable.run(sdk.Agent(name="clerk", tools=[slow]), "Go", stream=stream, quota="llm")
+            await durable.run(sdk.Agent(name="clerk", tools=[slow]), "Go", reads=["slow"], stream=stream, quota="llm")
         finally:
             ended.set_result(sys.exc_info()[0])
 
@@ -535,7 +537,9 @@ async def test_what_cannot_be_durable_is_refused(misuse, sdk, durable, server, t
             "conversation": ({"session": durable.ConversationSession()}, "belongs to no conversation"),
         }[misuse]
         with pytest.raises(actonce.TaskFailed, match=advice):
-            await once(lambda ctx: durable.run(sdk.Agent(name="desk", tools=tools), "Go", **options), tmp_path)
+            await once(
+                lambda ctx: durable.run(sdk.Agent(name="desk", tools=tools), "Go", reads=["ask"], **options), tmp_path
+            )
 
 
 async def test_outside_a_task_it_works_or_says_why_not(sdk, durable, server):

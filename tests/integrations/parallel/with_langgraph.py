@@ -56,7 +56,7 @@ async def ask(graph, text, config=None):
 
 
 def on_new_threads(graph):
-    graph = durable(graph)
+    graph = durable(graph, reads=["pay"])
     return lambda text: ask(graph, text, {"configurable": {"thread_id": request_id(text)}})
 
 

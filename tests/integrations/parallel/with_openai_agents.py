@@ -46,7 +46,9 @@ def define(name, tool=None, **options):
 
 async def ask(agent, text):
     config = sdk.RunConfig(tracing_disabled=True)
-    return (await run(agent, prompt(text), context={"request": request_id(text)}, run_config=config)).final_output
+    return (
+        await run(agent, prompt(text), reads=["pay"], context={"request": request_id(text)}, run_config=config)
+    ).final_output
 
 
 def assistant(name, tool, *, is_inner=False):

@@ -31,7 +31,13 @@ def define(name, **options):
     async def instruct():
         return instructions()
 
-    return Agent(FunctionModel(model), name=name, instructions=instruct, capabilities=[ActonceDurability()], **options)
+    return Agent(
+        FunctionModel(model),
+        name=name,
+        instructions=instruct,
+        capabilities=[ActonceDurability(reads=["judge", "notify", "pay"])],
+        **options,
+    )
 
 
 async def ask(agent, text):

@@ -75,5 +75,5 @@ def _is_marked_or_own(tool: Any) -> bool:
     functions = [function for name in ("func", "coroutine") if (function := getattr(tool, name, None))]
     if not functions:  # a subclass of `BaseTool`, whose inherited `_arun` calls its `_run`
         has_own_arun = type(tool)._arun is not BaseTool._arun
-        functions = [tool._run, tool._arun] if has_own_arun else [tool._run]
+        functions = [getattr(tool, name) for name in (("_run", "_arun") if has_own_arun else ("_run",))]
     return all(needs_no_entry(function, _OWN_MODULES) for function in functions)

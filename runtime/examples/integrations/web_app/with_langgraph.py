@@ -17,7 +17,8 @@ from app.mine import graph  # your compiled graph
 agent = Agent("assistant")
 agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
-assistant = durable(graph, stream=True, approve=True, quota=QUOTA)
+READS = ["find_order"]  # your tools that are safe to repeat; each other tool needs @effect
+assistant = durable(graph, reads=READS, stream=True, approve=True, quota=QUOTA)
 
 
 @agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")

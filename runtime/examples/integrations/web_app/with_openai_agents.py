@@ -17,6 +17,7 @@ from app.mine import assistant  # your agents.Agent
 agent = Agent("assistant")
 agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
+READS = ["find_order"]  # your tools that are safe to repeat; each other tool needs @effect
 
 
 @agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")
@@ -24,7 +25,7 @@ async def reply(ctx: Context, message: dict[str, Any]) -> Any:
     session = ConversationSession()
     earlier = await session.get_items()
     try:
-        result = await run(assistant, message["text"], session=session, stream=True, quota=QUOTA)
+        result = await run(assistant, message["text"], reads=READS, session=session, stream=True, quota=QUOTA)
     except InputGuardrailTripwireTriggered:  # Otherwise the turn would fail, and the user would get no reason.
         # Remove the refused message, or the guardrail and the model would read it in later turns.
         for item in reversed((await session.get_items())[len(earlier) :]):

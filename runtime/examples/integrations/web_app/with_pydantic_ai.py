@@ -7,7 +7,8 @@ Add the capability where you make your agent:
     from actonce.integrations.pydantic_ai import ActonceDurability
     from app.limit import QUOTA
 
-    durability = ActonceDurability(history=True, stream=True, approvals=True, quota=QUOTA)
+    READS = ["find_order"]  # your tools that are safe to repeat; each other tool needs @effect
+    durability = ActonceDurability(reads=READS, history=True, stream=True, approvals=True, quota=QUOTA)
     assistant = Agent("openai-chat:gpt-5.4-mini", capabilities=[durability])
 
 A tool with `requires_approval=True` gets a card with Approve and Decline. Build `deps` in the handler.
