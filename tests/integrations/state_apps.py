@@ -13,7 +13,25 @@ from actonce.testing import Harness
 
 MCP_SERVER = str(Path(__file__).with_name("state_mcp_server.py"))
 
-READS = "add ask book confirm connect early edit flaky late login note put report reprice search stamp stock".split()
+READS = [
+    "add",
+    "ask",
+    "book",
+    "confirm",
+    "connect",
+    "early",
+    "edit",
+    "flaky",
+    "late",
+    "login",
+    "note",
+    "put",
+    "report",
+    "reprice",
+    "search",
+    "stamp",
+    "stock",
+]
 """The names of the tests' tools, which change only their run's state."""
 
 

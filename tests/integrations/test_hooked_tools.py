@@ -85,7 +85,7 @@ def test_openai_agents(run_agent, app, is_async):
     calls = [function_call(tool.__name__, "{}", call_id=tool.__name__) for tool in tools]
     model = ScriptedModel([calls, [assistant_message("done")]])
     bot = agents.Agent(name="bot", model=model, tools=list(map(agents.function_tool, tools)))
-    options = {"run_config": agents.RunConfig(tracing_disabled=True)}
+    options = {"reads": ["read", "fetch"], "run_config": agents.RunConfig(tracing_disabled=True)}
     run(
         run_agent,
         agent,

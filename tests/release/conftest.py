@@ -1,5 +1,6 @@
 import pytest
 from tests.release.rig import FORMATS, Rig
+from tests.release.upgrades import declare_reads
 
 collect_ignore_glob = ["release-*"]  # a released project has tests of its own
 
@@ -13,4 +14,5 @@ def fixtures(request):
 @pytest.fixture
 def rig(fixtures, tmp_path):
     with Rig(fixtures=fixtures, folder=tmp_path) as rig:
+        declare_reads(tmp_path)
         yield rig

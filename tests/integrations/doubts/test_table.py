@@ -62,7 +62,8 @@ def rows():
 
 def shop(client, shape, *, has_lookup, **agent_options):
     agent = new_agent("shop", **agent_options)
-    effect = Effect("order", lookup=client.lookup if has_lookup else None, refusals=client.refusals, short_key=True)
+    lookup = client.lookup if has_lookup else None
+    effect = Effect("order", lookup=lookup, refusals=client.refusals, short_key=True, atomic=True)
 
     def place():
         return client.order(idempotency_key())
@@ -139,7 +140,7 @@ def test_the_detector_warns_only_of_a_second_order(client, caplog):
     @agent.task("buy")
     async def buy(ctx, references):
         function = place_async if inspect.iscoroutinefunction(client.order) else place
-        await ctx.effect(actonce.Effect("order", atomic=True), function, references)
+        await ctx.effect(Effect("order", atomic=True), function, references)
 
     with Harness(agent, strict=True) as bot:
         bot.submit("buy", ["a"]).result()
