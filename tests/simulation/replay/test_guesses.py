@@ -105,7 +105,7 @@ def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world):
     assert world.done == ["seat"] * 3
 
 
-def test_only_run_context_differs_is_wrong_for_a_fresh_code_beside_it(world):
+def test_a_fresh_code_beside_a_frameworks_run_context_stops(world):
     @effect
     async def mail(code, config):
         world.done.append(code)
@@ -116,7 +116,7 @@ def test_only_run_context_differs_is_wrong_for_a_fresh_code_beside_it(world):
         await ctx.sleep("1h")
         return f"sent {code}"
 
-    assert replayed(job) == "sent code-2"
+    assert replayed(job) == STOPS
     assert world.done == ["code-1"]
 
 

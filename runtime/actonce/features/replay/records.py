@@ -96,6 +96,13 @@ class Slot(NamedTuple):
     """How long the handler, node or tool took to come to the call."""
 
 
+INPUT_PLACE = "input"
+"""The place of a slot that numbers nothing. It holds the digest of an effect's input without a framework's run context.
+
+That context has new ids in every run. So such a call is made under `may_differ`, but this digest must be equal.
+"""
+
+
 class Debt(NamedTuple):
     """Marks a call whose key an adapter has made up, so that a replay still owes the call.
 
