@@ -124,7 +124,7 @@ class OpenAI:
         return [result.final_output, result.context_wrapper.usage.requests, result.context_wrapper.usage.total_tokens]
 
     def run_sync(self, ctx, agent, state):
-        return self.adapter.run_sync(agent, "go", context=state, approve=approver(ctx)).final_output
+        return self.adapter.run_sync(agent, "go", reads=READS, context=state, approve=approver(ctx)).final_output
 
     async def delegate(self, run, agent, state=None):
         result = await self.lib.Runner.run(agent, "go", context=state or run.context)

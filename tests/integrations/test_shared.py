@@ -123,7 +123,7 @@ async def test_a_marked_function_runs_once_wherever_it_is_called(where, tmp_path
     agent.task("work", retries=1)(async_handler if where in ("loop", "thread") else sync_handler)
     async with running(agent, tmp_path) as replica:
         assert await outcome(replica, "work", key="k") == [1, 2]
-    assert keys == ["work/k/send:call#0", "work/k/send:call#2#0"]
+    assert keys == ["tools/work/k/send:call#0", "tools/work/k/send:call#2#0"]
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_a_marked_tool_has_the_on_doubt_of_its_kind_unless_it_names_one(of_kind,
 
     with Harness(agent) as bot:
         assert (bot.submit("alert", key="k").result(within="1h"), len(keys)) == outcome_and_calls
-    assert set(keys) == {"alert/k/page:call#0"}
+    assert set(keys) == {"tools/alert/k/page:call#0"}
 
 
 @pytest.mark.anyio

@@ -24,6 +24,7 @@ from actonce import (
     is_outage,
 )
 from actonce.engine.handler import adapter_api
+from actonce.integrations.effects import CONFIRMED
 from actonce.integrations.past_calls import CallLog
 from actonce.loop.names import accepted_names
 from actonce.loop.schemas import inline_references
@@ -189,7 +190,16 @@ async def _run(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> str:
     if (objection := signature.objection(untyped)) and ctx.patched(f"wrong arguments {shown_id}"):
         raise ToolError(f"The arguments are wrong: {objection}")
     result = await tool(ctx, **(untyped if signature.expected is _Arguments else vars(values)))
-    return result if isinstance(result, str) else _JSON.dump_json(result).decode()
+    if adapter_api.is_unknown(result):
+        return CONFIRMED
+    return result if isinstance(result, str) else _JSON.dump_json(result, fallback=_in_place_of).decode()
+
+
+def _in_place_of(value: object) -> str:
+    """Return what the model reads for a part of a result that has no JSON form."""
+    if not adapter_api.is_unknown(value):
+        raise TypeError(f"a tool's result cannot hold a {type(value).__name__}")
+    return CONFIRMED
 
 
 def _must_end_the_attempt(error: BaseException | None) -> bool:

@@ -115,7 +115,7 @@ def handle_tool_error(till):
 
     tool = langchain_tool(charge)
     tool.handle_tool_error = True
-    return langgraph(insisting(), [], node=own_node(tool.ainvoke))
+    return langgraph(insisting(), [], node=own_node(tool.ainvoke), reads=["charge"])
 
 
 def catch_all_in_a_node(till):
@@ -156,7 +156,7 @@ def agent_as_tool(till):
     def script(answers):
         return Reply("Paid.") if answers[-1:] == ["charged"] else Reply(calls=[("pay", {"input": "Charge it."})])
 
-    return openai_agents(script, [cashier.as_tool("pay", "Pay.")])
+    return openai_agents(script, [cashier.as_tool("pay", "Pay.")], reads=["charge"])
 
 
 # PydanticAI

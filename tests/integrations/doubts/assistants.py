@@ -179,7 +179,8 @@ def pydantic_mcp(shop):
     toolset = require("pydantic_ai.mcp").MCPToolset(
         shop.service.url, id="shop", process_tool_call=process, read_timeout=mcp_timeout_s(shop)
     )
-    return pydantic_ai(shop.script, [], capabilities=[require("pydantic_ai.capabilities").Toolset(toolset)], **STREAM)
+    capabilities = [require("pydantic_ai.capabilities").Toolset(toolset)]
+    return pydantic_ai(shop.script, [], capabilities=capabilities, reads=["order"], **STREAM)
 
 
 TELLING = [tool_node, function_tool, listed_tool, model_retry]

@@ -88,7 +88,7 @@ def test_a_stripe_object_keeps_its_fields_but_not_its_api_key(client, point):
         return intents.create({"amount": 4000, "currency": "eur", "metadata": {"key": idempotency_key()}})
 
     def find(key):
-        return intents.search({"query": f"metadata['key']:'{key}'"}).data[0]
+        return next(iter(intents.search({"query": f"metadata['key']:'{key}'"}).data), None)
 
     @agent.task("pay", retries=0)
     async def pay(ctx, _):

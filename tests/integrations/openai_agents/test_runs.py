@@ -326,7 +326,7 @@ async def test_mcp_tools_are_recorded_and_can_be_effects(sdk, durable, server, t
     text = await replayed(work, tmp_path, key="k")
     assert "did read" in text
     assert "did write" in text
-    assert sorted(key.partition(":")[0] for key in keys) == ["", "work/k/write"]
+    assert sorted(key.partition(":")[0] for key in keys) == ["", "tests/work/k/write"]
 
 
 @pytest.mark.parametrize("stream", [False, True])

@@ -7,7 +7,9 @@ add one, and a tool may run another agent. So every tool is checked again as it 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 from langchain_core.tools import BaseTool
@@ -25,6 +27,9 @@ _OWN_MODULES = (
     "langgraph_swarm",
 )
 """LangChain's shell and its MCP tools are not among these, because they act outside the graph."""
+
+is_in_tool: ContextVar[bool] = ContextVar("actonce_langgraph_is_in_tool", default=False)
+"""Whether a tool of a durable run is running here, also one that a node calls itself."""
 
 
 def check_tools(tools: Iterable[BaseTool], reads: Collection[str]) -> None:
@@ -53,9 +58,8 @@ def check_tool_calls() -> None:
 def _checking(run_tool: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(run_tool)
     def checking(tool: BaseTool, /, *args: Any, **kwargs: Any) -> Any:
-        if run := current_run():
-            check_in_run(run, [tool])
-        return run_tool(tool, *args, **kwargs)
+        with _running(tool):
+            return run_tool(tool, *args, **kwargs)
 
     return checking
 
@@ -63,11 +67,21 @@ def _checking(run_tool: Callable[..., Any]) -> Callable[..., Any]:
 def _checking_async(run_tool: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(run_tool)
     async def checking(tool: BaseTool, /, *args: Any, **kwargs: Any) -> Any:
-        if run := current_run():
-            check_in_run(run, [tool])
-        return await run_tool(tool, *args, **kwargs)
+        with _running(tool):
+            return await run_tool(tool, *args, **kwargs)
 
     return checking
+
+
+@contextmanager
+def _running(tool: BaseTool) -> Iterator[None]:
+    if run := current_run():
+        check_in_run(run, [tool])
+    token = is_in_tool.set(run is not None)
+    try:
+        yield
+    finally:
+        is_in_tool.reset(token)
 
 
 def _is_marked_or_own(tool: Any) -> bool:
