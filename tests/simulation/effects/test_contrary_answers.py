@@ -80,10 +80,10 @@ def test_the_reply_waits_for_an_answer_on_a_slow_disk():
         mesh, task, key = await in_doubt(1)
         mesh.nodes["a"].disk.sync_s = (0.5, 0.5)
         posted, skip = [], []
-        mesh.engine("a").doubts.resolve(key, "posted", posted.append)
+        mesh.engine("a").doubts.resolve(key, "posted", posted.append, pack_value("first"))
         mesh.engine("c").doubts.resolve(key, "skip", skip.append)
         await mesh.sure(lambda: posted and skip)
-        assert (await mesh.result(task), posted, type(skip[0])) == (None, ["posted"], WrongState)
+        assert (await mesh.result(task), posted, type(skip[0])) == ("first", ["posted"], WrongState)
 
     run(scenario)
 

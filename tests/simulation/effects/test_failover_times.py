@@ -12,7 +12,7 @@ TAKEOVER_S = 2
 
 
 async def finds_it(key):
-    return "receipt"
+    return "receipt" if key == "shop/pay/order/#1" else None
 
 
 async def finds_nothing(key):
@@ -60,7 +60,9 @@ async def lose_sender(declaration):
     [
         ({"dedupe_window_s": "1d", "dedupe_concurrent": True}, 2, TAKEOVER_S),
         ({"lookup": finds_it}, 1, TAKEOVER_S),
-        ({"lookup": finds_nothing}, 2, TAKEOVER_S + 5),
+        ({"lookup": finds_nothing, "lookup_lag_s": 0}, 2, TAKEOVER_S + 5),
+        ({"lookup": finds_nothing}, 1, None),
+        ({"lookup": finds_nothing, "dedupe_window_s": "1d"}, 2, TAKEOVER_S + 5),
         ({"dedupe_window_s": "1d"}, 2, TAKEOVER_S + 5),
         ({}, 1, None),
     ],

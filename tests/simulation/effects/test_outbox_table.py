@@ -37,6 +37,7 @@ from actonce_crdt import EffectState, Json
 ANSWERS = ("posted", "resend", "skip")
 TRAVEL_S = 0.01
 KEY = "reply/k/#1"
+SENT_KEY = f"kevin/{KEY}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,10 +126,9 @@ class Pair(Lab):
         @agent.task("reply", on_doubt=self.rule, retries=0)
         async def reply(ctx: Context, payload: Json) -> Any:
             await self.maybe(world, "before the intent")
-            receipt = await ctx.post("room", payload)
+            await ctx.post("room", payload)
             await anyio.sleep(10 * TRAVEL_S)  # it is read by the other replica
             await self.maybe(world, "after the receipt")
-            return receipt
 
         return agent
 
@@ -157,7 +157,7 @@ class Pair(Lab):
 
     def told(self) -> str:
         """The cell."""
-        count, effect = self.store.counts.get(KEY, 0), self.effect
+        count, effect = self.store.counts.get(SENT_KEY, 0), self.effect
         assert effect is not None
         word = effect.doubt.settled if effect.doubt is not None and was_doubt(effect) else ""
         return f"{count} {'asked' if word == 'open' else word}".rstrip()
@@ -310,7 +310,7 @@ def resent_and_killed() -> tuple[int, str]:
         pair.died, pair.point = False, "after the send"
         pair.live()[0].doubts.resolve(KEY, "resend", lambda word: None)
         assert await pair.until(lambda: pair.died and pair.is_over(), 30.0)
-        return pair.store.counts[KEY], pair.told()
+        return pair.store.counts[SENT_KEY], pair.told()
 
     return simulate(scenario)
 

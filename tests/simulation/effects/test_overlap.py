@@ -15,7 +15,7 @@ from actonce import (
     SinkRefused,
     idempotency_key,
 )
-from actonce.features.effects import api, pausing
+from actonce.features.effects import pausing
 from actonce_crdt import unpack_value
 
 TIMEOUT_S = 12
@@ -60,7 +60,7 @@ class Bank(Lab):
         self.lookups += 1
         if self.lookups in self.failing_lookups:
             raise ConnectionResetError
-        return "paid" if self.charges else None
+        return "paid" if key in self.charges else None
 
     def _agent(self, world, feed):
         async def publish(body, key):
@@ -71,10 +71,15 @@ class Bank(Lab):
 
         agent = new_agent("kevin")
         agent.sink(
-            "bank", CallableSink(publish, dedupe_window_s=self.window, publish_timeout_s=TIMEOUT_S, **self.options)
+            "bank",
+            CallableSink(
+                publish, dedupe_window_s=self.window, publish_timeout_s=TIMEOUT_S, lookup_lag_s=0, **self.options
+            ),
         )
         agent.sinks["bank"].never_pauses = self.mode == "reply"
-        effect = Effect("charge", dedupe_window=self.window, timeout=TIMEOUT_S, refusals=DeclinedError, **self.options)
+        effect = Effect(
+            "charge", dedupe_window=self.window, timeout=TIMEOUT_S, lookup_lag=0, refusals=DeclinedError, **self.options
+        )
 
         @agent.task("pay", retries=0)
         async def pay(ctx, payload):
@@ -123,8 +128,7 @@ def test_a_service_that_knows_only_finished_requests_acts_once(mode, via):
 
 @each_mode
 def test_a_resend_that_overlaps_without_the_declaration_is_caught(mode, bug_patch):
-    for module in (api, pausing):
-        bug_patch.setattr(module, "dedupes_concurrent", lambda sink: True)
+    bug_patch.setattr(pausing, "dedupes_concurrent", lambda sink: True)
     assert after_a_kill(mode, "post", "acts", declared=False)[1] == 2
 
 
@@ -137,7 +141,7 @@ def test_the_declaration_ends_with_the_window(mode):
 def test_a_lasting_refusal_still_reaches_the_handler(mode, via):
     result, charges, wait_s = after_a_kill(mode, via, "fails", lookup=True, declines=True)
     assert (result, charges) == ("declined", 0)
-    assert wait_s < 2 * TIMEOUT_S + 2
+    assert wait_s < 1.25 * TIMEOUT_S + 2
 
 
 @each_way

@@ -243,7 +243,7 @@ def test_one_doubt_puts_no_parallel_action_in_doubt(via):
 @pytest.mark.parametrize(
     ("via", "answer", "result", "charges"),
     [
-        ("post", ["posted"], {"confirmed_by": "operator"}, 1),
+        ("post", ["posted", 9], 9, 1),
         ("post", ["skip"], "EffectFailed", 1),
         ("effect", ["posted", 9], 9, 1),
         ("effect", ["skip"], "EffectFailed", 1),

@@ -24,7 +24,7 @@ def test_a_function_that_charged_before_it_was_refused_returns_the_charge():
         raise PermissionError("the mail was refused")
 
     async def find(key):
-        return charges
+        return charges if "/job/0/" in key else None
 
     async def pay(ctx, mesh):
         return await ctx.effect(Effect("charge", lookup=find, timeout=1, refusals=PermissionError), charge_and_mail)
@@ -43,7 +43,7 @@ def test_a_replay_does_not_repeat_the_refusal_of_an_action_that_was_sent_since()
 
     async def find(key):
         lookups.append(key)
-        return charges if len(lookups) > 1 else None
+        return charges if len(lookups) > 1 and "/job/0/" in key else None
 
     async def pay(ctx, mesh):
         async def try_twice():

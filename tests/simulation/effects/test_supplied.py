@@ -11,9 +11,11 @@ from actonce import CallableSink, Effect, TaskFailed
 from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.engine.status.reporting import explain
+from actonce.features.effects import doubts
 from actonce.features.effects.doubts import error_of
 from actonce.server.http.api import HttpApi
 from actonce.testing import Harness
+from actonce_crdt import VERSION
 from actonce_transports import HttpRequest
 
 
@@ -87,19 +89,20 @@ def test_a_late_result_that_does_not_fit_is_asked_for_again():
         assert bot.posts() == [7]
 
 
-@pytest.mark.parametrize(("first", "is_delivered"), [(None, None), (None, True), (7, False)])
-def test_an_answer_that_a_run_has_gone_on_with_stays(first, is_delivered):
+@pytest.mark.parametrize("is_delivered", [None, True, False])
+def test_an_answer_that_a_run_has_gone_on_with_stays(is_delivered):
     with Harness(shop(lambda ctx: ctx.effect(Effect("charge", returns=int), charge))) as bot:
         task = bot.submit("order")
-        task.resolve("posted", result=first)
+        task.resolve("posted", result=7)
         if is_delivered is not None:
             task.signal("delivered", is_delivered)
         with pytest.raises(WrongState):
             task.resolve("posted", result=8)
-        assert bot.posts() == [first]
+        assert bot.posts() == [7]
 
 
-def test_a_late_result_does_not_change_what_was_made_without_it():
+def test_a_late_result_does_not_change_what_was_made_with_an_earlier_releases_none(monkeypatch):
+    monkeypatch.setattr(doubts, "UNSUPPLIED_VERSION", VERSION + 1)
     with Harness(shop(lambda ctx: ctx.effect("charge", charge))) as bot:
         task = bot.submit("order")
         task.resolve("posted")

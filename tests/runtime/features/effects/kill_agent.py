@@ -39,6 +39,7 @@ class Stopping:
         self.sink = sink
         self.dedupe_window_s, self.can_lookup = sink.dedupe_window_s, sink.can_lookup
         self.publish_timeout_s = sink.publish_timeout_s
+        self.lookup_lag_s = 0.0
         self.stamped = getattr(sink, "stamped", lambda body, wall_s: body)
 
     async def publish(self, body: Any, key: str, fence: int, gate: Callable[[], None]) -> Any:

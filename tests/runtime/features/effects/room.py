@@ -15,12 +15,21 @@ from actonce.model.agent import OnDoubt
 from actonce_crdt import Json
 
 
+def effect_of(key: str) -> str:
+    assert key.startswith("kevin/"), "an idempotency key begins with the agent's name"
+    return key.removeprefix("kevin/")
+
+
 class Room:
-    """A sink that answers as it is told, one answer a request; when there are none left, "ok"."""
+    """A sink that answers as it is told, one answer a request; when there are none left, "ok".
+
+    `sent` has each request under the id of its effect. A lookup answers `known` for the key of any request in `sent`.
+    """
 
     dedupe_window_s = 0.0
     publish_timeout_s = 1.0
     can_lookup = False
+    lookup_lag_s = 0.0
     never_pauses = False
     """True makes its posts the replies of a channel."""
 
@@ -36,7 +45,7 @@ class Room:
             await self.hold.wait()
         gate()
         self.watch()
-        self.sent.append((key, body, fence))
+        self.sent.append((effect_of(key), body, fence))
         answer = self.answers.pop(0) if self.answers else "ok"
         if isinstance(answer, Exception):
             raise answer
@@ -44,7 +53,7 @@ class Room:
 
     async def lookup(self, key: str) -> Json | None:
         self.asked.append(asyncio.get_running_loop().time())
-        return self.known
+        return self.known if effect_of(key) in [effect for effect, _, _ in self.sent] else None
 
     async def aclose(self) -> None: ...
 

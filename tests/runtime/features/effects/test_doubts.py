@@ -46,7 +46,8 @@ def doubt(lab: Lab, name: str = "a") -> Doubt:
 
 def answer(lab: Lab, name: str, what: str, key: str = EFFECT) -> list[str]:
     words: list[str] = []
-    lab.engine(name).doubts.resolve(key, what, words.append)
+    result = pack_value("by hand") if what == "posted" else None
+    lab.engine(name).doubts.resolve(key, what, words.append, result)
     return words
 
 
@@ -395,7 +396,7 @@ def test_effects_with_a_receipt_are_not_looked_through(monkeypatch: pytest.Monke
         engine = await lab.form()
         assert await lab.outcome("post", ["x", "y"]) == (True, ["ok", "ok"])
         looked: list[Any] = []
-        monkeypatch.setattr(engine.doubts, "_waits", looked.append)
+        monkeypatch.setattr(engine.doubts, "waits", looked.append)
         assert (len(engine.ledger.state.effects), list(engine.doubts.open()), looked) == (2, [], [])
 
     run(scenario)

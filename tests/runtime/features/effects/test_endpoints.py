@@ -9,7 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.features.effects.room import Room, make_lab
+from tests.runtime.features.effects.room import Room, effect_of, make_lab
 from tests.runtime.features.effects.test_api import EFFECT
 from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import opened
@@ -257,7 +257,7 @@ class Resting(Room):
     dedupe_window_s = 60.0
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
-        if key != EFFECT and asyncio.get_running_loop().time() < 10.0:
+        if effect_of(key) != EFFECT and asyncio.get_running_loop().time() < 10.0:
             gate()
             raise SinkRefused("busy", 200.0)
         return await super().publish(body, key, fence, gate)

@@ -3,13 +3,14 @@
 import asyncio
 
 import pytest
+from tests.runtime.features.effects.room import effect_of
 from tests.runtime.features.steps.scripted import TASK, Script
 
 import actonce
 from actonce import ConfigError, Effect, EffectFailed, SinkRefused, SinkUnknown
 from actonce.core.sink import RecipientPaused
 from actonce.engine.status.reporting import post_row
-from actonce_crdt import is_dismissed
+from actonce_crdt import is_dismissed, pack_value
 
 KEY = f"{TASK}/mail#0"
 
@@ -20,7 +21,7 @@ class Mailer(Script):
         self.sent = []
 
     async def send(self, text):
-        self.sent.append((actonce.idempotency_key(), text))
+        self.sent.append((effect_of(actonce.idempotency_key()), text))
         return f"sent {text}"
 
     async def send_and_die(self, text):
@@ -35,7 +36,8 @@ class Mailer(Script):
         return [doubt.key for doubt in self.lab.engine("a").doubts.open()]
 
     def resolve(self, key, answer):
-        self.lab.engine("a").doubts.resolve(key, answer, lambda word: None)
+        result = pack_value("by hand") if answer == "posted" else None
+        self.lab.engine("a").doubts.resolve(key, answer, lambda word: None, result)
 
 
 def test_a_rerun_with_other_arguments_stops_the_task():
@@ -85,7 +87,7 @@ def test_a_rerun_gets_the_result():
 
 @pytest.mark.parametrize(
     ("answer", "outcome", "calls"),
-    [("resend", (True, "sent a"), 2), ("posted", (True, None), 1), ("skip", (False, "EffectFailed"), 1)],
+    [("resend", (True, "sent a"), 2), ("posted", (True, "by hand"), 1), ("skip", (False, "EffectFailed"), 1)],
 )
 @pytest.mark.parametrize("in_step", [False, True])
 def test_a_doubt_pauses_the_task_until_an_operator_resolves_it(answer, outcome, calls, in_step):
@@ -140,8 +142,8 @@ def test_an_operators_skip_is_replayed_although_it_was_resolved_otherwise_since(
     [
         ({"on_doubt": "skip"}, None, 1),
         ({"on_doubt": "repeat"}, "sent a", 2),
-        ({"lookup": lambda key: f"found {key}"}, f"found {KEY}", 1),
-        ({"lookup": lambda key: None}, "sent a", 2),
+        ({"lookup": lambda key: key == f"kevin/{KEY}" and "found"}, "found", 1),
+        ({"lookup": lambda key: None, "lookup_lag": 0}, "sent a", 2),
     ],
 )
 def test_policies_and_lookups(options, result, calls):
@@ -195,7 +197,8 @@ def test_after_an_unclear_error_only_an_operator_has_the_function_called_again()
 
 def test_a_lookup_overrules_an_error():
     script = Mailer()
-    script.task(retries=0)(lambda ctx, _: ctx.effect(Effect("mail", lookup=lambda key: "found"), lambda: 1 / 0))
+    mail = Effect("mail", lookup=lambda key: key == f"kevin/{KEY}" and "found")
+    script.task(retries=0)(lambda ctx, _: ctx.effect(mail, lambda: 1 / 0))
     assert script.run() == (True, "found")
 
 

@@ -55,7 +55,7 @@ def test_a_refused_connection_pauses_the_task():
 @pytest.mark.parametrize(
     ("rule", "options", "error", "told", "count"),
     [
-        ("skip", {}, ConnectionRefusedError(), None, 1),
+        ("skip", {}, ConnectionRefusedError(), "ConnectionRefusedError", 1),
         ("repeat", {}, ConnectionRefusedError(), "refunded", 2),
         *((rule, {"refusals": KeyError}, KeyError(), "KeyError", 1) for rule in ("pause", "skip", "repeat")),
         *((rule, {}, SinkRefused("busy"), "refunded", 2) for rule in ("pause", "skip", "repeat")),
@@ -167,7 +167,7 @@ def test_the_detector_warns_once_of_a_second_write(function, atomic, strict, war
 def test_the_detector_watches_the_effect_of_a_sync_handler(caplog):
     warn_once.cache_clear()
     agent = new_agent("shop")
-    agent.task("refund")(lambda ctx, _: ctx.effect("refund", two_transactions))
+    agent.task("refund")(lambda ctx, _: ctx.effect(Effect("refund", atomic=True), two_transactions))
     with Harness(agent, strict=True) as bot:
         bot.submit("refund").result()
     assert "effect 'refund' writes again" in caplog.text

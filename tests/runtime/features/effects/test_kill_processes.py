@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 from tests.processes import Process, replica_of
+from tests.runtime.features.effects.room import effect_of
 from tests.runtime.sinks.relay import CAN_SIGN, Relay, relaying
 from tests.runtime.sinks.test_sink_contract import HttpService
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
@@ -110,7 +111,7 @@ async def killed(folder: Path, pairs: list[tuple[str, OnDoubt]]) -> dict[Cell, s
 
         await sure(over)
         posts = {row["effect"]: row for row in await ask(left, "GET", "/posts?limit=1000")}
-    counts = Counter([*(post.key for post in (*asked.posts, *once.posts)), *keys_in(folder)])
+    counts = Counter(map(effect_of, [*(post.key for post in (*asked.posts, *once.posts)), *keys_in(folder)]))
     counts.update(event["content"] + "/#1" for event in relay.arrivals)
     told = {"open": "asked", None: ""}
     keys = {cell: f"{task_of(cell)}/#1" for cell in cells}

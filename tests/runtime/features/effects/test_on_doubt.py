@@ -55,7 +55,7 @@ class Pager:
     def agent(self, of_agent="pause", of_kind=None, of_effect=None, *, is_sync=False, is_reply=False):
         agent = Agent("oncall", on_doubt=of_agent)
         agent.sink("page", CallableSink(self.page, lookup=self.lookup)).never_pauses = is_reply
-        effect = Effect("page", on_doubt=of_effect, lookup=self.lookup)
+        effect = Effect("page", on_doubt=of_effect, lookup=self.lookup, atomic=True)
 
         async def send():
             return await self.page("fire", idempotency_key())

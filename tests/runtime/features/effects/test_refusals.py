@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.features.effects.room import Room
+from tests.runtime.features.effects.room import Room, effect_of
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import GateClosed, SinkRefused
@@ -26,7 +26,7 @@ class Slow(Room):
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
         gate()
-        self.sent.append((key, body, fence))
+        self.sent.append((effect_of(key), body, fence))
         self.left.set()
         if len(self.sent) > 1:
             self.known = "posted"

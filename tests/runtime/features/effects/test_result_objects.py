@@ -25,7 +25,7 @@ def hang_up():
 @agent.task("pay", executor="process", retries=0)
 async def pay(ctx, _):
     returned = await ctx.effect("charge", Payment)
-    found = await ctx.effect(actonce.Effect("tip", lookup=lambda key: Payment()), hang_up)
+    found = await ctx.effect(actonce.Effect("tip", lookup=lambda key: f"/{ctx.task}/" in key and Payment()), hang_up)
     return [returned.id, found.id]
 """
 
@@ -74,7 +74,7 @@ def test_fields_are_attributes_in_the_first_run_and_in_a_replay(on_doubt):
 
 @pytest.mark.parametrize(
     ("value", "returns", "expected"),
-    [(Payment(), Paid, Paid("p1")), (Broken(), None, None), (object(), None, None), ({"id": 1}, None, {"id": 1})],
+    [(Payment(), Paid, Paid("p1")), ({"id": 1}, None, {"id": 1})],
 )
 def test_other_results_keep_their_types(value, returns, expected):
     results = results_of(value, returns)

@@ -48,14 +48,14 @@ async def test_a_thread_that_outlives_its_timeout_is_not_repeated(tmp_path, mode
         return rows
 
     def find(key):
-        found = list(rows)
+        found = list(rows) if key in calls else []
         asked.release()
         return found
 
     @agent.task("book")
     def book(ctx, payload):
         try:
-            return ctx.effect(Effect("insert", lookup=find if has_lookup else None, timeout=0.2), insert)
+            return ctx.effect(Effect("insert", lookup=find if has_lookup else None, timeout=0.2, lookup_lag=0), insert)
         except Exception as error:
             told.append(error)
 
@@ -113,9 +113,11 @@ def pay_in_worker(ctx, path):
 
     with contextlib.suppress(DeclinedError):
         ctx.effect(Effect("first card", refusals=DeclinedError), decline)
-    return ctx.effect(
-        Effect("charge", lookup=lambda key: key in Path(path).read_text() and key, timeout=2, short_key=True), charge
-    )
+
+    def find(key):
+        return key in Path(path).read_text() and key
+
+    return ctx.effect(Effect("charge", lookup=find, timeout=2, lookup_lag=0, short_key=True), charge)
 
 
 @pytest.mark.slow
@@ -185,7 +187,7 @@ async def test_an_effect_that_repeats_gets_through_a_restore(tmp_path):
     async with running(agent, tmp_path / "new") as replica:
         await replica.signal("alert/7", "alarm", True)
         assert await replica.handle("alert/7").result() == "paged"
-    assert pages == ["alert/7/page#0"] * 2
+    assert pages == ["oncall/alert/7/page#0"] * 2
 
 
 @pytest.mark.parametrize("is_reply", [False, True])
