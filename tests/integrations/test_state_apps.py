@@ -246,7 +246,7 @@ def test_clients_are_left_alone_and_secrets_are_not_stored(kit, monkeypatch, cap
         )
 
     class ShopClient:
-        token = None
+        _token = None
 
     def new():
         clients = {"ctx": actonce.current_context(), "lock": threading.Lock(), "shop": ShopClient(), "pool": None}
@@ -255,7 +255,7 @@ def test_clients_are_left_alone_and_secrets_are_not_stored(kit, monkeypatch, cap
     async def connect(run) -> str:
         other = state(run).other
         with other["lock"]:
-            other["shop"].token = "hush-3"
+            other["shop"]._token = "hush-3"
             other.update(pool=ThreadPoolExecutor(), current=other["password"], seen="visible")
         return put(run, "a")
 

@@ -188,7 +188,7 @@ def library_of(package: str) -> str:
     """The distribution that has installed a loaded top-level package, if that names a website or a licence; else "".
 
     This makes the guess `licence_marks_a_library`: such a distribution is taken for a library, and any other for a part
-    of the app.
+    of the app. `features/changes/unsaved.py` stops the wrong case.
     """
     names = getattr(sys.modules.get(package), "__dict__", {})
     place = next(iter(names.get("__path__") or ()), names.get("__file__"))

@@ -265,7 +265,7 @@ def test_licence_marks_a_library_is_wrong_for_the_apps_own_package(tmp_path, mon
             del sys.modules[package]
 
     assert is_paid_after_a_replay("guessed_own_accounts", "") is True
-    assert is_paid_after_a_replay("guessed_licensed_accounts", "License: MIT\n") is False
+    assert is_paid_after_a_replay("guessed_licensed_accounts", "License: MIT\n") == STOPS
 
 
 class LawFirmClient:
@@ -288,7 +288,7 @@ class Booking:
 @pytest.mark.parametrize("cls", [LawFirmClient, Booking])
 def test_closable_is_a_connection_is_wrong_for_a_booking_or_a_law_firms_client(cls):
     job = changing(lambda: [cls()], lambda accounts: pay(accounts[0]), lambda accounts: accounts[0].is_paid)
-    assert replayed(job) is False
+    assert replayed(job) == STOPS
 
 
 class Secret:
@@ -298,7 +298,7 @@ class Secret:
 
 
 def test_secret_is_a_credential_is_wrong_for_the_secret_of_a_game():
-    assert replayed(changing(Secret, pay, lambda secret: secret.is_paid)) is False
+    assert replayed(changing(Secret, pay, lambda secret: secret.is_paid)) == STOPS
 
 
 @dataclass
@@ -314,8 +314,8 @@ def put_on_hold(account):
     account._hold = threading.Event()
 
 
-def test_private_attribute_is_a_cache_is_wrong_for_a_hold_on_an_account():
-    assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free")) == "free"
+def test_a_hold_in_a_private_attribute_of_an_account_stops():
+    assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free")) == STOPS
 
 
 def test_a_balance_of_ten_digits_is_not_overwritten(world):
@@ -344,4 +344,4 @@ def test_global_outlives_the_run_is_wrong_after_a_restart():
         bot.crash()
 
     job = changing(lambda: BASKET, lambda basket: basket.append("tea"), list)
-    assert replayed(job, meanwhile=restart) == []
+    assert replayed(job, meanwhile=restart) == STOPS

@@ -29,7 +29,16 @@ from typing import Any
 
 from actonce.core.values.annotations import is_model
 from actonce.features.changes.layers import Layers, holding_only_data
-from actonce.features.changes.objects import ABSENT, COLLECTIONS, OBJECTS, Kind, is_of_app, kind_of, package_of
+from actonce.features.changes.objects import (
+    ABSENT,
+    COLLECTIONS,
+    OBJECTS,
+    Kind,
+    is_connection,
+    is_of_app,
+    kind_of,
+    package_of,
+)
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import compare
 
@@ -127,23 +136,21 @@ class Closure:
         return sorted({name for name, target in changes if id(target) not in _older})
 
     def _changes(self) -> Iterator[tuple[str, object]]:
-        """Yield each variable or container that has changed, after the name that leads to it."""
+        """Yield each variable or container that has changed, after the name that leads to it.
+
+        A call may open a connection, since the next one that needs it does that again.
+        """
         layers = self._layers
         for name, cell in self._cells.items():
             value = _value_of(cell)
-            if value is not layers.roots[name] and not _is_connection(value):
+            if value is not layers.roots[name] and not is_connection(value):
                 yield name, cell
         targets = [one for one, length in self._lengths if len(one) != length]
         for layer in layers.all:
             for target, old, new in layer.changed() if layer.has_changed() else ():
-                if not all(_is_connection(change.value) for change in compare(target, layer.kind, old, new)):
+                if not all(is_connection(change.value) for change in compare(target, layer.kind, old, new)):
                     targets.append(target)
         yield from ((layers.node(target).way()[0].key, target) for target in targets)
-
-
-def _is_connection(value: object) -> bool:
-    """A step may open one, since the next step that needs it does that again."""
-    return kind_of(value) is Kind.CLIENT
 
 
 def _find_older(objects: list[object], shared: Shared) -> None:

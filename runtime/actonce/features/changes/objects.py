@@ -60,6 +60,16 @@ def _is_built_in(package: str) -> bool:
     return package in sys.stdlib_module_names or package in ("actonce", "actonce_crdt", "actonce_transports")
 
 
+def is_built_in(cls: type) -> bool:
+    """Whether it is a class of Python or of Actonce."""
+    return _is_built_in(package_of(cls))
+
+
+def is_of_library(cls: type) -> bool:
+    """Whether it is neither built in nor the app's."""
+    return not is_built_in(cls) and not is_of_app(str(cls.__module__))
+
+
 class Kind(Enum):
     """What an object is to a snapshot."""
 
@@ -94,8 +104,8 @@ def kind_of(value: object) -> Kind:
 def kind_of_class(cls: type) -> Kind:
     """As `kind_of`.
 
-    This makes the guess `secret_is_a_credential`: a class named `Secret` is taken to hold a credential, so changes
-    inside its instances are not recorded.
+    This makes the guess `secret_is_a_credential`: a class named `Secret` is taken to hold a credential, so its inside
+    is not stored. `unsaved.py` stops the wrong case.
     """
     if cls in ATOMS or cls in (date, time, datetime, timedelta) or issubclass(cls, Enum) or is_text(cls):
         return Kind.VALUE
@@ -115,7 +125,7 @@ def kind_of_class(cls: type) -> Kind:
         return Kind.CLIENT
     if is_model(cls) or cls is SimpleNamespace or is_mail(cls):
         return Kind.OBJECT
-    if issubclass(cls, type) or _is_built_in(package_of(cls)):
+    if issubclass(cls, type) or is_built_in(cls):
         return Kind.OPAQUE
     if is_of_app(str(cls.__module__)):
         return Kind.OBJECT
@@ -149,7 +159,7 @@ def is_plain(cls: type) -> bool:
     """Whether an instance is no more than its attributes: no part of it is written in C or in the standard library."""
     bases = [base for base in cls.__mro__[:-1] if package_of(base) not in ("abc", "typing", "collections")]
     members = (one for base in bases for one in vars(base).values() if _is_native_member(one, base))
-    has_hidden_part = any(_is_built_in(package_of(base)) for base in bases) or any(members)
+    has_hidden_part = any(map(is_built_in, bases)) or any(members)
     return is_model(cls) or cls is SimpleNamespace or is_mail(cls) or not has_hidden_part
 
 
@@ -162,10 +172,10 @@ def _defines(cls: type, *names: str) -> bool:
 
 
 def _is_client(cls: type) -> bool:
-    """Whether instances of a class count as connections, whose changes are not recorded.
+    """Whether instances of a class count as connections, whose inside is not stored.
 
     This makes the guess `closable_is_a_connection`: a context manager, or a class named `…Client`, is taken for a
-    connection. `is_client_by_name` finds the app's classes that have only the name, and cannot be closed.
+    connection. `unsaved.py` stops the wrong case. `is_client_by_name` finds the app's classes that have only the name.
     """
     if package_of(cls) == "actonce":
         return not is_dataclass(cls)
@@ -186,9 +196,11 @@ def is_client_by_name(cls: type) -> bool:
     return kind_of_class(cls) is Kind.CLIENT and is_of_app(str(cls.__module__)) and not can_close
 
 
-def can_be_closed(value: object) -> bool:
-    """A ticket can, and so can a connection. It is a client if it also cannot be stored."""
-    return _may_be_client(type(value)) and _defines(type(value), "close", "dispose") and not is_row(value)
+def is_connection(value: object) -> bool:
+    """Whether a library's class, or one of Python's, says how to close it. The app's own may as well be a ticket."""
+    bases = (base for base in type(value).__mro__ if not is_of_app(str(base.__module__)))
+    can_close = any(_is_client(base) or (_may_be_client(base) and _defines(base, "close", "dispose")) for base in bases)
+    return can_close and not is_row(value)
 
 
 def is_row(value: object) -> bool:

@@ -18,13 +18,15 @@ from actonce.features.changes.layers import Layer, Layers, holding_only_data
 from actonce.features.changes.objects import (
     ABSENT,
     COLLECTIONS,
-    GENERATORS,
     OBJECTS,
     Kind,
     attributes_of,
-    can_be_closed,
+    is_built_in,
     is_client_by_name,
+    is_connection,
     is_mail,
+    is_of_library,
+    is_row,
     is_state_with_clients,
     kind_of,
     set_attribute,
@@ -32,6 +34,7 @@ from actonce.features.changes.objects import (
 from actonce.features.changes.paths import Node, follow
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.undo import Write
+from actonce.features.changes.unsaved import Unsaved
 
 SELF = "self"
 """The root that is the object of a method."""
@@ -49,7 +52,8 @@ class Change(NamedTuple):
 
     target: Any
     action: str
-    """One of "set" and "delete" for a key, "append" and "replace" from an index on, "table" and "buffer"."""
+    """One of "set" and "delete" for a key, "append" and "replace" from an index on, "table" and "buffer".
+    An "unsaved" one is to an attribute of an `Unsaved` object, and can be neither stored nor made."""
     key: Any = None
     value: Any = None
     old: Any = ABSENT
@@ -103,9 +107,18 @@ class Snapshot:
         self.shared = shared
         self._is_state = is_state
         self._room = 0 if is_state else FEW_VALUES
+        self._unsaved: list[Unsaved] = []
         self.layers = Layers(roots, self._admit)
 
     def _admit(self, objects: list[Any], kind: Kind, depth: int) -> list[Any]:
+        saved = self._saved(objects, kind, depth)
+        cls = type(objects[0])
+        if len(saved) < len(objects) and kind in (Kind.CLIENT, Kind.SECRET, Kind.FOREIGN) and not is_built_in(cls):
+            copied = set(map(id, saved))
+            self._unsaved += [Unsaved(one) for one in objects if id(one) not in copied and not is_row(one)]
+        return saved
+
+    def _saved(self, objects: list[Any], kind: Kind, depth: int) -> list[Any]:
         if kind in (Kind.OPAQUE, Kind.SECRET):
             return []
         if kind is Kind.BUFFER:
@@ -126,13 +139,18 @@ class Snapshot:
 
     def changes(self) -> list[Change]:
         """Those since the copy, but for what a rerun leaves alone."""
-        return [
+        changes = [
             change
             for layer in filter(Layer.has_changed, self.layers.all)
             for value, old, new in layer.changed()
             if not self.is_shared(value)
             for change in compare(value, layer.kind, old, new)
             if not self._is_set_up(change)
+        ]
+        return changes + [
+            Change(one.value, "unsaved", name, ABSENT)
+            for one in self._unsaved
+            if (name := one.changed_attribute()) and not self.is_shared(one.value)
         ]
 
     def is_shared(self, value: object) -> bool:
@@ -164,25 +182,16 @@ class Snapshot:
         return value in self.shared or not self.shared.claim(value)
 
     def _is_set_up(self, change: Change) -> bool:
-        """Whether it opens a client, fetches a secret or fills a cache. The next call that needs it does that again.
-
-        This makes the guess `private_attribute_is_a_cache`: the first value of a private attribute is taken for a cache
-        if it cannot be stored, so a replay goes on without it.
-        """
-        _, action, _, value, old = change
+        """Whether it opens a library's connection or fetches a secret. The next call that needs it does that again."""
+        target, action, key, value, old = change
         kind = kind_of(value)
         if action != "set" or kind is Kind.VALUE or id(value) in self.layers.seen or id(value) in self.shared.held.seen:
             return False
         is_first = old is None or old is ABSENT
-        if self._is_client(value) or (kind is Kind.SECRET and is_first):
-            return True
-        is_cache = self.fills_cache(change) and not isinstance(value, GENERATORS)
-        return (is_cache or kind is Kind.CLIENT or can_be_closed(value)) and not self.can_store(value)
-
-    def fills_cache(self, change: Change) -> bool:
-        """Whether it gives a first value to a private attribute, or to one of a method's own object."""
-        is_first = change.action == "set" and (change.old is None or change.old is ABSENT)
-        return is_first and _is_internal(self.layers.node(change.target), change.key)
+        if is_connection(value) or (kind is Kind.SECRET and is_first and hasattr(value, "get_secret_value")):
+            return kind in (Kind.CLIENT, Kind.SECRET) or not self.can_store(value)
+        is_private = str(key).startswith("_") and kind_of(target) in OBJECTS
+        return is_first and is_private and is_of_library(type(target)) and not self.can_store(value)
 
     def can_store(self, value: object) -> bool:
         """Whether `dump` takes a change to this value, unless it is too large."""
@@ -219,6 +228,9 @@ class Snapshot:
             target, action, key, value, old = change
             encoder.stores_buffer = partial(is_needed, change)
             node = self.layers.node(target)
+            if action == "unsaved":
+                where = Node(None, node, key).describe()
+                raise Unstorable(f"{where} has changed, and the inside of a {type(target).__name__} is not stored")
             try:
                 marks = [] if mark is None else [mark(self._as_it_was(old))]
                 encoded.append([node.path(), action, encoder.encode(key), encoder.encode(value), *marks])
@@ -275,13 +287,6 @@ class Snapshot:
             if "copy" not in reference:
                 raise
             return Decoder(shared.home).decode(reference["copy"])
-
-
-def _is_internal(holder: Node, key: Any) -> bool:
-    """Whether this is a private attribute, or one that a method sets on its own object."""
-    if kind_of(holder.value) is Kind.MAPPING:
-        return bool(holder.key == "__pydantic_private__")
-    return str(key).startswith("_") or [one.key for one in holder.way()] == [SELF]
 
 
 def compare(value: Any, kind: Kind, old: Any, new: Any) -> Iterator[Change]:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from actonce.features.changes.layers import Layers
-from actonce.features.changes.objects import COLLECTIONS, OBJECTS, Kind, can_be_closed, is_row, kind_of, package_of
+from actonce.features.changes.objects import COLLECTIONS, OBJECTS, Kind, is_connection, is_row, kind_of, package_of
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import Snapshot
 from actonce.features.detector.places import Place
@@ -40,7 +40,7 @@ class Variables:
         """Each variable with a change that none of these snapshots records, and whether one could record it."""
         before = self._before
         yield from ((name, False) for name, one in self._read_captured().items() if one is not self._captured[name])
-        changed = [one.target for one in before.changes() if not before.is_registered(one)]
+        changed = [one.target for one in before.changes() if one.action != "unsaved" and not before.is_registered(one)]
         changed += [one for one, state in self._states if _state_of(one) not in (state, None)]
         for target in changed:
             is_recorded = any(one.holds(target) and not one.is_shared(target) for one in recorded)
@@ -63,7 +63,7 @@ def _state_of(value: Any) -> object:
             return value.qsize()
         if hasattr(cls, "getvalue"):
             return value.getvalue()
-        if is_row(value) or (kind_of(value) is Kind.FOREIGN and not can_be_closed(value)):
+        if is_row(value) or (kind_of(value) is Kind.FOREIGN and not is_connection(value)):
             return {name: one for name, one in vars(value).items() if name[0] != "_" and kind_of(one) is Kind.VALUE}
         if kind_of(value) is Kind.OPAQUE and package_of(cls) in sys.stdlib_module_names and not callable(value):
             return pickle.dumps(value)

@@ -19,12 +19,14 @@ from pathlib import Path
 from random import Random
 from types import ModuleType
 
+import httpx
 import pytest
 from pydantic import SecretStr
 from tests.simulation.replay.deploying import release
 
 from actonce import Effect, Step, TaskFailed
 from actonce.engine.status import reporting
+from actonce.features.changes.unsaved import Unsaved
 from actonce.testing import Harness
 
 
@@ -70,14 +72,6 @@ class ShopClient(Plain):
 class Chat(Plain):
     def __call__(self, value):
         self.said.extend(value)
-
-
-class Connection:
-    def __init__(self):
-        self.socket = io.BytesIO()
-
-    def close(self):
-        pass
 
 
 def after_a_wait(make, change, look, *, call="step", strict=False):
@@ -167,11 +161,10 @@ def test_customers_mails_errors_and_large_values_are_restored(make, change, look
     ("name", "make"),
     [
         ("other", threading.Lock),
-        ("other", Connection),
+        ("_private", httpx.Client),
         ("other", lambda: SecretStr("hush")),
-        ("_private", lambda: re.compile("a")),
     ],
-    ids=["client", "closable", "secret", "cache"],
+    ids=["lock", "client", "secret"],
 )
 def test_what_a_step_sets_up_is_left_alone(name, make):
     def change(order):
@@ -214,8 +207,13 @@ def test_any_other_change_stops_a_rerun_and_a_strict_first_run(old, make, says):
 
 @pytest.mark.parametrize(
     ("name", "make", "says"),
-    [("other", object, "holds a object"), ("_private", lambda: b"x" * 9_000_000, "over 8 MiB")],
-    ids=["no data", "large cache"],
+    [
+        ("other", object, "holds a object"),
+        ("other", ShopClient, "holds a ShopClient"),
+        ("_private", lambda: re.compile("a"), "holds a Pattern"),
+        ("_private", lambda: b"x" * 9_000_000, "over 8 MiB"),
+    ],
+    ids=["no data", "own client", "private", "large cache"],
 )
 def test_an_attribute_that_cannot_be_stored_stops_a_rerun(name, make, says):
     with pytest.raises(TaskFailed, match=says):
@@ -230,9 +228,39 @@ def test_an_item_that_cannot_be_stored_stops_a_rerun():
         after_a_wait(*parts, strict=True)
 
 
-def test_a_client_that_can_be_closed_is_left_alone():
-    seen = after_a_wait(lambda: ShopClient(token=None), lambda client: setattr(client, "token", "hush"), vars)
-    assert seen == ["{'token': 'hush'}", "{'token': None}"]
+def test_the_private_attributes_of_a_client_that_can_be_closed_are_left_alone():
+    seen = after_a_wait(lambda: ShopClient(_token=None), lambda client: setattr(client, "_token", "hush"), vars)
+    assert seen == ["{'_token': 'hush'}", "{'_token': None}"]
+
+
+@pytest.mark.parametrize("change", [lambda client: vars(client).update(files=1), lambda client: client.files.append(1)])
+def test_a_change_to_its_public_data_stops_a_rerun_and_a_strict_first_run(change):
+    says = r"value\.files has changed, and the inside of a ShopClient is not stored: return the value from the step"
+    with pytest.raises(TaskFailed, match=says):
+        after_a_wait(lambda: ShopClient(files=[]), change, vars)
+    with pytest.raises(AssertionError, match=says):
+        after_a_wait(lambda: ShopClient(files=[]), change, vars, strict=True)
+
+
+def test_without_that_check_the_change_is_lost(bug_patch):
+    bug_patch.setattr(Unsaved, "changed_attribute", lambda _: "")
+    seen = []
+    with suppress(TaskFailed):
+        seen = after_a_wait(lambda: ShopClient(files=[]), lambda client: client.files.append(1), vars)
+    assert seen == ["{'files': [1]}", "{'files': []}"]
+
+
+def test_a_global_list_that_another_task_has_drained_stops_nothing():
+    outbox = []
+
+    async def job(ctx, payload):
+        await ctx.step("queue", outbox.append, "mail")
+        await ctx.sleep("1h")
+
+    with Harness(release(job)) as bot:
+        task = bot.submit("job")
+        outbox.clear()
+        task.result(within="2h")
 
 
 def kept_by_its_function(make_function, make_value):

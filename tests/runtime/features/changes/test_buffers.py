@@ -113,10 +113,10 @@ def test_a_long_buffer_of_the_handler_is_attached_again():
         assert bot.submit("job").result(within="2h") == len(LONG)
 
 
-def test_a_buffer_in_a_private_cache_is_made_anew():
+def test_a_buffer_in_a_private_attribute_keeps_its_position():
     def read(job):
         job._cache = job._cache or io.StringIO("text")
-        return job._cache.read()
+        return job._cache.read(2)
 
     async def job(ctx, payload):
         one = Job()
@@ -125,4 +125,4 @@ def test_a_buffer_in_a_private_cache_is_made_anew():
         return await ctx.step("second", read, one)
 
     with Harness(release(job)) as bot:
-        assert bot.submit("job").result(within="2h") == "text"
+        assert bot.submit("job").result(within="2h") == "xt"
