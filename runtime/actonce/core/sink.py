@@ -48,7 +48,7 @@ class Sink(Protocol):
     can_lookup: bool
 
     async def publish(self, body: Any, key: str, fence: int, gate: Gate) -> Any:
-        """Perform the effect and return its JSON-like receipt. Any other return value is recorded as None.
+        """Perform the effect and return its JSON-like receipt. Any other value raises if the handler uses it.
 
         Call `gate` on this event loop at the last moment before anything is sent, once per try. If it raises
         `GateClosed`, let that propagate and perform nothing. `fence` is the fencing token, as in `Context.fence`.
