@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.simulation.search.evidence import Action, Cancellation, Evidence, Hook
+from tests.simulation.search.evidence import KEY_PREFIX, Action, Cancellation, Evidence, Hook
 from tests.simulation.search.promises import check_undoing
 from tests.simulation.search.trials import Subject
 
@@ -69,7 +69,7 @@ def test_each_failure_needs_one_hook(subject):
 )
 def test_a_hook_must_follow_each_action_and_know_it(is_listed, at, kinds):
     booking = Action("book", "turn/turn0/#1", is_post=True, sent_at=2, at=4)
-    hook = Hook("turn/turn0", "turn0:cancelled", (booking.key,) if is_listed else (), at)
+    hook = Hook("turn/turn0", "turn0:cancelled", (KEY_PREFIX + booking.key,) if is_listed else (), at)
     assert [one.kind for one in check_undoing(Evidence(actions=[booking], hooks={"hook": hook}))] == kinds
 
 
