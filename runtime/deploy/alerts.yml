@@ -29,7 +29,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} side effects are in doubt and wait for an operator."
+          summary: "{{ $value }} side effects are in doubt and may need an operator."
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actonceeffectsindoubt"
 
       - alert: ActoncePostsSkipped

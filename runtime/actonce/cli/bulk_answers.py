@@ -23,7 +23,7 @@ ANSWERED = {
 }
 """What an operator is told, by the stored resolution."""
 RISKS = {
-    "posted": "Each counts as posted, and is never sent. No handler gets a result: answer singly where one uses it.",
+    "posted": "Each counts as posted, and is never sent. A handler that uses its result fails: answer those singly.",
     "resend": "Each is sent again. One that did arrive, or is still on its way, may then happen twice.",
     "skip": "Each is given up. A handler that waits for it gets EffectFailed, even if it has happened.",
 }

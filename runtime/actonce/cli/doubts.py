@@ -24,8 +24,9 @@ def doubts() -> None:
     """List and resolve in-doubt effects.
 
     An effect is in doubt when an error or a crash has left its outcome unknown, and the service cannot tell whether it
-    arrived. Its task then waits for your decision. With on_doubt="skip", the effect is skipped instead, and you can
-    still resend it. With on_doubt="repeat", it is sent again until the service answers.
+    arrived. Its task then waits for your decision, unless a lookup or a safe resend resolves it. With on_doubt="skip",
+    the effect is skipped instead, and you can still resend it. With on_doubt="repeat", it is sent again until the
+    service answers.
     """
 
 
@@ -104,8 +105,8 @@ def resolve(
     them, and asks. It then answers only those: it leaves a doubt that has arisen since, and one that somebody else has
     answered, also if that resend has ended in doubt again.
 
-    Without --result, `ctx.effect` returns None, and `ctx.post` returns {"confirmed_by": "operator"}. If the task fails
-    on that, run this command again with --result, and then `actonce dead retry`.
+    Without --result, the handler gets a result that raises if it is used. If the task fails on that, run this command
+    again with --result, and then `actonce dead retry`.
     Add --from STEP to the retry if a finished step has made the call. You can correct a wrong result in the same way,
     unless the handler has since finished a step or made a side effect.
 

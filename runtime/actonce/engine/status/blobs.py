@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from actonce.core.values.receipts import is_unknown
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import BlobsStatus
 from actonce.mesh.blobs.service import describe
@@ -21,6 +22,8 @@ class Placeholder(dict[str, Any]):
 
 def show_value(stored: bytes) -> Any:
     """The value in an entry's field, or a `Placeholder` if reading it would need the disk."""
+    if is_unknown(stored):  # it would read as None, which the function has not returned
+        return {"$unknown": "the result could not be stored"}
     ref = parse_ref(stored)
     try:
         return unpack_value(stored) if ref is None else Placeholder(ref)

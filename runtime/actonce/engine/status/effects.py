@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from actonce.core.attributes import attributes_of
-from actonce.core.sink import shorten
+from actonce.core.sink import ASSUMED_LOOKUP_LAG_S, shorten
 from actonce.core.times import moment
 from actonce.core.user_keys import user_of
 from actonce.engine.engine import Engine
@@ -11,9 +11,10 @@ from actonce.engine.status.blobs import show_value
 from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import DeadRow, DoubtRow
 from actonce.engine.status.states import effect_state, outcome_state
-from actonce.features.effects.doubts import error_of
+from actonce.features.effects.doubts import Open, error_of
 from actonce.features.effects.keys import key_of
 from actonce.features.effects.outbox import note_on
+from actonce.features.effects.pausing import ASSUMED_LAG
 from actonce.features.effects.refusals import Refusals
 from actonce.features.effects.resends import resent_effect
 from actonce.model.conversations import split_conversation
@@ -21,9 +22,35 @@ from actonce_crdt import Done, EffectState, Note, State, Task, TaskState, stamp_
 
 HINTS = {
     "person": "check at the sink, then run `actonce doubts resolve`",
+    "lookup": "is looked up again, and needs no answer yet",
     "sending": "is being sent again",
     "retry": "is sent again when its task is retried",
 }
+LOOKUP_WAIT_S_MAX = 2 * ASSUMED_LOOKUP_LAG_S
+"""A doubt that is open for longer waits for more than that lag, as for a lookup that has begun to fail."""
+
+
+def waits_out_lag(engine: Engine, key: str) -> bool:
+    """Whether an open doubt only waits until its lookup's "not found" counts, and is then resolved without a person.
+
+    Only the task's owner knows the effect's lookup. The other replicas tell this from the reason that it has noted.
+    """
+    effect = engine.ledger.state.effects[key]
+    if effect.intent is None or effect.doubt is None or engine.ledger.task(effect.intent.task).done is not None:
+        return False
+    age_s = engine.world.wall() - stamp_wall_s(effect.doubt.stamp)
+    return age_s < LOOKUP_WAIT_S_MAX and (error_of(engine.ledger, key) or "").endswith(ASSUMED_LAG)
+
+
+def hint_for(engine: Engine, doubt: Open) -> str:
+    """Say what an open doubt waits for, in the words of `HINTS`."""
+    return HINTS["lookup" if doubt.waits == "person" and waits_out_lag(engine, doubt.key) else doubt.waits]
+
+
+def cause_of(engine: Engine, key: str) -> str:
+    """The sentence that ends a message about a doubt, or "". It may name the declaration that would have avoided it."""
+    error = error_of(engine.ledger, key)
+    return f" Its cause: {error}" if error else ""
 
 
 def doubt_row(engine: Engine, key: str, effect: EffectState, waits: str = "") -> DoubtRow:

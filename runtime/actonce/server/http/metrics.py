@@ -39,7 +39,7 @@ GAUGES = (
     ("mesh_under_replicated", "1 if this replica or a peer lacks stored data."),
     ("blobs_lacking", "Large values that this replica has yet to copy, or could not fetch."),
     ("mesh_version", "The version whose features the mesh uses."),
-    ("mesh_doubts", "In-doubt effects in the mesh that wait for an operator."),
+    ("mesh_doubts", "In-doubt effects in the mesh that nobody has answered. A lookup may still resolve them."),
     ("mesh_skipped_posts", "Posts in the mesh that were skipped in doubt, and that no operator has dealt with."),
     ("mesh_blocked_schedules", "Schedules in the mesh that stand still behind an unfinished occurrence."),
 )

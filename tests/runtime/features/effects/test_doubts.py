@@ -24,7 +24,7 @@ TIMEOUT_S = 5.0
 
 WAITS_FOR_A_PERSON = (
     "waits for a person: an effect is in doubt. Check at the sink, then run "
-    f"`actonce doubts resolve {shlex.quote(EFFECT)}` with --posted, --resend or --skip. {RESULT_HINT}"
+    f"`actonce doubts resolve {shlex.quote(EFFECT)}` with --posted, --resend or --skip. {RESULT_HINT} Its cause: lost"
 )
 
 

@@ -18,7 +18,7 @@ const EFFECT_PREFIX = "effect:";
 const ANSWERS = {
   posted: {
     label: "Mark all as posted",
-    consequence: "Each counts as posted, and is never sent. No handler gets a result: answer singly where one uses it.",
+    consequence: "Each counts as posted, and is never sent. A handler that uses its result fails: answer those singly.",
   },
   resend: {
     label: "Send all again",
@@ -38,12 +38,16 @@ const WORDS = {
 
 /** A row with the three answers for each name among these rows of `/doubts`. A token that may not answer gets none. */
 export function answerTable(doubts, skipped) {
-  const groupsOf = (rows, purpose) => [...new Set(rows.map((row) => row.sink))].sort().map((sink) => ({ purpose, sink }));
-  const groups = [...groupsOf(doubts, "doubts"), ...groupsOf(skipped, "skipped")];
   if (!hasScope("admin") || doubts.length + skipped.length < 2) return null;
+  const groupsOf = (rows, purpose) => {
+    const sinks = new Set(rows.map((row) => row.sink));
+    return [...sinks].sort().map((sink) => ({ purpose, sink }));
+  };
+  const groups = [...groupsOf(doubts, "doubts"), ...groupsOf(skipped, "skipped")];
+  const run = (job) => apply(job, WORDS);
   const buttons = (group) =>
     Object.entries(ANSWERS).map(([verb, { label }]) =>
-      action({ label: `${label}…`, subject: "bulk", decide: () => decide(verb, group), run: (job) => apply(job, WORDS) }),
+      action({ label: `${label}…`, subject: "bulk", decide: () => decide(verb, group), run }),
     );
   const columns = [
     { title: "Answer many at once", class: "fill", cell: describe },
@@ -84,9 +88,10 @@ function confirmation({ verb, selected, rows, damaged }, group, changing) {
   const { label, consequence } = ANSWERS[verb];
   const times = selected.map((row) => row.since).sort();
   const error = selected.find((row) => row.error)?.error;
+  const matches = count(rows.length, "effect matches", "effects match");
   const body = [
     h("p", null, describe(group)),
-    h("p", null, h("strong", null, `${count(rows.length, "effect matches", "effects match")}.`), " Nothing has changed yet."),
+    h("p", null, h("strong", null, `${matches}.`), " Nothing has changed yet."),
     times.length > 0 && h("p", null, "The first was sent ", time(times[0]), ", and the last ", time(times.at(-1)), "."),
     error && h("div", null, h("h3", null, "The latest error"), valueView(error)),
     leftOut(verb, rows),

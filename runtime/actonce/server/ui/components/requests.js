@@ -83,8 +83,8 @@ export function heldRequests(row) {
 }
 
 export function doubtRequest(row) {
-  const isAnswered = row.waits?.startsWith("is "); // "is being sent again", or will be at a retry
-  const advice = isAnswered ? `It ${row.waits}.` : "Check there whether it arrived.";
+  const needsNoAnswer = row.waits?.startsWith("is "); // it is being sent again or looked up, or waits for a retry
+  const advice = needsNoAnswer ? `It ${row.waits}.` : "Check there whether it arrived.";
   const known = [
     ["Error", row.error],
     ["User", row.user],

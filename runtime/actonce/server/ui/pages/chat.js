@@ -63,7 +63,8 @@ async function explainDelays(conversation, turns) {
   }
   for (const row of await get("doubts").catch(() => [])) {
     const turn = turns.find((one) => one.task === row.task && OPEN.includes(one.state));
-    if (turn) turn.delay = "Its side effect is in doubt. You can resolve it under “Needs you”.";
+    const next = row.waits.startsWith("is ") ? `It ${row.waits}.` : "You can resolve it under “Needs you”.";
+    if (turn) turn.delay = `Its side effect is in doubt. ${next}`;
   }
 }
 
