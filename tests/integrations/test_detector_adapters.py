@@ -1,4 +1,4 @@
-"""The detector is silent on durable runs of the three frameworks, and names a change that their tools would lose."""
+"""The detector is silent on durable runs of the three frameworks, whose tools may change only the run's state."""
 
 import asyncio
 import time
@@ -11,6 +11,7 @@ from tests.agents import new_agent
 from tests.integrations.state_apps import OpenAI, Pydantic, state
 from tests.marks import require
 
+from actonce import TaskFailed
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -58,7 +59,7 @@ def test_tools_may_read_the_clock_and_change_the_state(kit):
     assert strictly(job) == ["a", "b", "stamp"]
 
 
-def test_a_tool_that_changes_a_variable_outside_the_state_is_named(kit):
+def test_a_tool_that_changes_a_variable_outside_the_state_fails(kit):
     async def job(ctx, payload):
         added = []
 
@@ -68,7 +69,7 @@ def test_a_tool_that_changes_a_variable_outside_the_state_is_named(kit):
 
         await kit.run(ctx, kit.agent(["add a"], [kit.tool(add)]), Basket(), approve)
 
-    with pytest.raises(AssertionError, match="changes `added`, and a replay loses that change"):
+    with pytest.raises(TaskFailed, match="changes the handler's variable `added` through a closure"):
         strictly(job)
 
 

@@ -18,6 +18,7 @@ from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 from actonce.core.world import RunAsync
 from actonce.engine.handler.context_calls import Calls
 from actonce.engine.handler.first import WaitCall
+from actonce.features.changes.arguments import Recorder
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
@@ -51,6 +52,7 @@ class Backend(Protocol):
     run: Run
     memory: MemoryView
     coroutines: Coroutines
+    recorder: Recorder
 
     # Where the handler runs
 
@@ -129,6 +131,7 @@ class LocalBackend:
         self.run = calls.run
         self.memory = calls.memory
         self.coroutines = calls.steps.coroutines
+        self.recorder = calls.steps.recorder
 
     def lead_thread(self, run_async: RunAsync) -> None:
         def step(name: str | Step, fn: Callable[..., Any], /, *args: Any) -> Any:

@@ -41,7 +41,7 @@ class Step:
         ConfigError: an option is invalid.
     """
 
-    __slots__ = ("_debt", "backoff_s", "key", "name", "retries", "retry_on", "returns", "timeout_s")
+    __slots__ = ("_debt", "_tool", "backoff_s", "key", "name", "retries", "retry_on", "returns", "timeout_s")
 
     def __init__(
         self,
@@ -68,6 +68,8 @@ class Step:
         self.returns = returns
         self._debt: Any = None
         """An adapter sets this to the `Debt` that tags the call's record: see `replay/debts.py`."""
+        self._tool: object = None
+        """An adapter sets this to the user's function that the step calls, so that its closure is watched."""
 
     def __repr__(self) -> str:
         return f"Step({self.name!r})" if self.key is None else f"Step({self.name!r}, key={self.key!r})"

@@ -78,6 +78,13 @@ async def _as_model_call(body: Body) -> Any:
         return await body()
 
 
+def _function_of(params: Any) -> object:
+    """Return the user's function that an operation calls as a tool, if any."""
+    toolset: Any = getattr(getattr(params, "tool", None), "toolset", None)
+    tool = toolset.tools.get(params.name) if isinstance(toolset, FunctionToolset) else None
+    return None if tool is None else tool.function
+
+
 def _takes_context(params: Any) -> bool:
     toolset: Any = getattr(getattr(params, "tool", None), "toolset", None)
     tool = toolset.tools.get(params.name) if isinstance(toolset, FunctionToolset) else None
@@ -169,6 +176,7 @@ async def run_step(
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
     step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
     step._debt = current_attempt().debt_of(params.ctx) if hasattr(params, "tool_args") else None
+    step._tool = _function_of(params)
     has_run = False
     guarding = guarding_tool if hasattr(params, "tool_args") else nullcontext
 
