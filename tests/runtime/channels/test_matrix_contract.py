@@ -1,7 +1,6 @@
-"""The contract of sinks, on the Matrix sink: replicas that share an access token, a server that forgets nothing.
+"""The contract of sinks, on Matrix: for replicas that share an access token, and for those with a token each.
 
-Replicas with a token each, which look for what they sent, are in `test_matrix_lookup.py`, and before a real server in
-`tests/matrix`.
+`test_matrix_lookup.py` has the details of a lookup, and `tests/matrix` tries a real server.
 """
 
 import asyncio
@@ -9,10 +8,11 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.channels.scripted import WAIT_S, Answer, Asked, Scripted, http
 
 from actonce.core.sink import Sink
-from actonce.matrix import MatrixSink
+from actonce.matrix import Matrix, MatrixSink
 from actonce.sinks.contract_suite import SinkBench, SinkContract
 from actonce_crdt import Json
 
@@ -73,3 +73,48 @@ class TestMatrix(SinkContract):
     @pytest.fixture
     def bench(self) -> SinkBench:
         return MatrixBench()
+
+
+class OwnDeviceBench(MatrixBench):
+    """Each sink has a device of its own, so it reads the room to find an event."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.contents: dict[str, Json] = {}
+
+    def answer(self, asked: Asked) -> Answer:
+        match asked.path.split("/")[1:]:
+            case _ if self.hangs:
+                return None
+            case ["account", "whoami"]:
+                return http(200, {"user_id": "@bot:here"})
+            case ["joined_rooms"]:
+                return http(200, {"joined_rooms": [ROOM]})
+            case ["rooms", _, "messages"]:
+                events = [{"event_id": event, "content": content} for event, content in self.contents.items()]
+                return http(200, {"chunk": events[::-1]})
+            case ["rooms", _, "send", *_]:
+                event = f"$e{len(self.contents)}"
+                self.contents[event] = asked.body
+                return http(200, {"event_id": event})
+        return http(404, {"errcode": "M_NOT_FOUND"})
+
+    def sink(self, timeout_s: float = 10.0) -> Sink:
+        return MatrixSink(self.server.url, "token", timeout_s=timeout_s)
+
+    def done(self) -> Sequence[tuple[str, Json]]:
+        return list(self.contents.items())
+
+
+class ChannelBench(OwnDeviceBench):
+    def body(self, number: int) -> Json:
+        return {"chat": ROOM, "text": f"hello {number}"}
+
+    def sink(self, timeout_s: float = 10.0) -> Sink:
+        return Matrix(new_agent("bot"), self.server.url, "token", timeout=timeout_s).sink
+
+
+class TestMatrixWithLookups(SinkContract):
+    @pytest.fixture(params=[OwnDeviceBench, ChannelBench])
+    def bench(self, request: pytest.FixtureRequest) -> SinkBench:
+        return request.param()

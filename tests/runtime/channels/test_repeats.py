@@ -127,6 +127,33 @@ def test_the_repeats_fail_the_post_with_a_cure_and_hold_back_the_later_parts(ser
 
 
 @only("telegram")
+def test_an_operators_retry_sends_it_once_more(server):
+    server.faults.extend([500] * 4)
+    with chatting(server) as (_, say):
+        turn = say()
+        with pytest.raises(TaskFailed):
+            turn.result(within="20m")
+        turn.retry()
+        turn.result(within="1m")
+    assert server.texts() == [CODE] + [marked(CODE)] * 4
+
+
+@only("telegram")
+def test_a_sync_handler_repeats_too(server):
+    agent = new_agent("bot")
+    channel = server.declare(agent)
+
+    @channel.on_message
+    def answer(ctx, message: Message):
+        channel.reply(ctx, message, CODE)
+
+    server.faults.append(500)
+    with Harness(agent, sinks=agent.sinks) as bot:
+        bot.submit("telegram", Message(id="1", chat="7")).result(within="1m")
+    assert server.texts() == [CODE, marked(CODE)]
+
+
+@only("telegram")
 def test_only_the_part_in_doubt_is_repeated_and_a_full_one_is_announced(server):
     full = "a" * server.size_max
     server.faults.extend([500, None, server.rate_limit(3), None, 500])
