@@ -29,7 +29,8 @@ channel = {title}(agent, timeout="3s", **{options!r})
 @channel.on_message
 async def answer(ctx: Context, message: Message) -> list:
     parts = 3 if int(message.text) in {long} else 1
-    lines = [f"{{message.text}} {{part}} {{REPLICA}} " + "x" * {filler} for part in range(parts)]
+    first_owner = await ctx.step("first owner", lambda: REPLICA)
+    lines = [f"{{message.text}} {{part}} {{first_owner}} " + "x" * {filler} for part in range(parts)]
     return await channel.reply(ctx, message, "\\n".join(lines))
 """
 
@@ -93,7 +94,7 @@ def test_200_messages_are_answered_in_order_across_a_kill(name, tmp_path):
         results = [receipts(number) for number in range(MESSAGES)]
         assert get("/doubts?skipped=1").json() == []
 
-    assert all(all(parts) for parts in results)
+    assert [parts for parts in results if not (isinstance(parts, list) and all(parts))] == []
     repeats = [place(text) for text in server.texts() if text.startswith(MARK)]
     plain = [place(text) for text in server.texts() if not text.startswith(MARK)]
     assert len(plain) == len(set(plain))
