@@ -169,7 +169,7 @@ def child_follows_the_mesh(patch):
 @pytest.mark.parametrize("bug", [key_follows_the_mesh, child_follows_the_mesh])
 def test_a_key_that_changes_with_the_raise_is_caught(bug, bug_patch):
     bug(bug_patch)
-    with pytest.raises(AssertionError, match="kevin/(ship/)?order/1"):
+    with pytest.raises(AssertionError, match=r"kevin/(ship/)?order/1"):
         run(order_through_a_raise)
 
 
