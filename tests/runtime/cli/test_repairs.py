@@ -126,4 +126,4 @@ async def test_a_refused_post_is_corrected_as_the_error_says(tmp_path):
         done = await asyncio.to_thread(CliRunner().invoke, commands, words)
         assert "'order/7/#1' ('carrier') was refused, and is sent again with its new input" in done.stderr
         await shop.tasks[0].result(WAIT_S)
-    assert shipped == [("order/7/#1+", {"field": "right"})]
+    assert shipped == [("shop/order/7/#1+", {"field": "right"})]

@@ -98,7 +98,7 @@ async def step_elsewhere(ctx: Context, payload: Any) -> Any:
 @pytest.mark.anyio
 async def test_a_plain_handler_may_post_from_the_threads_of_a_pool(tmp_path: Path) -> None:
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as one:
-        assert await (await one.submit("pool", "k", key="1")).result(WAIT_S) == ["pool/1/k", "hello"]
+        assert await (await one.submit("pool", "k", key="1")).result(WAIT_S) == ["tools/pool/1/k", "hello"]
         with pytest.raises(TaskFailed, match="needs a key in a thread that the handler started"):
             await (await one.submit("pool", None)).result(WAIT_S)
         with pytest.raises(TaskFailed, match="an async function needs an async handler"):

@@ -259,7 +259,7 @@ def test_posts_with_bodies_and_receipts() -> None:
             "sink": "room",
             "body": {"text": "hello"},
             "by": "a",
-            "receipt": {"posted": "post/k/#1"},
+            "receipt": {"posted": "kevin/post/k/#1"},
         }
 
     run(scenario)

@@ -133,7 +133,7 @@ async def test_what_one_takes_in_any_can_answer_for(tmp_path: Path) -> None:
             await replicas[2].submit("reply", "another", key="m0")
         heard = await replicas[2].submit("reply", "another", key="m0", first_counts=True)
         assert (heard.new, await heard.result(WAIT_S)) == (False, {"posted": 0})
-    assert sorted(work.posts) == sorted(f"reply/m{index}/#1" for index in range(12))
+    assert sorted(work.posts) == sorted(f"kevin/reply/m{index}/#1" for index in range(12))
 
 
 async def test_with_a_secret(tmp_path: Path) -> None:

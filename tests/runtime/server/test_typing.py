@@ -59,4 +59,4 @@ async def test_a_typed_agent(tmp_path: Path) -> None:
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
         handle = await replica.submit("order", payload, key="1")
         result = await handle.result(WAIT_S)
-        assert result.startswith("order/1/")
+        assert result.startswith("typed/order/1/")

@@ -115,7 +115,7 @@ def test_two_days_take_few_ticks_and_end_on_time(run, refunds):
         bot.skip("1s")
     assert 5 < tick.call_count < 100
     first, second = bot.sent
-    assert (second.body, second.key) == ("Expired", f"{task.id}/#2")
+    assert (second.body, second.key) == ("Expired", f"bot/{task.id}/#2")
     assert abs(second.at - first.at - timedelta(days=2)) < timedelta(seconds=0.2)
 
 

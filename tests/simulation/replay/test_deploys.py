@@ -44,9 +44,9 @@ def test_a_post_before_a_recorded_one_stops_the_task_and_a_retry_sends_only_that
         task.retry(unrelated="job/1/#1")
         task.signal("approval")
         assert [(post.body, post.key) for post in bot.sent] == [
-            ("pay 40", "job/1/#1"),
-            ("about to pay", "job/1/#2"),
-            ("done", "job/1/#3"),
+            ("pay 40", "shop/job/1/#1"),
+            ("about to pay", "shop/job/1/#2"),
+            ("done", "shop/job/1/#3"),
         ]
 
 
