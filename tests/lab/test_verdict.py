@@ -9,7 +9,7 @@ AVAILABLE, MAJORITY = GUARDS
 
 
 def post(message: str, by: str, at: float, guard: Guard = AVAILABLE) -> dict[str, Any]:
-    return {"key": f"{guard.kind}/{message}/#1", "body": {"to": message, "by": by}, "at": at}
+    return {"key": f"bench/{guard.kind}/{message}/#1", "body": {"to": message, "by": by}, "at": at}
 
 
 def found(posts: list[dict[str, Any]], guard: Guard = AVAILABLE, cuts: tuple[Cut, ...] = (CUT,)) -> list[str]:

@@ -42,7 +42,7 @@ GUARDS = (Guard("available", "reply", "m", both_sides=True), Guard("majority", "
 
 def posts_of(guard: Guard, posts: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Those that tasks of this kind made."""
-    return [post for post in posts if str(post["key"]).startswith(f"{guard.kind}/")]
+    return [post for post in posts if str(post["key"]).startswith(f"bench/{guard.kind}/")]
 
 
 def judge(

@@ -100,13 +100,13 @@ def test_effects(load, run_agent, capsys):
     task = bot.submit("pay", {"customer": "ada", "euros": 40}, key=7)
     assert task.state != "done"
     task.resolve("posted", result="mail-1")
-    assert task.result() == {"id": "pay/7/#1"}
+    assert task.result() == {"id": "shop/pay/7/#1"}
     assert (bot.posts("bank"), capsys.readouterr().out.count("mail to ada")) == ([{"euros": 40}], 1)
 
     bot.crash(at="during effect charge")
     assert bot.submit("buy", {"card": "visa", "euros": 9}, key=1).result() == "payment-1"
     assert bot.submit("buy", {"card": "expired", "euros": 9}).result() == "declined"
-    assert page.payments == {"buy/1/charge#0": "payment-1"}
+    assert page.payments == {"shop/buy/1/charge#0": "payment-1"}
 
 
 def test_tasks_undo_a_trip(load, run_agent):

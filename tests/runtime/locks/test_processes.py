@@ -102,7 +102,9 @@ def check_posts(posts: list[dict[str, Any]], effects: list[dict[str, Any]]) -> N
     counts = Counter(post["key"] for post in posts)
     assert max(counts.values()) == 1, [key for key, count in counts.items() if count > 1]
     skipped = {f"{row['effect']}" for row in effects if row["state"] == "skipped"}
-    missing = {f"pay/{number}/#{part}" for number in range(60) for part in (1, 2)} - {key_of(post) for post in posts}
+    missing = {f"kevin/pay/{number}/#{part}" for number in range(60) for part in (1, 2)} - {
+        key_of(post) for post in posts
+    }
     assert missing <= skipped
     fences: dict[str, int] = {}
     for post in posts:

@@ -152,7 +152,7 @@ async def everything(ctx, price: Price):
             await ctx.schedule("later", "double", wrong, every="1h")
         except actonce.ScheduleInvalid as error:
             found.append(str(error))
-    found.append((await ctx.effect("key", actonce.idempotency_key)).removeprefix(ctx.task))
+    found.append((await ctx.effect("key", actonce.idempotency_key)).removeprefix(f"kevin/{ctx.task}"))
     found.append(await ctx.post("room", 2))
     found.append([type(await draw()).__name__ for draw in (ctx.now, ctx.uuid, ctx.random)])
     found.append(await asyncio.to_thread(ctx.from_thread, ctx.step, "thread", lambda: 5))
@@ -188,7 +188,9 @@ def everything_sync(ctx, price: Price):
     found.append(repr(ctx.step(Step("double", timeout=60), double, price)))
     with ctx.observe("posting", ctx.records_inputs):
         found.append(ctx.step("post", lambda: ctx.post("room", 1)))
-    found.append(ctx.effect(Effect("key", lookup=lambda key: None), actonce.idempotency_key).removeprefix(ctx.task))
+    found.append(
+        ctx.effect(Effect("key", lookup=lambda key: None), actonce.idempotency_key).removeprefix(f"kevin/{ctx.task}")
+    )
     found.append([type(ctx.now()).__name__, ctx.has_step("post")])
     found.append(ctx.step("outer", ctx.substep, "inner", lambda: asyncio.to_thread(abs, -5)))
     found.append(ctx.step("tool", lambda: ctx.schedule("later", "double", price, at="2999-01-01T00:00Z")))

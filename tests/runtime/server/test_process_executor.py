@@ -83,7 +83,9 @@ async def test_the_whole_context_behaves_as_it_does_inline(tmp_path):
         handle = await replica.submit(kind, PRICE, key="1")
         await handle.signal("price", PRICE)
         found = await handle.result(WAIT_S)
-        sent = [(key.removeprefix(handle.id), body) for key, body in posts if key.startswith(f"{handle.id}/")]
+        prefix = f"kevin/{handle.id}/"
+        sent = [(key.removeprefix(prefix), body) for key, body in posts if key.startswith(prefix)]
+        assert sent
         return found, sent, (await replica.recall(f"{handle.id}.list"))["value"]
 
     async with start(tmp_path) as replica:
@@ -186,7 +188,7 @@ async def test_errors_keep_their_class_traceback_and_retry_rules(tmp_path, caplo
             await result(replica, "hopeless", str(tmp_path / "hopeless"))
     calls = {name: len((tmp_path / name).read_text()) for name in ("declined", "a", "b", "last", "hopeless")}
     assert calls == {"declined": 1, "a": 1, "b": 1, "last": 2, "hopeless": 1}
-    assert [body for key, body in posts if key.startswith("replay/1/")] == ["once"]
+    assert [body for key, body in posts if key.startswith("kevin/replay/1/")] == ["once"]
     assert "in last\n    raise Declined(8)" in caplog.text
     assert "in _attempt" not in caplog.text
 

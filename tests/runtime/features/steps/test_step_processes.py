@@ -38,7 +38,7 @@ def test_a_survivor_replays_errors_and_parallel_steps_and_repeats_no_effect(tmp_
         rig.cli("doubts", "resolve", key, "--posted", at)
         assert rig.outcome("turn/1")["result"] == [503, "fallback"]
         assert rig.outcome("pool/1")["result"] == ["tool c", "tool b", "tool a"]
-        once = ["primary", "fallback", f"mail {key}", "tool a", "tool b", "tool c"]
+        once = ["primary", "fallback", f"mail tools/{key}", "tool a", "tool b", "tool c"]
         assert Counter(rig.trace()) == Counter([*once, "stopped", "stopped"])
 
         assert "effect:mail" in rig.cli("posts", at, "--json")
