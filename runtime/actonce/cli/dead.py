@@ -105,7 +105,7 @@ def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | No
 @click.option(
     "--accept-differences",
     is_flag=True,
-    help="Continue although finished side effects had other input, or are left out.",
+    help="Continue although finished side effects had other input or are left out, or a failure hook has acted.",
 )
 @click.option(
     "--same",

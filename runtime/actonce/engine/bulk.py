@@ -208,7 +208,7 @@ class BulkAction:
         """Carry out the action. A dry run only raises what a retry would raise."""
         if self.dry_run:
             if self.action == "retry":
-                self.commands.check_retry(task)
+                self.commands.check_retry(task, accepts_differences=self.accept_differences)
         elif self.action == "cancel":
             self._answers[task] = self.commands.write_cancellation(task)
         elif self.action == "drop":

@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 
 from actonce import ConfigError, Context, Step
 from actonce.engine.handler import adapter_api
-from actonce.features.replay.exact import OWED_PLACE
+from actonce.features.replay.omissions import OWED_PLACE
 from actonce.features.replay.records import MAIN, Debt, Slot
 from actonce.loop.history import EarlierCalls, FailedCall
 

@@ -28,9 +28,10 @@ class PastEffect:
     in_doubt: bool
     """It may or may not have happened: it was under way, its outcome is unknown, or its error proves nothing."""
     body: Any
-    """The post's body, or the effect's shortened "args" and "kwargs", as plain data. None if it is too large."""
+    """The post's body, or the effect's shortened "args" and "kwargs", as plain data."""
     result: Any
-    """The receipt, or the function's result, as plain data. None if it is unknown or too large."""
+    """The receipt, or the function's result, as plain data. None without a receipt. A result that could
+    not be stored raises when it is used."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,10 +49,11 @@ class Failure:
     messages: list[Any]
     """The payload, followed by those that the task got from `take_messages` and `next_message`."""
     effects: list[PastEffect] = field(default_factory=list)
-    """The latest 100 posts and effects of all its attempts, oldest first, without refused ones and those of its
-    children. A replay of the hook or handler gets the same list."""
+    """The posts and effects of all its attempts, oldest first, without refused ones and those of its children. A hook
+    gets all of them. `Context.failures` gives the latest 100, with None for the values that exceed 64 KiB in all. A
+    replay of the hook or handler gets the same list."""
     has_all_effects: bool = True
-    """False if `effects` was cut short, or is empty because no list was stored with the failure."""
+    """False if `effects` lacks an entry or a value, or is empty because no list was stored with the failure."""
 
 
 def is_hook(kind: str) -> bool:

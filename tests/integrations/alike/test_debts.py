@@ -12,7 +12,7 @@ from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, pydantic_ai
 from tests.marks import require
 from tests.simulation.repairs.commands import commands_in, error_of
 
-from actonce import current_context
+from actonce import TaskFailed, current_context
 from actonce.features.replay.debts import Debts
 
 pytestmark = pytest.mark.slow
@@ -91,17 +91,23 @@ def test_parallel_arguments_that_may_differ_are_matched_by_branch(bank, framewor
 
 
 @each_framework
-def test_a_payment_that_is_left_out_is_reported_and_stops_nothing(bank, framework, caplog):
+def test_a_payment_that_is_left_out_stops_unless_it_may_differ(bank, framework):
     async def work():
         return "paid before" if bank.paid else await bank.pay("ann")
 
-    assert result_of(assistant(framework, work), "after effect pay") == "paid before"
-    assert caplog.text.count("left it out") == 1
+    async def excused():
+        with current_context().may_differ():
+            return await work()
+
+    with pytest.raises(TaskFailed, match=r"StepsChanged.*ctx\.may_differ"):
+        result_of(assistant(framework, work), "after effect pay")
+    bank.paid.clear()
+    assert result_of(assistant(framework, excused), "after effect pay") == "paid before"
 
 
 @each_framework
 @pytest.mark.parametrize("is_left_out", [False, True])
-def test_a_finished_run_is_reported_only_if_it_is_left_out(bank, framework, is_left_out, caplog):
+def test_a_finished_run_stops_the_task_only_if_it_is_left_out(bank, framework, is_left_out):
     answer = assistant(framework, lambda: bank.pay("ann"))
 
     async def work(text):
@@ -109,8 +115,8 @@ def test_a_finished_run_is_reported_only_if_it_is_left_out(bank, framework, is_l
             await answer(text)
         bank.fail_once()
 
-    result_of(work)
-    assert caplog.text.count("left it out") == is_left_out
+    with pytest.raises(TaskFailed, match="StepsChanged") if is_left_out else nullcontext():
+        result_of(work)
 
 
 def test_a_parallel_run_with_a_fresh_id_does_not_start_over(bank):

@@ -49,7 +49,7 @@ def interrupt(bot):
 def cancel_and_retry(bot):
     first = bot.submit("job")
     first.cancel()
-    bot.submit("job", after=[first]).retry()
+    bot.submit("job", after=[first]).retry(accept_differences=True)
 
 
 def erase(bot):

@@ -200,7 +200,7 @@ except ValueError:
 try:
     v = world.expect(await ctx.step("s{n}", world.fail_once, {me}), {me})
 except ConnectionError:
-    await ctx.post("a", {{"apology": {me}}})
+    await ctx.post("a", {{"apology": {me}}}, key="sorry " + {me})
     raise
 """,
         "signal": f"""

@@ -175,6 +175,7 @@ def test_a_consumed_message_that_new_code_does_not_read_becomes_a_turn():
         bot.submit("job", "book")
         bot.submit("job", "Bern", key="2")
         bot.deploy(booking())
+        bot.tasks("job")[0].retry(accept_differences=True)  # the new code leaves out the questions
         assert [task.result() for task in bot.tasks("job")] == [{}, None, "what is Bern?"]
 
 

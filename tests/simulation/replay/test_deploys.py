@@ -65,6 +65,8 @@ def test_a_removed_post_takes_no_other_ones_place(at):
     bot, task = deployed(announces_and_pays, pays, at)
     with bot:
         task.signal("approval")
+        assert (task.state, bot.posts()) == ("failed", ["about to pay", "pay 40"])
+        task.retry(unrelated="out")
         assert (task.state, bot.posts()) == ("done", ["about to pay", "pay 40", "done"])
 
 
@@ -155,7 +157,8 @@ def test_a_conditional_post_that_a_rerun_leaves_out_does_not_swallow_the_next():
 
     async def chat(ctx, payload):
         if next(is_new_here):
-            await ctx.post("out", "welcome")
+            with ctx.may_differ():
+                await ctx.post("out", "welcome")
         await ctx.post("out", "answer")
 
     with Harness(release(chat)) as bot:
@@ -174,10 +177,8 @@ async def greets_in_a_while_loop(ctx, names):
         await ctx.post("out", names.pop(0))
 
 
-@pytest.mark.parametrize(
-    ("greet", "state", "late"), [(greets_in_a_for_loop, "failed", []), (greets_in_a_while_loop, "done", ["zoe"])]
-)
-def test_a_list_that_has_gained_an_item_is_completed_or_stops_the_task(greet, state, late):
+@pytest.mark.parametrize("greet", [greets_in_a_for_loop, greets_in_a_while_loop])
+def test_a_list_that_has_gained_an_item_stops_the_task(greet):
     lists = itertools.chain([["ann", "bob"]], itertools.repeat(["zoe", "ann", "bob"]))
 
     async def job(ctx, payload):
@@ -186,7 +187,7 @@ def test_a_list_that_has_gained_an_item_is_completed_or_stops_the_task(greet, st
     with Harness(release(job)) as bot:
         bot.crash(at="after post out#2")
         task = bot.submit("job")
-        assert (task.state, bot.posts()) == (state, ["ann", "bob", *late])
+        assert (task.state, bot.posts()) == ("failed", ["ann", "bob"])
 
 
 def test_a_fallback_that_was_posted_is_what_a_rerun_returns():
@@ -217,7 +218,7 @@ def test_an_error_that_only_a_post_has_followed_does_not_outlast_its_attempt():
         try:
             return await ctx.step("model", lambda: 1 / next(calls))
         except ZeroDivisionError:
-            await ctx.post("out", "sorry")
+            await ctx.post("out", "sorry", key="sorry")
         raise RuntimeError("try again")
 
     with Harness(release(chat, retries=1)) as bot:

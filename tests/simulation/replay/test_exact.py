@@ -187,7 +187,8 @@ def test_an_apology_may_quote_another_error(world):
         try:
             await ctx.step("model", fail, ctx.attempt)
         except ConnectionError as error:
-            await ctx.post("out", f"Sorry: {error}")
+            with ctx.may_differ():
+                await ctx.post("out", f"Sorry: {error}")
             raise
         await ctx.post("out", "Done")
 

@@ -70,7 +70,7 @@ def edits_trusted(patch):
 
 
 PLANTED = [
-    (matched_by_input_alone, 9, "it stopped"),
+    (matched_by_input_alone, 9, "was done 2 times"),
     (delivered_as_they_come, 357, "it stopped"),
     (cancellations_forgotten, 209, "took both paths"),
     (errors_forgotten, 502, "took both paths"),

@@ -89,7 +89,7 @@ def test_same_place_same_action_is_wrong_for_a_fresh_code(world):
     assert world.done == ["code-1"]
 
 
-def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world):
+def test_a_parallel_loop_that_books_fewer_seats_stops(world):
     world.settings["seats"] = 3
 
     async def book(ctx):
@@ -101,7 +101,7 @@ def test_equal_calls_are_a_heartbeat_is_wrong_for_booked_seats(world):
         await ctx.sleep("1h")
         return f"booked {world['seats']}"
 
-    assert replayed(job, meanwhile=lambda bot: world.settings.update(seats=1)) == "booked 1"
+    assert replayed(job, meanwhile=lambda bot: world.settings.update(seats=1)) == STOPS
     assert world.done == ["seat"] * 3
 
 
@@ -123,7 +123,7 @@ def test_a_fresh_code_beside_a_frameworks_run_context_stops(world):
 # Whether a post still says the same
 
 
-def test_post_in_except_is_an_apology_is_wrong_for_a_fresh_voucher(world):
+def test_a_fresh_voucher_in_an_except_block_stops(world):
     async def ship():
         raise ConnectionError
 
@@ -138,12 +138,12 @@ def test_post_in_except_is_an_apology_is_wrong_for_a_fresh_voucher(world):
         return f"sent {code}"
 
     with Harness(release(job)) as bot:
-        assert outcome_of(bot.submit("job")) == "sent code-2"
+        assert outcome_of(bot.submit("job")) == STOPS
         assert bot.posts() == ["Sorry. Here is a voucher: code-1"]
 
 
-@pytest.mark.parametrize(("price", "expected"), [("1.950.000", "1.950.000"), ("1.950", ASKS_AGAIN)])
-def test_three_digit_groups_are_a_date_is_wrong_for_an_amount_with_two_dots(world, monkeypatch, price, expected):
+@pytest.mark.parametrize(("price", "expected"), [("1.250.000", "1.250.000"), ("1.950.000", ASKS_AGAIN)])
+def test_an_old_approval_event_is_compared_by_all_its_words(world, monkeypatch, price, expected):
     """The record lacks the text of its approval event, as one of release 0.5.0 does."""
     world.settings["price"] = "1.250.000"
     pack = Record.pack

@@ -1,4 +1,4 @@
-"""An action that a successful run has left out shows in the log and in `actonce report`, and stops nothing."""
+"""An action that its key has let a successful run leave out shows in the log and in `actonce report`."""
 
 import asyncio
 from contextlib import suppress
@@ -24,7 +24,7 @@ async def decline():
 
 
 async def post(ctx):
-    await ctx.post("bank", "refund")
+    await ctx.post("bank", "refund", key="refund")
 
 
 async def effect(ctx):
@@ -81,7 +81,7 @@ def left_out(bot):
 @pytest.mark.parametrize("by_operator", [False, True])
 @pytest.mark.parametrize(
     ("undo", "named"),
-    [(post, "post to 'bank'"), (effect, "effect 'refund'"), (child, "kind 'refund'"), (step_with_post, "undo#1")],
+    [(post, "post to 'bank'"), (effect, "effect 'refund'"), (child, "kind 'refund'"), (step_with_post, "/refund")],
 )
 def test_what_a_retry_leaves_out_is_reported(undo, named, by_operator, caplog):
     with Harness(shop(failing_once(undo), retries=0 if by_operator else 1), strict=True) as bot:
@@ -107,7 +107,7 @@ def test_the_report_finds_it_in_the_archive():
         await lab.sure(lambda: "order/k" not in engine.ledger.state.tasks)
         return finish(Queries(engine).report())["left_out"]
 
-    assert [row["action"] for row in run(scenario)] == ["order/k/#1"]
+    assert [row["action"] for row in run(scenario)] == ["order/k/refund"]
 
 
 @pytest.mark.parametrize("retries", [0, 1])
@@ -120,7 +120,7 @@ def test_what_the_retry_of_a_step_leaves_out_outlasts_a_replay(retries):
 
     with Harness(shop(order)) as bot:
         bot.submit("order", key=1).result(within="2h")
-        assert left_out(bot) == ["order/1/work#1"]
+        assert left_out(bot) == ["order/1/refund"]
 
 
 @pytest.mark.parametrize("undo", [nothing, refused_effect])

@@ -328,7 +328,8 @@ def test_ids_stay_with_their_branches_behind_a_lock_in_any_order():
 def test_an_apology_before_a_raise_does_not_swallow_the_answer():
     async def job(ctx, payload):
         if ctx.attempt == 1:
-            await ctx.post("out", "sorry")
+            with ctx.may_differ():
+                await ctx.post("out", "sorry")
             raise ConnectionError
         else:
             await ctx.post("out", "answer")

@@ -1,11 +1,15 @@
-"""The stored form of `Failure.effects`. It is a copy, since the failed task may be retried, resolved or forgotten."""
+"""The stored form of `Failure.effects`. It is a copy, since the failed task may be retried, resolved or forgotten.
+
+The copy in a hook's payload must be small. If it lacks anything, the hook begins with a step that reads the whole list.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from actonce.core.sink import SINK_PREFIX
+from actonce.core.values.receipts import is_unknown, unpack_receipt
 from actonce.model.failures import PastEffect
 from actonce_crdt import EffectState, parse_ref, unpack_value, without_notes
 
@@ -20,6 +24,7 @@ class EffectList(NamedTuple):
     rows: Sequence[Sequence[Any]] = ()
     """Each has the idempotency key, the sink, whether it is in doubt, and the packed body and receipt or b""."""
     is_complete: bool = False
+    """Whether no row, body or receipt is missing."""
 
     def restore(self) -> list[PastEffect]:
         """The rows as a handler gets them."""
@@ -30,40 +35,60 @@ class EffectList(NamedTuple):
                 key=key,
                 in_doubt=in_doubt,
                 body=unpack_value(body) if body else None,
-                result=unpack_value(receipt) if receipt else None,
+                result=_result(key, receipt),
             )
             for key, sink, in_doubt, body, receipt in self.rows
         ]
 
 
-def list_effects(effects: Iterable[EffectState], key_of: Callable[[str], str]) -> EffectList:
-    """The latest that may have happened. Names get room first, then receipts, which undoing needs, and then bodies.
+def _result(key: str, receipt: bytes) -> Any:
+    if is_unknown(receipt):  # it raises when it is used, so that no hook cancels the booking `None`
+        return unpack_receipt(receipt, Any, what=f"the result of {key!r}")
+    return unpack_value(receipt) if receipt else None
 
-    `key_of` returns the idempotency key for an effect's id, since a hook asks the service by that key.
-    """
+
+def plain(packed: bytes) -> bytes:
+    """A packed body or receipt as a row holds it, which is without the notes on its types."""
+    return packed if is_unknown(packed) else without_notes(packed)
+
+
+def all_rows(effects: Mapping[str, EffectState]) -> list[list[Any]]:
+    """The rows of all that may have happened, oldest first. A large body or receipt is the reference to its blob."""
+    sent = [(key, one.intent, one) for key, one in effects.items() if one.intent and outcome_of(one) != "refused"]
+    return [
+        [key, intent.sink, outcome_of(one) != "posted", intent.body, one.receipt.receipt if one.receipt else b""]
+        for key, intent, one in sorted(sent, key=lambda row: row[1].stamp)
+    ]
+
+
+def shortened(rows: Sequence[Sequence[Any]]) -> EffectList:
+    """The latest rows, as far as they fit. Names get room first, then receipts, which undoing needs, then bodies."""
     room = BYTES_MAX
+    is_complete = len(rows) <= EFFECTS_MAX
 
     def fits(size: int) -> bool:
-        nonlocal room
+        nonlocal room, is_complete
         if size > room:
+            is_complete = False
             return False
         room -= size
         return True
 
     def copy(stored: bytes) -> bytes:
-        packed = without_notes(stored) if parse_ref(stored) is None else b""
+        nonlocal is_complete
+        if parse_ref(stored) is not None:
+            is_complete = False
+            return b""
+        packed = plain(stored)
         return packed if fits(len(packed)) else b""
 
-    sent = [(one.intent, one) for one in effects if one.intent is not None and outcome_of(one) != "refused"]
-    sent.sort(key=lambda pair: pair[0].stamp, reverse=True)
-    latest = sent[:EFFECTS_MAX]
-    listed = [(intent, one) for intent, one in latest if fits(len((key_of(intent.key) + intent.sink).encode()))]
-    receipts = [b"" if one.receipt is None else copy(one.receipt.receipt) for _, one in listed]
-    rows = [
-        [key_of(intent.key), intent.sink, outcome_of(one) != "posted", copy(intent.body), receipt]
-        for (intent, one), receipt in zip(listed, receipts, strict=True)
+    newest_first = [row for row in reversed(rows[-EFFECTS_MAX:]) if fits(len((row[0] + row[1]).encode()))]
+    receipts = [copy(receipt) for *_, receipt in newest_first]
+    listed = [
+        [key, sink, in_doubt, copy(body), receipt]
+        for (key, sink, in_doubt, body, _), receipt in zip(newest_first, receipts, strict=True)
     ]
-    return EffectList(rows[::-1], is_complete=len(rows) == len(sent))
+    return EffectList(listed[::-1], is_complete)
 
 
 def outcome_of(effect: EffectState) -> str:

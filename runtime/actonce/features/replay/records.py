@@ -193,6 +193,8 @@ class Record:
     """
     clock_mark: bytes = b""
     """For a step whose input holds the current time: where it does. See `clock_readings.py`."""
+    may_differ: bool = False
+    """Whether it is made inside `ctx.may_differ()`, so that its input does not matter. Only an action stores that."""
 
     # The fields below are not stored. `History` derives them.
     began: Moment = NOW
@@ -227,6 +229,17 @@ class Record:
         return self.has_acted or self.has_outcome
 
     @property
+    def has_own_key(self) -> bool:
+        """Whether it has a key that the program has chosen, and not one that an adapter has made up."""
+        is_made_up = self.debt is not None and (bool(self.debt.slots) or self.group.type == STEP)
+        return self.has_key and not is_made_up
+
+    @property
+    def may_be_left_out(self) -> bool:
+        """Whether the program has said, with a key or with `ctx.may_differ()`, that a replay need not come to it."""
+        return self.has_own_key or self.may_differ
+
+    @property
     def is_question(self) -> bool:
         """Whether it is a wait that somebody answers."""
         return self.group.type == WAIT and self.group.target.startswith(QUESTIONS)
@@ -236,10 +249,20 @@ class Record:
         """Whether it is a wait for an approval, as its approval event or the name of its signal shows."""
         return bool(self.event) or is_approval(signal_in(self.group.target))
 
+    def shows_other_event_than(self, other: Record) -> bool:
+        """Whether both waits have an approval event, and those differ. An old record has only a digest of the words."""
+        if not (self.event and other.event):
+            return False
+        return self.shown != other.shown if self.shown and other.shown else self.event != other.event
+
     def pack(self) -> bytes:
         """Return the stored form of the record."""
-        # Only a wait has `shown`, and no release reads it in another record. So a call's `fields` take its place.
-        shown = self.shown if self.fields is None else (self.fields, self.clock_mark)
+        # Only a wait has `shown`, and no release reads it in another record. So a call's later fields take its place.
+        shown: object = self.shown
+        if self.may_differ and self.group.type in ACTIONS:
+            shown = (self.fields, self.clock_mark, True)
+        elif self.fields is not None:
+            shown = (self.fields, self.clock_mark)
         optional: list[object] = [shown] if shown else []
         if self.debt is not None:
             optional = [shown, self.debt[:-1]]  # without `siblings`
@@ -253,7 +276,7 @@ class Record:
         # Another release may have stored fewer fields, or more.
         fields = dict(zip((*_STORED, "shown", "debt"), values, strict=False))
         if isinstance(fields.get("shown"), tuple):
-            fields["fields"], fields["clock_mark"], *_ = fields.pop("shown")
+            fields.update(zip(("fields", "clock_mark", "may_differ"), fields.pop("shown"), strict=False))
         if "debt" in fields:
             run, starter, within, slots, *_ = fields["debt"]
             fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))

@@ -64,12 +64,12 @@ class Pacing:
         self._after_sleep: list[Record] = []
         """The records before which a parallel branch has spent time outside `ctx`, as in `asyncio.sleep`."""
         self._awaited_branches: set[str] = set()
-        """The branches that do more than post. No outcome waits for one that only posts, such as a progress ticker."""
+        """The branches for which an outcome waits. That leaves out a ticker whose posts a replay may leave out."""
         for record in matcher.unused:
             is_in_parallel_branch = record.position.branch != MAIN and not record.group.scope
             if is_in_parallel_branch and record.follows_pause and record.follows_own:
                 self._after_sleep.append(record)
-            if record.group.type != POST:
+            if not (record.group.type == POST and record.may_be_left_out):
                 self._awaited_branches.add(record.position.branch)
 
     def earliest_s(self, ticket: Ticket) -> float:
@@ -141,6 +141,8 @@ class Pacing:
         """Whether a correct replay may never come to the record, so that no outcome should wait long for it.
 
         That holds for a further round of a loop that only lasts as long as other work (`is_spare`), for a call with a
-        key, and for a record from which an operator's retry lets the run depart.
+        key, and for a record from which an operator's retry lets the run depart. But no retry excuses a side effect.
         """
+        if record.has_acted:
+            return record.may_be_left_out
         return self._matcher.is_spare(record) or record.has_key or self._matcher.is_waived(record)

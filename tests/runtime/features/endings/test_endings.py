@@ -83,7 +83,7 @@ def test_the_hook_runs_once_whatever_the_crash():
 
 def test_each_retry_that_fails_has_its_hook(run_agent):
     harness = run_agent(travel())
-    harness.submit("book", Booking("raise")).retry()
+    harness.submit("book", Booking("raise")).retry(accept_differences=True)
     assert len(harness.posts()) == 2
 
 

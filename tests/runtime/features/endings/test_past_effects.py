@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 from tests.agents import new_agent
 
-from actonce import CallableSink, PastEffect, SinkRefused, SinkUnknown
-from actonce.features.endings import service
+from actonce import CallableSink, PastEffect, PayloadInvalid, SinkRefused, SinkUnknown
+from actonce.features.endings import api, service
 from actonce_crdt import unpack_value
 
 
@@ -74,16 +74,55 @@ def test_a_rerun_gets_the_same_list(fail):
     assert seen[0] == seen[1]
 
 
-def test_the_list_is_bounded(fail):
+@pytest.mark.parametrize("fail", ["turn"], indirect=True)
+def test_the_list_of_a_turn_is_bounded(fail):
     async def work(ctx):
         for number in range(101):
             await ctx.post("room", "x" * 2000, key=number)
         await ctx.post("room", "x" * 200_000, key=101)
 
     _, [failure] = fail(work)
-    assert [one.result for one in failure.effects] == [{"id": f"travel/book/1/{number}"} for number in range(2, 102)]
+    assert [one.result["id"].rpartition("/")[2] for one in failure.effects] == list(map(str, range(2, 102)))
     assert [failure.effects[index].body for index in (0, -2, -1)] == [None, "x" * 2000, None]
     assert not failure.has_all_effects
+
+
+@pytest.mark.parametrize("fail", ["hook"], indirect=True)
+@pytest.mark.parametrize(
+    "bodies", [list(range(120)), ["x" * 40_000] * 4, ["x" * 200_000]], ids=["many", "long", "blob"]
+)
+def test_a_hook_gets_all_effects_with_their_values_in_each_run(fail, bodies):
+    async def work(ctx):
+        for body in bodies:
+            await ctx.post("room", body)
+
+    bot, seen = fail(work)
+    bot.crash()
+    bot.tasks()[1].signal("never")
+    assert [one.body for one in seen[0].effects] == bodies
+    assert all(one.result for one in seen[0].effects)
+    assert seen[0].has_all_effects
+    assert seen[0] == seen[1]
+
+
+@pytest.mark.parametrize("fail", ["hook"], indirect=True)
+def test_a_hook_that_has_begun_with_a_short_list_keeps_it(fail, monkeypatch):
+    async def as_in_release_0_9_0(services, steps, task, latest):
+        return latest
+
+    monkeypatch.setattr(api, "_whole_list", as_in_release_0_9_0)
+    bot, seen = fail(lambda ctx: ctx.post("room", "x" * 200_000))
+    monkeypatch.undo()
+    bot.crash()
+    hook = bot.tasks()[1]
+    hook.signal("never")
+    assert (hook.state, seen[1]) == ("done", seen[0])
+
+
+def test_a_result_that_could_not_be_stored_raises_when_it_is_used(fail):
+    _, [failure] = fail(lambda ctx: ctx.effect("hotel", object))
+    with pytest.raises(PayloadInvalid, match="is unknown"):
+        failure.effects[0].result["booking"]
 
 
 def test_a_failure_that_release_0_3_0_has_stored_lists_no_effects(fail, monkeypatch):

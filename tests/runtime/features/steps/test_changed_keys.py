@@ -1,16 +1,17 @@
-"""A program's own key that changes in a rerun is named by `explore`, the log and the report, and stops nothing."""
+"""A program's own key that changes in a rerun stops the task. If the input changes too, it is only reported."""
 
 import itertools
 
 import pytest
 from tests.agents import new_agent
 
-from actonce import Effect, FileSink, Step
+from actonce import Effect, FileSink, Step, TaskFailed
+from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.steps import finish
 from actonce.testing import Harness, explore
 
-NAMED = "its key has changed"
+STOPPED = "the same call under another key"
 
 
 async def nothing(*_):
@@ -65,22 +66,25 @@ def reported(agent):
     ("act", "place"),
     [*itertools.product([effect, post, child], ["handler", "step", "retried step"]), (step_with_post, "handler")],
 )
-def test_the_log_and_the_report_name_both_keys(act, place, caplog):
-    text = reported(shop(act, place=place))
-    assert all(part in text for part in (NAMED, "call-0", "call-1")), text
-    assert f"task chat/1: {text}" in caplog.messages
+def test_the_same_call_under_another_key_stops_before_it_acts(act, place):
+    with Harness(shop(act, place=place)) as bot:
+        with pytest.raises(TaskFailed, match=f"call-0.*{STOPPED}.*ctx.uuid"):
+            bot.submit("chat").result()
+        assert len(Commands(bot._replica.engine).past_of(bot.tasks("chat")[0].id).actions) == 1
 
 
 @pytest.mark.parametrize("act", [effect, post, child, step_with_post])
-def test_the_key_of_another_item_is_not_blamed(act):
-    assert NAMED not in reported(shop(lambda ctx, key: act(ctx, key, order=key)))
+def test_the_key_of_another_item_is_only_reported(act, caplog):
+    text = reported(shop(lambda ctx, key: act(ctx, key, order=key)))
+    assert "call-0" in text
+    assert f"task chat/1: {text}" in caplog.messages
 
 
 def test_long_keys_fit_into_the_report():
-    assert NAMED in reported(shop(lambda ctx, key: post(ctx, key.ljust(200, "x"))))
+    assert "call-0" in reported(shop(lambda ctx, key: post(ctx, key.ljust(200, "x"), order=key)))
 
 
-def explore_chat(*, records_the_id, counts_posts):
+def explore_chat(*, records_the_id, posts_the_id):
     agent = new_agent("shop")
     agent.sink("bank", FileSink("bank.jsonl"))
     calls = itertools.count()
@@ -90,24 +94,24 @@ def explore_chat(*, records_the_id, counts_posts):
 
     @agent.task("chat")
     async def chat(ctx, _):
-        await post(ctx, await (ctx.step("model", model) if records_the_id else model()))
+        key = await (ctx.step("model", model) if records_the_id else model())
+        await post(ctx, key, order=key if posts_the_id else 7)
 
     def scenario(bot):
         bot.submit("chat").result()
-        assert not counts_posts or bot.posts() == [7]
 
     return explore(agent, scenario, only="crash before return chat")
 
 
 def test_a_failed_trial_names_the_key():
-    with pytest.raises(AssertionError, match=f"call-0.*call-1.*{NAMED}"):
-        explore_chat(records_the_id=False, counts_posts=True)
+    with pytest.raises(AssertionError, match=STOPPED):
+        explore_chat(records_the_id=False, posts_the_id=False)
 
 
 def test_a_passed_exploration_names_the_key(capsys):
-    assert list(explore_chat(records_the_id=False, counts_posts=False).left_out) == ["crash before return chat"]
-    assert NAMED in capsys.readouterr().out
+    assert list(explore_chat(records_the_id=False, posts_the_id=True).left_out) == ["crash before return chat"]
+    assert "has left it out" in capsys.readouterr().out
 
 
 def test_a_key_from_a_step_is_not_named():
-    assert explore_chat(records_the_id=True, counts_posts=True).left_out == {}
+    assert explore_chat(records_the_id=True, posts_the_id=False).left_out == {}

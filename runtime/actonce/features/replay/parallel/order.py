@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from itertools import count
 
@@ -54,8 +55,18 @@ class Ticket:
 class DeliveryOrder:
     """The deliveries of one attempt. Used on the handler loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, earliest_s: Callable[[Ticket], float]) -> None:
-        """`earliest_s` says until when an outcome waits for operations that the handler has not begun yet."""
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        earliest_s: Callable[[Ticket], float],
+        waiting: Callable[[], AbstractContextManager[object]] = nullcontext,
+    ) -> None:
+        """
+        Args:
+            earliest_s: says until when an outcome waits for operations that the handler has not begun yet.
+            waiting: wraps the time for which an outcome waits.
+        """
+        self._waiting = waiting
         self._earliest_s = earliest_s
         self._timer: asyncio.TimerHandle | None = None
         """Fires when the oldest ticket will be due."""
@@ -102,7 +113,8 @@ class DeliveryOrder:
             return
         ticket.ready = self._loop.create_future()
         self.advance_soon()
-        await ticket.ready
+        with self._waiting():
+            await ticket.ready
 
     async def after_replays(self) -> None:
         """Return when no recorded outcome is due.

@@ -73,7 +73,7 @@ function optionFields(actions, labels, step) {
 
 export function acceptBox() {
   const box = h("input", { type: "checkbox", name: "accept_differences" });
-  return h("label", { class: "check" }, box, "Go on although finished side effects had other input, or are left out");
+  return h("label", { class: "check" }, box, "Go on although finished side effects had other input, or are left out, or a failure hook has acted");
 }
 
 /** The value of an answer is a list of the request's field and the id or name to put in it. */
