@@ -229,8 +229,8 @@ class Snapshot:
             encoder.stores_buffer = partial(is_needed, change)
             node = self.layers.node(target)
             if action == "unsaved":
-                where = Node(None, node, key).describe()
-                raise Unstorable(f"{where} has changed, and the inside of a {type(target).__name__} is not stored")
+                place = Node(None, node, key).describe()
+                raise Unstorable(f"{place} has changed, and the inside of a {type(target).__name__} is not stored")
             try:
                 marks = [] if mark is None else [mark(self._as_it_was(old))]
                 encoded.append([node.path(), action, encoder.encode(key), encoder.encode(value), *marks])
