@@ -116,7 +116,7 @@ def start_at_version_of(rig, release):
         rig.start("a", "--new")
     else:
         rig.start("b", "--new", program=old_release(release))
-        rig.start("a", join="b")
+        rig.start("a", "--roster=a", join="b")
         rig.wait_for_route("/readyz")
         rig.stop("b")  # it is remembered, so it holds the version back
     rig.wait_for_route("/readyz")

@@ -10,6 +10,8 @@ import pytest
 from tests.marks import first_is_quick, others_soak
 from tests.release.rig import FORMATS, NAMES
 
+from actonce_crdt import VERSION
+
 POLL_WITH_STORED_CURSOR = 'poll {"page": 3}'
 
 
@@ -57,6 +59,7 @@ def assert_keys_are_remembered(rig, tasks):
 
 
 def assert_a_new_task_changes_nothing_else(rig, wanted):
+    rig.until("the raise", lambda: rig.get("a", "/upgrade")["mesh_version"] == VERSION)
     rig.submit("guarded/new", "new")
     rig.outcome("guarded/new")
     memory = wanted["memory"] | {"answered": wanted["memory"]["answered"] + 1}
@@ -66,7 +69,7 @@ def assert_a_new_task_changes_nothing_else(rig, wanted):
 
 def assert_held_work_finishes(rig, stored_memory):
     rig.post("a", "/control", {"mode": "run", "kind": "paused"})
-    rig.post("a", "/doubts/pay/1/%231", {"answer": "posted"})
+    rig.post("a", "/doubts/pay/1/%231", {"answer": "posted", "result": "by hand"})
     rig.submit("remember/ibis", "ibis")
     for task in ("paused/1", "reply/after", "pay/1", "remember/ibis"):
         assert_contains(task, {"ok": True}, rig.outcome(task))
@@ -84,7 +87,8 @@ def assert_held_work_finishes(rig, stored_memory):
 def assert_only_new_work_ran(rig, stored_tasks, replayed):
     due = Counter(["step three", "run remember/ibis", *(f"run {task}" for task in replayed)])
     for task, body in (("guarded/new", "new"), ("paused/1", "paused"), ("reply/after", "after")):
-        due.update([f"run {task}", f'post {task}/#1 "{body}"'])
+        key = f"{task}/#1" if task in stored_tasks else f"kit/{task}/#1"
+        due.update([f"run {task}", f'post {key} "{body}"'])
 
     def is_new_occurrence(line):
         return line.startswith("slot ") and not any(line.removeprefix("slot ") in task for task in stored_tasks)

@@ -36,6 +36,9 @@ class Run:
         self.name = name
         self.file = Path(f"{name}.json")
         earlier = json.loads(self.file.read_text()) if self.file.exists() else {}
+        is_named = "KIT_UPGRADED" in os.environ and not earlier
+        self.key_prefix = "programs/" if is_named else ""
+        """The keys of a task begin with the agent's name, unless an earlier release has begun it."""
         self.actions = earlier.get("actions", {})
         self.steps = earlier.get("steps", {})
         self.starts = 0
@@ -49,6 +52,11 @@ def record(lists, task, *words):
     line = " ".join("(filler)" if word in FILLERS or str(word).startswith("clock ") else str(word) for word in words)
     lists.setdefault(task, []).append(line)
     return f"{line} {lists[task].count(line)}"
+
+
+def effect_id(key):
+    assert key.startswith(run.key_prefix), key
+    return key.removeprefix(run.key_prefix)
 
 
 # What handlers call
@@ -92,7 +100,7 @@ async def refuse():
 
 
 async def pay(task, what):
-    return record(run.actions, task, "effect", actonce.idempotency_key(), what)
+    return record(run.actions, task, "effect", effect_id(actonce.idempotency_key()), what)
 
 
 @dataclass
@@ -118,8 +126,8 @@ async def move(number) -> Event:
 
 
 async def room(body, key):
-    record(run.actions, body[0], "post", key, *body[1:])
-    return key
+    record(run.actions, body[0], "post", effect_id(key), *body[1:])
+    return effect_id(key)
 
 
 async def child(ctx, payload):
