@@ -111,7 +111,7 @@ def test_a_barred_repeat_stops_with_the_commands_that_finish_its_task(rig):
     for task in tasks:
         signal(rig, task)
         resolve, rewind = re.findall(r"`actonce .+?`", rig.outcome(task)["result"])
-        rig.run_advised_command(resolve)
+        rig.run_advised_command(resolve, "--result=1")
         rig.run_advised_command(rewind, "--yes")
         assert see_through(rig, task) == []
     assert rig.trace() == stored
@@ -128,7 +128,7 @@ def test_the_retry_of_a_task_that_a_timeout_has_failed_waits_for_an_operator(rig
         text = rig.cli("explain", task, f"--at={rig.address('a')}")
         return "`actonce doubts resolve '" in text and text[text.index("`actonce doubts resolve '") :]
 
-    rig.run_advised_command(rig.until("the pause", advice), "--posted")
+    rig.run_advised_command(rig.until("the pause", advice), "--posted", "--result=1")
     assert rig.outcome(task)["ok"]
     assert rig.trace() == [f"charge {task}"]
 

@@ -19,7 +19,7 @@ FLAGS = ("--preset=wan", "--forget-after=2d")
 MADE = json.loads((RELEASE_0_6 / "made.json").read_text())
 EXPECTED = json.loads((RELEASE_0_6 / "expected.json").read_text())
 WAITING_FOR_GO = ("barred/1", "differs/1", "waived/1", "accepted/1", "changes/1")
-DOUBTS = {"doubt/arrived": "posted", "doubt/lost": "resend"}
+DOUBTS = {"doubt/arrived": {"answer": "posted", "result": "by hand"}, "doubt/lost": {"answer": "resend"}}
 
 
 @pytest.fixture
@@ -29,8 +29,8 @@ def fixtures():
 
 
 def expected(source):
-    """Since 1.0, a post that an operator has confirmed returns a receipt that says so."""
-    return EXPECTED[source] | {"doubt/arrived": ["receipt", {"confirmed_by": "operator"}]}
+    """The handler uses the receipt of a post that an operator confirms, so the operator must give it."""
+    return EXPECTED[source] | {"doubt/arrived": ["receipt", "by hand"]}
 
 
 def page_of(rig, chat, at="a"):
@@ -67,7 +67,7 @@ def continue_work(rig):
     rig.until("the retried turn", lambda: "model fail alone now" in rig.trace())
 
     for task, answer in DOUBTS.items():
-        rig.post("a", f"/doubts/{task}/%231", {"answer": answer})
+        rig.post("a", f"/doubts/{task}/%231", answer)
     for task in WAITING_FOR_GO:
         rig.post("a", "/signal", {"task": task, "name": "go", "value": True})
     rig.post("a", "/signal", {"task": "quote/1", "name": "approval", "value": True})

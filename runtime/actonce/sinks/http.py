@@ -223,8 +223,8 @@ class HttpSink:
         act. Whatever it raises propagates.
 
         Raises:
-            SinkRefused: certainly not performed: the verdict is "retry" or "failed", or the body never left.
-            StoredRefusal: the first request with this key was refused, and the service says so again.
+            SinkRefused: certainly not performed: the verdict is "retry" or "failed", or the body never left. A
+                stored refusal also says that the first request with this key was not performed.
             SinkUnknown: perhaps performed: the verdict is "unknown", or the response is truncated or missing.
         """
         self._warn_once_of_quotes()

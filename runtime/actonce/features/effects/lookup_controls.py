@@ -15,7 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import NamedTuple
+from types import MappingProxyType
+from typing import NamedTuple, cast
 
 from actonce.core.errors import SinkUnknown
 from actonce.core.sink import SINK_PREFIX
@@ -104,8 +105,9 @@ class KnownPosts:
     def _newest_first(self, kinds: list[str], visible_s: float) -> Iterator[tuple[State, EffectState]]:
         """Yield the effects in RAM, and then those of archived tasks, each with the state that holds it."""
         state = self.ledger.state
-        for key in islice(reversed(state.effects), EFFECTS_READ_MAX):
-            yield state, state.effects[key]
+        in_ram = cast("MappingProxyType[str, EffectState]", state.effects)  # which can be reversed without a copy
+        for key in islice(reversed(in_ram), EFFECTS_READ_MAX):
+            yield state, in_ram[key]
         newest = (to_stamp(visible_s), "")
         rows_of_a_kind = max(ROWS_READ_MAX // len(kinds), POSTS_MAX)
         for kind in kinds:
