@@ -140,8 +140,9 @@ def durable(
     record_streams()
     check_interrupts()
     check_tool_calls()
-    for node in tool_nodes:
-        mark_as_node(node)
+    for node in nodes:
+        if isinstance(node, ToolNode | Pregel):
+            mark_as_node(node)
     return cast(_Graph, copy)
 
 

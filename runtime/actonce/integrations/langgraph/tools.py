@@ -37,9 +37,14 @@ _siblings: ContextVar[dict[int, Future[BaseException | None]]] = ContextVar("act
 """The calls of the `ToolNode` that runs here, by identity and in order, each with the error that ends it."""
 
 
-def mark_as_node(node: ToolNode) -> None:
-    """This one is a node of its own, as opposed to one that a node's function calls."""
+def mark_as_node(node: object) -> None:
+    """This `ToolNode` or subgraph is a node of its own, as opposed to one that a node's function calls."""
     setattr(node, _MARK, True)
+
+
+def is_node(node: object) -> bool:
+    """Whether `mark_as_node` has marked it."""
+    return hasattr(node, _MARK)
 
 
 def asking_call(run: Run, interrupt_id: str) -> tuple[Any, Any, Any]:
@@ -113,7 +118,7 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
 
 def _begin(run: Run, node: ToolNode, tool_call: Any, runtime: Any) -> NodeCall:
     call = NodeCall(run, runtime.config, _name_of(tool_call), node.tools_by_name.get(tool_call["name"]))
-    if not hasattr(node, _MARK):
+    if not is_node(node):
         call.may_vary()
     return call
 
@@ -144,7 +149,7 @@ def _name_of(tool_call: dict[str, Any]) -> str:
 
 def _is_only_call(node: ToolNode, state: Any) -> bool:
     """The node's own writes follow at once, and record it."""
-    messages = state.get("messages") if hasattr(node, _MARK) and isinstance(state, dict) else None
+    messages = state.get("messages") if is_node(node) and isinstance(state, dict) else None
     return isinstance(messages, list) and bool(messages) and len(getattr(messages[-1], "tool_calls", ())) == 1
 
 

@@ -170,13 +170,22 @@ class StepBackend(JournalCallableOperationBackend[Any]):
                 changes.restore()
 
 
+def _debt_of(params: Any) -> Any:
+    """Return the mark of a step. That of a run's first request states its prompt, if the run is known by its order."""
+    if hasattr(params, "tool_args"):
+        return current_attempt().debt_of(params.ctx)
+    run = getattr(params, "run_context", None)
+    debt = current_attempt().debt_of(run) if run is not None and run.run_step <= 1 else None
+    return debt if debt is not None and debt.slots else None
+
+
 async def run_step(
     name: str, key: str, body: Body, *, params: Any = None, state: Any = None, notes: dict[str, Any] | None = None
 ) -> Any:
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
     step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
-    step._debt = current_attempt().debt_of(params.ctx) if hasattr(params, "tool_args") else None
     step._tool = _function_of(params)
+    step._debt = _debt_of(params)
     has_run = False
     guarding = guarding_tool if hasattr(params, "tool_args") else nullcontext
 
