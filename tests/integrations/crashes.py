@@ -1,7 +1,7 @@
 """Crashes a turn at each of its calls, on the virtual clock of `actonce.testing`."""
 
-import itertools
 from collections import Counter
+from datetime import UTC, datetime
 
 from tests.agents import new_agent
 
@@ -14,12 +14,10 @@ CALLS = Counter()
 CRASH_POINTS = ("during step", "before return")
 """A day's wait for an approval reruns the handler too."""
 
-_ticks = itertools.count()
-
 
 def clock():
     """A time that differs in every rerun."""
-    return f"2030-01-07T08:00:00.{next(_ticks):06}"
+    return datetime.now(UTC).isoformat(timespec="microseconds")
 
 
 def agent_of(handler, *, retries=0):

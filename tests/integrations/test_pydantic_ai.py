@@ -172,7 +172,8 @@ async def test_runs_of_the_handler_itself_are_replayed_by_position_with_their_id
     ids = []
 
     async def work(ctx, payload):
-        results = [await assistant.run(f"{word} {ctx.attempt}") for word in ("one", "two")]
+        with ctx.may_differ():
+            results = [await assistant.run(f"{word} {ctx.attempt}") for word in ("one", "two")]
         ids.extend(result.run_id for result in results)
         return [result.output for result in results]
 

@@ -14,10 +14,9 @@ from actonce import ConfigError, idempotency_key
 from actonce.integrations.effects import is_effect
 
 
-def names_of_reads(reads: Collection[str]) -> frozenset[str]:
+def names_of_reads(reads: object) -> frozenset[str]:
     """Return the names in the option `reads=`. Raises `ConfigError`."""
-    is_list = isinstance(reads, Collection) and not isinstance(reads, str)
-    if not is_list or not all(isinstance(name, str) for name in reads):
+    if not isinstance(reads, Collection) or isinstance(reads, str) or not all(isinstance(name, str) for name in reads):
         raise ConfigError('tools are declared in lists of names, as in reads=["search"]')
     return frozenset(reads)
 

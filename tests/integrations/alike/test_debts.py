@@ -140,7 +140,7 @@ def test_runs_of_the_main_flow_that_change_places_stop(bank):
             bank.fail_once()
 
     with running(work) as bot:
-        assert_stopped(bot.submit("work"), "fixed order")
+        assert_stopped(bot.submit("work"), "other input")
     assert bank.paid == ["ann"]
 
 

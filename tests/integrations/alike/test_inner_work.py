@@ -191,12 +191,13 @@ def test_a_retry_policy_of_a_sync_graph_repeats_no_effect(bank):
 
 
 @pytest.mark.parametrize("way", ["task", "subgraph"])
-def test_work_whose_input_varies_is_resumed_by_order(bank, way):
+def test_work_whose_input_may_differ_is_resumed_by_order(bank, way):
     async def serve(text):
         return await bank.pay(text.split()[0])
 
     async def node(_):
-        return [await WAYS[way](serve)(f"{person} {bank.other_word()}") for person in PEOPLE]
+        with current_context().may_differ():
+            return [await WAYS[way](serve)(f"{person} {bank.other_word()}") for person in PEOPLE]
 
     assert result_of(in_node(node), "after effect pay#2") == RECEIPTS
     assert bank.paid == PEOPLE

@@ -134,7 +134,8 @@ async def test_a_replay_equals_the_run_and_calls_nothing(api, stream, sdk, durab
     clerk.model_settings = sdk.ModelSettings(include_usage=True)
 
     async def work(ctx):
-        result = await durable.run(clerk, f"attempt {ctx.attempt}", reads=["fail", "roll"], stream=stream)
+        with ctx.may_differ():
+            result = await durable.run(clerk, f"attempt {ctx.attempt}", reads=["fail", "roll"], stream=stream)
         assert result.last_agent is clerk
         return result.final_output, result.to_input_list()[1:], result.context_wrapper.usage.total_tokens
 

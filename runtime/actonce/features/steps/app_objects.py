@@ -18,6 +18,7 @@ from functools import cache, partial
 from itertools import compress, islice
 from types import FunctionType, MethodType
 from typing import Any
+from weakref import WeakSet
 
 from actonce.features.changes.objects import Kind, add_app_package, attributes_of, is_of_app, kind_of_class, package_of
 from actonce.features.replay.identity import captured
@@ -28,6 +29,9 @@ ITEMS_MAX = 1_000
 """How many items of a collection are looked at."""
 _FUNCTIONS = (FunctionType, MethodType, partial)
 _CACHED_FUNCTION: type = type(cache(print))
+
+declared_tools: WeakSet[Callable[..., Any]] = WeakSet()
+"""The functions that `@effect` has returned outside a task. A framework's agent keeps them where no search looks."""
 
 
 class AppObjects:
@@ -57,7 +61,7 @@ class AppObjects:
         """Find the services, level by level."""
         modules = sys.modules.copy()
         namespaces = [getattr(modules[name], "__dict__", {}) for name in filter(is_of_app, modules)]
-        level: list[Any] = [self._handler]
+        level: list[Any] = [self._handler, *map(inspect.unwrap, list(declared_tools))]
         for names in (getattr(inspect.unwrap(self._handler), "__globals__", {}), *namespaces):
             level += dict(names).values()
         held: dict[int, object] = {}
