@@ -121,6 +121,10 @@ def test_a_declared_service_gets_the_resend_at_once(mode, via, lookup, overlap, 
     assert wait_s < limit_s
 
 
+def test_under_repeat_the_refusal_of_an_overlapping_resend_is_no_failure():
+    assert after_a_kill("reply", "post", "fails")[:2] == ("paid", 1)
+
+
 @each_way
 def test_a_service_that_knows_only_finished_requests_acts_once(mode, via):
     assert after_a_kill(mode, via, "acts", declared=False)[:2] == ("paid", 1)

@@ -300,7 +300,7 @@ class PausingEffect(Post):
 
         # What is left is a resend that the service will deduplicate, or that "repeat" allows. The doubt stays open.
         await self._wait_to_resend(doubt, stopped_s, is_running=is_running)
-        self._is_early_resend = self.sink.can_lookup and stopped_s < self.quiet_s
+        self._is_early_resend = stopped_s < self.quiet_s and (self.sink.can_lookup or dedupes_concurrent(self.sink))
         with self.deadline.for_others(self.services.gate, self.run):
             await self.services.wait(partial(self.services.outbox.fence, self.run, self.key))
         return False

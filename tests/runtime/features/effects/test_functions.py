@@ -35,8 +35,7 @@ class Mailer(Script):
     def open_doubts(self):
         return [doubt.key for doubt in self.lab.engine("a").doubts.open()]
 
-    def resolve(self, key, answer):
-        result = pack_value("by hand") if answer == "posted" else None
+    def resolve(self, key, answer, result=None):
         self.lab.engine("a").doubts.resolve(key, answer, lambda word: None, result)
 
 
@@ -105,7 +104,7 @@ def test_a_doubt_pauses_the_task_until_an_operator_resolves_it(answer, outcome, 
         await script.lab.lapse(20)
         assert (script.lab.state(TASK).done, len(script.sent)) == (None, 1)
         assert (script.open_doubts(), script.row(key)["state"]) == ([key], "in doubt")
-        script.resolve(key, answer)
+        script.resolve(key, answer, pack_value("by hand") if answer == "posted" else None)
         ok, result = await script.outcome()
         return ok, result if ok else result.partition(":")[0]
 
