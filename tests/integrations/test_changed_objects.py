@@ -99,7 +99,8 @@ def test_sqlalchemy_commits_a_row_and_runs_a_statement():
             order = session.get(Order, 1)  # replay: ok
             log = []
             statement = sql.select(Order.cents).where(Order.id == 1)
-            await ctx.step("discount", discount, session, order, statement, log)  # replay: ok
+            with ctx.may_differ():  # the row is a dataclass, and the replay reads its new price
+                await ctx.step("discount", discount, session, order, statement, log)  # replay: ok
             return order.cents, log  # replay: ok
 
     assert seen_by_each_run(work) == [(400, [400])] * 2
