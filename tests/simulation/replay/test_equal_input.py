@@ -13,6 +13,7 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
+from starlette.datastructures import State
 from tests.simulation.replay.deploying import release
 from tests.simulation.replay.outside import World
 
@@ -245,6 +246,7 @@ class Api:
 
 
 BANK = Bank()
+APP = State({"bank": Bank()})
 SERVICES = SimpleNamespace(lazy=None)
 get_bank = cache(Bank)
 
@@ -252,7 +254,7 @@ get_bank = cache(Bank)
 async def calls_global_services(ctx, world):
     await ctx.step("first", accept, Voucher("a"))
     SERVICES.lazy = SERVICES.lazy or Bank()
-    for bank in (BANK, get_bank(), SERVICES.lazy):
+    for bank in (BANK, get_bank(), APP.bank, SERVICES.lazy):
         await ctx.effect("charge", bank.charge)
         await ctx.effect("charge again", Bank.charge, bank)
     return "done"

@@ -20,7 +20,15 @@ from types import FunctionType, MethodType
 from typing import Any
 from weakref import WeakSet
 
-from actonce.features.changes.objects import Kind, add_app_package, attributes_of, is_of_app, kind_of_class, package_of
+from actonce.features.changes.objects import (
+    OBJECTS,
+    Kind,
+    add_app_package,
+    attributes_of,
+    is_of_app,
+    kind_of_class,
+    package_of,
+)
 from actonce.features.replay.identity import captured
 
 HOLDERS_MAX = 5_000
@@ -117,7 +125,9 @@ def _is_plain_class(cls: type) -> bool:
 
 
 def _may_hold_services(cls: type) -> bool:
-    return cls in (*_FUNCTIONS, _CACHED_FUNCTION) or issubclass(cls, type | dict | list | tuple) or _is_plain_class(cls)
+    is_code = cls in (*_FUNCTIONS, _CACHED_FUNCTION) or issubclass(cls, type)
+    # A library's object may hold one too, as in `app.state.bank`.
+    return is_code or issubclass(cls, dict | list | tuple) or kind_of_class(cls) in OBJECTS
 
 
 def _is_bare_function(value: Any) -> bool:

@@ -22,7 +22,7 @@ host_time_s = time.time
 """The clock that a program reads. It is not the `World`'s, which is virtual in a test, and may be outvoted."""
 
 _OWN_PACKAGES = ("actonce.loop.", "actonce.integrations.")
-"""The agent loop and the adapters have rules of their own for the calls of their functions."""
+"""The agent loop and the adapters have rules of their own for their steps."""
 
 
 class Identities:
@@ -38,16 +38,21 @@ class Identities:
         self, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any], *, is_step: bool
     ) -> Identity:
         """Return the identity of `fn(*args, **kwargs)`. Only the input of a step may hold the current time."""
-        is_own = str(getattr(fn, "__module__", "")).startswith(_OWN_PACKAGES)
+        present = None
+        read_fields: Callable[[list[object]], bytes] | None = self._read_fields
+        # A wrapper has the `__module__` of the function that it wraps, but its own global variables.
+        is_own = str(getattr(fn, "__globals__", {}).get("__name__")).startswith(_OWN_PACKAGES)
+        if is_own:
+            read_fields = None if is_step else lambda _: self._read_arguments(args, kwargs)
+        elif is_step:
+            present = (self._started_s, host_time_s())
         return identity.of_call(
-            fn,
-            args,
-            kwargs,
-            packs=self._packs,
-            long_lists=self._long_lists,
-            read_fields=None if is_own else self._read_fields,
-            present=(self._started_s, host_time_s()) if is_step and not is_own else None,
+            fn, args, kwargs, packs=self._packs, long_lists=self._long_lists, read_fields=read_fields, present=present
         )
+
+    def _read_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bytes:
+        """Read only the arguments of an adapter's effect. Its function holds the tool, which is older than the run."""
+        return self._read_fields(list(identity.of_call(print, args, kwargs, packs=self._packs).opaque))
 
     @cached_property
     def _app_objects(self) -> AppObjects:

@@ -8,7 +8,8 @@ from actonce import SyncClient
 pytestmark = pytest.mark.slow
 
 AGENT = """
-import uuid
+import time, uuid
+from types import SimpleNamespace
 from actonce import Agent, CallableSink
 
 QUESTION = "Pay?"
@@ -39,6 +40,13 @@ def ticket(ctx, varying):
     return ctx.wait_for("approval")
 
 
+@agent.task("quote", executor="process")
+def quote(ctx, varying):
+    ctx.step("ask", str, f"It is {time.time()}.")
+    ctx.step("price", repr, SimpleNamespace(code=str(uuid.uuid4()) if varying else ""))
+    return ctx.wait_for("approval")
+
+
 @agent.task("late")
 async def late(ctx, payload):
     await ctx.post("desk", QUESTION)
@@ -46,6 +54,25 @@ async def late(ctx, payload):
     await ctx.effect("ship", len, "tea")
     await ctx.sleep("1d")
 """
+
+
+def test_check_names_the_task_whose_step_gets_other_input_and_a_restart_stops_it(tmp_path, monkeypatch):
+    (tmp_path / "agent.py").write_text(AGENT)
+    monkeypatch.setattr(shops, "HERE", tmp_path)
+    (tmp_path / "shop").mkdir()
+    tasks = {"quote/equal": False, "quote/other": True}
+    with shops.Shop(tmp_path / "shop") as shop:
+        shop.deploy(names=["a"])
+        for task, varying in tasks.items():
+            shop.submit(task, varying)
+            shop.await_wait(task, "approval")
+        assert shop.verdicts() == {"quote/other": "diverges"}
+
+        shop.deploy(names=["a"])
+        for task in tasks:
+            shop.signal(task)
+        assert shop.outcome("quote/equal")["result"] == "approved"
+        assert "the step 'price' has finished with other input" in shop.outcome("quote/other")["result"]
 
 
 def test_check_predicts_which_tasks_stop_and_the_flag_lets_them_go_on(tmp_path, monkeypatch):
