@@ -20,12 +20,13 @@ POINTS = [
     *(f"{moment} post room#2" for moment in ("before", "during", "after")),
     "before return order",
 ]
+CHARGE_KEY = "shop/order/test-1-000001/charge#0"
 
 
 def shop(calls, style="async", *, version=1, can_lookup=True, **options):
     agent = new_agent("shop")
     agent.sink("room", CallableSink(lambda body, key: None, lookup=(lambda key: None) if can_lookup else None))
-    charge = Effect("charge", lookup=lambda key: "charged" if calls["charge"] else None)
+    charge = Effect("charge", lookup=lambda key: "charged" if calls["charge"] and key == CHARGE_KEY else None)
 
     def call(name):
         calls[name] += 1

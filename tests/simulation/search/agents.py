@@ -60,7 +60,10 @@ def load(mesh, world):
     def report_failure(request, error):
         mesh.services.report_failure(world, request, error)
 
-    given = (ask, write_letter, declared, request_signal, report_failure, caught, WaitTimeout)
+    def is_first_process():
+        return world.process.pid == mesh.holders[mesh.turn][0]
+
+    given = (ask, write_letter, declared, request_signal, report_failure, caught, is_first_process, WaitTimeout)
     namespace = {"__name__": "generated"} | {value.__name__: value for value in given}
     namespace |= {service: client_of(service) for service in SERVICES}
     namespace |= {"gather": asyncio.gather, "wait_for": wait_for} | mesh.chore_tasks.names(world)

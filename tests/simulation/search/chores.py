@@ -1,7 +1,7 @@
 """Generates chores: handlers that read shared memory, give it to a model, and then remove or replace what they read.
 
 A chore runs beside a program's turns, on names of its own. Other tasks write to them between its statements. Half of
-the chores also give their model `noise()`, which differs in each run, as the time in a prompt does.
+the chores also give their model `noise()`, which differs in each run, and so needs `ctx.may_differ`.
 """
 
 import random
@@ -94,6 +94,7 @@ def draw_chore(seed):
     statements = interleave(rng, statements, extras)
     if random.Random(f"noise/{seed}").random() < 0.5:
         statements = [re.sub(r"(, model, \w+)\)", r"\1, noise())", line) for line in statements]
+        statements = [f"with ctx.may_differ(): {line}" if "noise()" in line else line for line in statements]
     last = len(statements)
     wait = next(point for point, line in enumerate(statements) if line in WAITS)
     points = sorted({rng.randint(1, last), rng.choice([wait, last, rng.randint(0, last)])})

@@ -227,7 +227,7 @@ class Mesh(Lab):
 
 def acknowledges_command(path, answer):
     """Whether an answer says that a retry, a resolution or a cancellation counts. An earlier ending may be told."""
-    return path.startswith(("/retry/", "/doubts/")) or answer.get("state") == "cancelled"
+    return path.startswith(("/retry/", "/rewind/", "/doubts/")) or answer.get("state") == "cancelled"
 
 
 def read_memory(engine, names, scope=""):

@@ -70,7 +70,9 @@ class Operator:
         """Ask for a retry. It may count without an answer, so look whether it has before asking again."""
         mesh = self.mesh
         task = self.users.tasks[key]
-        while not await mesh.post(mesh.rng.choice(mesh.names), f"/retry/{task}"):
+        # The hooks of these programs undo nothing, but only the operator can say so.
+        request = (f"/rewind/{task}", {"accept_differences": True}) if mesh.program.has_hook else (f"/retry/{task}",)
+        while not await mesh.post(mesh.rng.choice(mesh.names), *request):
             mesh.faults.end(mesh.faults.outage)
             await asyncio.sleep(LOOK_S)
             await mesh.wait(lambda: not mesh.faults.outage and mesh.converged())
