@@ -41,7 +41,8 @@ class Waiting(Reminders):
             recent = ctx.conversation.list("recent")
             log = ctx.conversation.get("log", []) if "log" in do else None
             view = [list(recent), log]
-            recorded = await ctx.step("think", think, view)
+            with ctx.may_differ():  # so that the checks, and no stop, show what a replay sees
+                recorded = await ctx.step("think", think, view)
             await ctx.post("room", text)
             answer = None
             try:

@@ -13,7 +13,6 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
-from starlette.datastructures import State
 from tests.simulation.replay.deploying import release
 from tests.simulation.replay.outside import World
 
@@ -246,7 +245,8 @@ class Api:
 
 
 BANK = Bank()
-APP = State({"bank": Bank()})
+APP = httpx.Limits()  # stands for any object of a library, such as the state of a web app
+APP.bank = Bank()
 SERVICES = SimpleNamespace(lazy=None)
 get_bank = cache(Bank)
 

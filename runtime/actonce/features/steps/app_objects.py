@@ -120,6 +120,10 @@ def _of_classes(values: list[Any], is_wanted: Callable[[type], bool]) -> list[An
     return list(compress(values, map(wanted.__contains__, map(type, values))))
 
 
+def _is_object_class(cls: type) -> bool:
+    return kind_of_class(cls) in OBJECTS
+
+
 def _is_plain_class(cls: type) -> bool:
     return kind_of_class(cls) is Kind.OBJECT
 
@@ -127,7 +131,7 @@ def _is_plain_class(cls: type) -> bool:
 def _may_hold_services(cls: type) -> bool:
     is_code = cls in (*_FUNCTIONS, _CACHED_FUNCTION) or issubclass(cls, type)
     # A library's object may hold one too, as in `app.state.bank`.
-    return is_code or issubclass(cls, dict | list | tuple) or kind_of_class(cls) in OBJECTS
+    return is_code or issubclass(cls, dict | list | tuple) or _is_object_class(cls)
 
 
 def _is_bare_function(value: Any) -> bool:

@@ -1,5 +1,7 @@
 """Tasks whose input varies in a replay, on a real process: what `actonce check` predicts, and what happens."""
 
+import json
+
 import pytest
 from tests.runtime.cli.deploys import shop as shops
 
@@ -66,7 +68,8 @@ def test_check_names_the_task_whose_step_gets_other_input_and_a_restart_stops_it
         for task, varying in tasks.items():
             shop.submit(task, varying)
             shop.await_wait(task, "approval")
-        assert shop.verdicts() == {"quote/other": "diverges"}
+        findings = json.loads(shop.run("check", "agent.py:agent", "--json").stdout)["findings"]
+        assert {row["task"]: row["verdict"] for row in findings} == {"quote/other": "diverges"}
 
         shop.deploy(names=["a"])
         for task in tasks:
