@@ -820,17 +820,17 @@ async def test_an_answer_is_written_while_its_node_still_runs(lg, turn, llm, the
 
 async def test_a_node_with_one_model_call_takes_one_step(lg, turn, llm, monkeypatch):
     journal = require("actonce.integrations.langgraph.journal")
-    steps = []
 
     async def recorded(packed):
-        steps.append(packed)
+        recorded.calls += 1
         return packed
 
+    recorded.calls = 0
     monkeypatch.setattr(journal, "_recorded", recorded)
     monkeypatch.setattr(require("actonce.integrations.langgraph.run"), "ANSWER_DELAY_S", 3600)
     graph = lg.durable(chain(lg, Counter(), ("node", lambda state: {"log": [said(llm.model.invoke("a"))]})))
     assert await turn(lambda ctx: graph.invoke({"log": []})) == {"log": ["a 1"]}
-    assert len(steps) == 1
+    assert recorded.calls == 1
 
 
 async def test_answers_stay_with_their_prompts_through_an_interrupt(lg, turn, llm):

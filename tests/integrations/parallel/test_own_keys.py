@@ -1,4 +1,4 @@
-"""A tool's own key that changes in a rerun is named in every adapter, and the key of skipped work is not."""
+"""A tool's own key that changes in a rerun stops the task in every adapter, and the key of skipped work does not."""
 
 from uuid import uuid4
 
@@ -35,7 +35,8 @@ def left_out(loop, trial, text="ann"):
 
 @pytest.mark.parametrize("loop", ["langgraph", "openai_agents", "pydantic_ai"])
 def test_a_key_is_named_only_if_its_tool_runs_again(loop):
-    (line,) = left_out(loop, "crash during effect refund")
-    assert "its key has changed" in line
+    with pytest.raises(AssertionError, match="the same call under another key"):
+        left_out(loop, "crash during effect refund")
+    assert len(services.receipts) <= 1
     assert left_out(loop, "crash before return work", "ann stumble") == []
     assert services.receipts == ["ann-0"]
