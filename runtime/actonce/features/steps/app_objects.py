@@ -39,7 +39,7 @@ _FUNCTIONS = (FunctionType, MethodType, partial)
 _CACHED_FUNCTION: type = type(cache(print))
 
 declared_tools: WeakSet[Callable[..., Any]] = WeakSet()
-"""The functions that `@effect` has returned outside a task. A framework's agent keeps them where no search looks."""
+"""The functions of tools and nodes that were declared outside a task. A framework keeps them where no search looks."""
 
 
 class AppObjects:

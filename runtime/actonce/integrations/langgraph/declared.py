@@ -14,7 +14,8 @@ from typing import Any
 
 from langchain_core.tools import BaseTool
 
-from actonce import ConfigError
+from actonce import ConfigError, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.declarations import check_declared, needs_no_entry
 from actonce.integrations.langgraph.run import Run, current_run
 
@@ -36,6 +37,14 @@ def check_tools(tools: Iterable[BaseTool], reads: Collection[str]) -> None:
     """Raise `ConfigError` unless each of these tools is declared."""
     unmarked = [tool.name for tool in tools if tool.name not in reads and not _is_marked_or_own(tool)]
     check_declared(unmarked, reads, option_of="durable(...)")
+
+
+def declare_functions(nodes_and_tools: Iterable[object]) -> None:
+    """Say that the app keeps their functions for all its tasks, unless a task is building this graph."""
+    if current_context() is None:
+        for one in nodes_and_tools:
+            for name in ("func", "afunc", "coroutine"):
+                adapter_api.declare_tool(getattr(one, name, None))
 
 
 def check_in_run(run: Run, tools: Iterable[BaseTool]) -> None:

@@ -23,7 +23,7 @@ from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.langgraph.approving import is_question
 from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.compatibility import allow_subgraphs_without_checkpoints
-from actonce.integrations.langgraph.declared import check_tool_calls, check_tools
+from actonce.integrations.langgraph.declared import check_tool_calls, check_tools, declare_functions
 from actonce.integrations.langgraph.hooks import use_hooks
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.inner_work import number_inner_work
@@ -116,7 +116,9 @@ def durable(
     tool_nodes = [node for node in nodes if isinstance(node, ToolNode)]
     all_reads = options.reads.union(*(part._options.reads for part in graphs if isinstance(part, _Durable)))
     options = replace(options, reads=all_reads)
-    check_tools([tool for node in tool_nodes for tool in node.tools_by_name.values()], all_reads)
+    tools = [tool for node in tool_nodes for tool in node.tools_by_name.values()]
+    check_tools(tools, all_reads)
+    declare_functions([*nodes, *tools])
     owner = getattr(graph, "_owner", None)
     if owner is None or thread is not None:
         owner = Owner(graph, thread=thread, previous=_old_saver(original.checkpointer), caller=sys._getframe(1))

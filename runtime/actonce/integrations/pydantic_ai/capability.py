@@ -37,7 +37,7 @@ from actonce.integrations.events import check_tool_details
 from actonce.integrations.pydantic_ai import events, waits
 from actonce.integrations.pydantic_ai.approvals import by_signals
 from actonce.integrations.pydantic_ai.backend import StepBackend
-from actonce.integrations.pydantic_ai.declared import check_tools
+from actonce.integrations.pydantic_ai.declared import check_tools, declare_functions
 from actonce.integrations.pydantic_ai.history import DEFAULT_NAME, with_history
 from actonce.integrations.pydantic_ai.keys import call_log, current_attempt, executing
 from actonce.integrations.pydantic_ai.loops import is_ordered
@@ -130,6 +130,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         handler = events.emitting_deltas(event_stream_handler) if stream else event_stream_handler
         super().__init__(models=models, event_stream_handler=handler, name=name)
         self._reads = names_of_reads(reads)
+        self._outlives_tasks = current_context() is None
         self._history = DEFAULT_NAME if history is True else history or None
         self._streams = stream
         self._has_details = tool_details
@@ -218,7 +219,10 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
     ) -> ModelRequestContext:
         """Refuse the tools that are not declared."""
         if self.in_durable_context and ctx.tool_manager is not None:
-            check_tools(ctx.tool_manager.tools or {}, self._reads)
+            tools = ctx.tool_manager.tools or {}
+            check_tools(tools, self._reads)
+            if self._outlives_tasks and ctx.run_step <= 1:
+                declare_functions(tools)
         return await super().before_model_request(ctx, request_context)
 
     async def after_model_request(

@@ -10,6 +10,7 @@ from pydantic_ai import RunContext
 from pydantic_ai.toolsets import DynamicToolset
 
 from actonce import current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.declarations import check_declared, needs_no_entry
 
 _OWN_MODULES = ("pydantic_ai.capabilities", "pydantic_ai.common_tools")
@@ -20,6 +21,12 @@ def check_tools(tools: Mapping[str, Any], reads: Collection[str]) -> None:
     """Raise `ConfigError` unless each of these tools, which a toolset has listed by name, is declared."""
     unmarked = [name for name, tool in tools.items() if name not in reads and _needs_entry(tool)]
     check_declared(unmarked, reads, option_of="ActonceDurability(...)")
+
+
+def declare_functions(tools: Mapping[str, Any]) -> None:
+    """Say that the app keeps the functions of these tools for all its tasks."""
+    for tool in tools.values():
+        adapter_api.declare_tool(_function_of(_innermost(tool)))
 
 
 def check_dynamic_toolsets(reads_of: Callable[[RunContext[Any]], Collection[str] | None]) -> None:
@@ -49,9 +56,19 @@ def _needs_entry(tool: Any) -> bool:
     is_handlers_code = definition.durable is False  # which the program has declared to run in every replay
     if runs_no_tool_here or is_handlers_code or definition.tool_kind in _OWN_KINDS:
         return False
-    while hasattr(tool, "source_tool"):  # a combined toolset wraps the tools of its parts
-        tool = tool.source_tool
+    tool = _innermost(tool)
     if hasattr(tool, "discovered_fingerprint"):  # its dynamic toolset has checked it
         return False
+    return not needs_no_entry(_function_of(tool), _OWN_MODULES)
+
+
+def _innermost(tool: Any) -> Any:
+    """A combined toolset wraps the tools of its parts."""
+    while hasattr(tool, "source_tool"):
+        tool = tool.source_tool
+    return tool
+
+
+def _function_of(tool: Any) -> object:
     schema = getattr(getattr(tool, "call_func", None), "__self__", None)
-    return not needs_no_entry(getattr(schema, "function", None), _OWN_MODULES)
+    return getattr(schema, "function", None)
