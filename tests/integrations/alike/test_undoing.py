@@ -7,6 +7,7 @@ from tests.integrations.alike.bank import Bank, assert_stopped, running
 from tests.integrations.alike.test_debts import assistant, each_framework
 
 from actonce import Effect, current_context
+from actonce.integrations.effects import effect
 
 pytestmark = pytest.mark.slow
 
@@ -52,3 +53,19 @@ def test_a_fresh_key_in_a_tool_stops_before_it_pays_again(framework):
         bot.crash(at="before effect book")
         assert_stopped(bot.submit("work", "Pay."), "under another key")
     assert paid == [5]
+
+
+def test_a_run_context_lets_only_the_input_differ():
+    paid = []
+
+    @effect
+    async def pay(euros, config):
+        paid.append(euros)
+
+    async def work(_):
+        if not paid:
+            await pay(5, {"configurable": {}})
+
+    with running(work) as bot:
+        bot.crash(at="after effect pay")
+        assert_stopped(bot.submit("work"), "this one does not")

@@ -101,7 +101,7 @@ class Omissions:
         if record.group.type == EFFECT:
             # The handler has got this effect's refusal, and its path depends on that. After an operator's retry,
             # `repairs.py` looks after whatever was made in its place.
-            return record.has_acted and not record.may_differ and not self._history.precedes_retry(record)
+            return record.has_acted and not record.is_optional and not self._history.precedes_retry(record)
         if record.is_provisional:  # the handler may rightly take a path without this step
             return False
         # A deploy may have renamed a step, which would then make the actions inside it again.
@@ -128,7 +128,7 @@ class Omissions:
         if not self._is_judged(record):
             return False
         keyed = (one for one in self._unskipped_actions_of(record) if record.has_own_key or one.has_own_key)
-        return any(not finished.may_differ and _is_same_call(new, finished) for finished in keyed)
+        return any(not finished.is_optional and _is_same_call(new, finished) for finished in keyed)
 
     def _comes_before(self, action: Operation, owed: Record) -> bool:
         """Whether the run must come to the owed record before it makes this new action, and not only before it ends."""
@@ -168,15 +168,18 @@ class Omissions:
         for record in list(self._matcher.unused):
             if record.group.scope != step or record.is_excused or self._matcher.is_spare(record):
                 continue
-            yield from (action for action in self._unskipped_actions_of(record) if not action.may_differ)
+            yield from (action for action in self._unskipped_actions_of(record) if not action.is_optional)
 
 
 def _is_same_call(new: Operation, finished: Record) -> bool:
     """Whether two actions have the same name and input, whatever their keys."""
+    has_same_name = (new.group.type, new.group.target) == (finished.group.type, finished.group.target)
     # A function can reach a loop's item in ways that its input does not show, as `lambda: pay(row)` and `row.pay` do.
-    reaches_other_data = new.surroundings != finished.surroundings or new.words != finished.words
+    # Such data counts only in a loop, since it may also be the state of a client, which the first call has changed.
+    reached = (new.surroundings, new.fields, new.words)
+    reaches_other_data = reached != (finished.surroundings, finished.fields, finished.words)
     is_for_other_item = reaches_other_data and new.item != finished.item
-    return new.group.type == finished.group.type and new.has_input_of(finished) and not is_for_other_item
+    return has_same_name and new.input == finished.input and not is_for_other_item
 
 
 def _is_due_before(owed: Record, action: Operation) -> bool:

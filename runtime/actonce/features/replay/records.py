@@ -193,8 +193,8 @@ class Record:
     """
     clock_mark: bytes = b""
     """For a step whose input holds the current time: where it does. See `clock_readings.py`."""
-    may_differ: bool = False
-    """Whether it is made inside `ctx.may_differ()`, so that its input does not matter. Only an action stores that."""
+    is_optional: bool = False
+    """Whether it is an action inside the program's `ctx.may_differ()`, which a replay may therefore leave out."""
 
     # The fields below are not stored. `History` derives them.
     began: Moment = NOW
@@ -237,7 +237,7 @@ class Record:
     @property
     def may_be_left_out(self) -> bool:
         """Whether the program has said, with a key or with `ctx.may_differ()`, that a replay need not come to it."""
-        return self.has_own_key or self.may_differ
+        return self.has_own_key or self.is_optional
 
     @property
     def is_question(self) -> bool:
@@ -259,7 +259,7 @@ class Record:
         """Return the stored form of the record."""
         # Only a wait has `shown`, and no release reads it in another record. So a call's later fields take its place.
         shown: object = self.shown
-        if self.may_differ and self.group.type in ACTIONS:
+        if self.is_optional:
             shown = (self.fields, self.clock_mark, True)
         elif self.fields is not None:
             shown = (self.fields, self.clock_mark)
@@ -276,7 +276,7 @@ class Record:
         # Another release may have stored fewer fields, or more.
         fields = dict(zip((*_STORED, "shown", "debt"), values, strict=False))
         if isinstance(fields.get("shown"), tuple):
-            fields.update(zip(("fields", "clock_mark", "may_differ"), fields.pop("shown"), strict=False))
+            fields.update(zip(("fields", "clock_mark", "is_optional"), fields.pop("shown"), strict=False))
         if "debt" in fields:
             run, starter, within, slots, *_ = fields["debt"]
             fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))

@@ -59,6 +59,14 @@ Read by: `Replay.declare`, `engine/handler/signalling.py`, and the other code th
 Needed because: other input can fail a replay, and only the program knows where it is harmless, as in a timestamp.
 """
 
+is_optional: ContextVar[bool] = ContextVar("actonce_is_optional", default=False)
+"""Whether a replay may leave out the actions that are made here.
+
+Set by: `differing`, where the program itself has called `ctx.may_differ`.
+Read by: `Replay.declare`.
+Needed because: an adapter also lets the input of a call differ, and must not excuse the call itself by that.
+"""
+
 latest: ContextVar[Any] = ContextVar("actonce_latest", default=None)
 """The operation that was made last here, or before this asyncio task began. It is None as a run or a step begins.
 
@@ -112,13 +120,15 @@ def within(label: str | None) -> Iterator[None]:
 
 
 @contextmanager
-def differing() -> Iterator[None]:
-    """See `Context.may_differ`."""
-    token = may_differ.set(True)
+def differing(*, only_input: bool = False) -> Iterator[None]:
+    """See `Context.may_differ`. With `only_input`, a replay must still come to the block's actions."""
+    input_token = may_differ.set(True)
+    optional_token = is_optional.set(is_optional.get() or not only_input)
     try:
         yield
     finally:
-        may_differ.reset(token)
+        is_optional.reset(optional_token)
+        may_differ.reset(input_token)
 
 
 @contextmanager

@@ -24,7 +24,7 @@ from actonce.engine.context import handling
 from actonce.engine.handler.calling import ReplayAttempt
 from actonce.engine.handler.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
-from actonce.features.steps.functions import inside, latest, may_differ, skippable
+from actonce.features.steps.functions import inside, is_optional, latest, may_differ, skippable
 from actonce.server.process import exclusive, messages
 from actonce.server.process.child import END_S, WorkerProcess
 from actonce.server.process.errors import ErrorTable
@@ -318,6 +318,7 @@ class ProcessAttempt:
         inside.set(scope.step)
         skippable.set(scope.skippable)
         may_differ.set(scope.may_differ)
+        is_optional.set(scope.is_optional)
         latest.set(self._operations.made_by(scope.previous))
         origin.set(
             Origin(

@@ -30,7 +30,7 @@ from actonce.features.replay.parallel.timers import Timers
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import count_cancel_requests, current_task, is_on_loop
 from actonce.features.steps.diagnostics import traceback_of
-from actonce.features.steps.functions import inside, latest, may_differ, note_call, skippable, within
+from actonce.features.steps.functions import inside, is_optional, latest, may_differ, note_call, skippable, within
 from actonce.features.waits.api import HandlerStopped
 from actonce.server.process import messages
 from actonce.server.process.errors import ErrorTable
@@ -157,6 +157,7 @@ class Link:
             step=inside.get(),
             skippable=skippable.get(),
             may_differ=may_differ.get(),
+            is_optional=is_optional.get(),
             invocation=_invocation.get(),
             is_main_flow=is_main,
             branch=branch,

@@ -56,6 +56,7 @@ class Scope:
     step: str | None
     skippable: str
     may_differ: bool
+    is_optional: bool
     invocation: int
     """The `Invoke` whose function makes it, or 0."""
     is_main_flow: bool
