@@ -12,7 +12,7 @@ EVERY_RELEASE = (
     'seen.append(await ctx.post("room", [ctx.task, "NAME"], key=f"NAME-{len(seen)}"))',
     'seen.append(await ctx.step("NAME", think, ctx.task, seen[-1]))',
     'seen.append(await ctx.step("model", think, ctx.task, "again"))',
-    'seen.append(await ctx.step("model", think, ctx.task, clock()))',
+    'with varying(ctx):\n    seen.append(await ctx.step("model", think, ctx.task, clock()))',
     'seen += await asyncio.gather(*(ctx.step(f"NAME-{n}", think, ctx.task, n, n / 100) for n in (2, 0, 1)))',
     'try:\n    await ctx.step("NAME", refuse)\nexcept LookupError:\n    await ctx.post("room", [ctx.task, "sorry"])',
     'if await ctx.step("NAME", len, seen) % 2:\n    await ctx.post("room", [ctx.task, "odd"])',

@@ -63,6 +63,21 @@ def test_a_retry_with_a_new_token(start):
     assert across_wait(start, job, "m['r']='old'", "m['r']='new'", "r", retry_for="10m") == (None, "new")
 
 
+def test_a_retry_that_keeps_the_token_of_a_finished_step_names_the_cure(start, caplog):
+    async def send(token):
+        if token == "old":
+            raise ConnectionError
+
+    async def job(ctx, _):
+        token = ctx.memory["r"]
+        await ctx.step("fetch", echo, token)
+        await ctx.step("send", send, token)
+
+    with pytest.raises(TaskFailed, match="ConnectionError"):
+        across_wait(start, job, "m['r']='old'", "m['r']='new'", "r", retry_for="10m")
+    assert "read a token inside the step that needs it" in caplog.text
+
+
 def test_a_retry_until_all_parts_are_there(start):
     async def job(ctx, _):
         parts = list(ctx.memory.list("l"))
@@ -280,11 +295,23 @@ def test_a_map(start):
     def take(m):
         return ([m.map("d")[x] for x in m.map("d")], m.map("d").clear())[0]
 
-    def unchecked(ctx, values):
-        with ctx.may_differ():  # no replay has the value of a field that was overwritten
-            return ctx.step("model", echo, values)
+    assert digest(start, take, "d['a']=1", "d['a']=2", "d") == ([1], {"a": 2})
 
-    assert digest(start, take, "d['a']=1", "d['a']=2", "d", call=unchecked) == ([1], {"a": 2})
+
+def test_a_step_keeps_the_register_that_another_task_overwrites_before_a_crash(start):
+    async def job(ctx, _):
+        customer = ctx.memory["r"]
+        quoted = await ctx.step("quote", echo, customer)
+        await ctx.step("think", asyncio.sleep, 60)
+        return [customer, quoted]
+
+    bot = start(job, "m['r']='ann'")
+    task = bot.submit("job", run=False)
+    bot.skip("1s")
+    bot.submit("do", "m['r']='bob'", run=False)
+    bot.skip("1s")
+    bot.crash()
+    assert (task.result(within="1h"), bot.memory("r")) == (["ann", "ann"], "bob")
 
 
 def test_a_merged_register(start):

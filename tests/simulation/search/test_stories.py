@@ -54,8 +54,6 @@ CHORES = {
     ],
 }
 """A handler's statements. Between them stand the other tasks' writes and the faults."""
-STOPPED_CHORES = {"new step before a write"}
-"""The register's old value is gone, so the finished step has other input."""
 
 REFUSED = (Acts.NEVER, Ends.UNREACHED)
 LOST = (Acts.NOW, Ends.RESET)
@@ -109,7 +107,7 @@ def kinds_in_a_step(call, script):
 @pytest.mark.parametrize("name", CHORES)
 def test_a_rerun_of_a_chore_keeps_each_item_once(name, guard):
     verdict = verdict_of(CHORES[name], guard)
-    assert verdict.kind == ("stopped" if name in STOPPED_CHORES else "right"), verdict
+    assert verdict.kind == "right", verdict
 
 
 @pytest.mark.parametrize("name", RETRIES_IN_A_STEP)
