@@ -114,7 +114,7 @@ FIELDS: dict[str, tuple[Rule, ...]] = {
     "passed": (count, count),
     "cancel": (count,),
     "reopen": (count, count, count),
-    "intent": (is_key, count, is_key, blob),
+    "intent": (is_key, count, is_key, blob, count),
     "receipt": (count, blob),
     "doubt": (count, settled, count),
     "grant": (count, is_name, count, is_key, count, count),
@@ -167,9 +167,9 @@ def accepted(data: bytes) -> tuple[Any, ...] | None:
         return None
     if len(values) < 4 or not is_name(values[0]):
         return None
-    if values[0] == "task" and len(values) == 11:  # a submission without a version has version 0
+    if (values[0], len(values)) in (("task", 11), ("intent", 8)):  # an entry without a version has version 0
         values = (*values, 0)
-    elif values[0] == "task" and values[-1] == 0:
+    elif values[0] in ("task", "intent") and values[-1] == 0:
         return None
     rules = (*HEADER, *FIELDS.get(values[0], (is_later,) * (len(values) - 4)))
     if len(rules) != len(values) - 1 or not all(rule(one) for rule, one in zip(rules, values[1:], strict=True)):

@@ -163,7 +163,7 @@ def rosters(keys: st.SearchStrategy[str] = versions) -> st.SearchStrategy[Roster
 
 
 def intents(keys: st.SearchStrategy[str] = effect_keys) -> st.SearchStrategy[Intent]:
-    return st.builds(Intent, keys, stamps, names, task_keys, small, st.just("room"), blobs)
+    return st.builds(Intent, keys, stamps, names, task_keys, small, st.just("room"), blobs, st.sampled_from([0, 8]))
 
 
 def receipts(keys: st.SearchStrategy[str] = effect_keys) -> st.SearchStrategy[Receipt]:

@@ -135,7 +135,7 @@ def test_a_rule_that_is_left_out_is_found(planted: str, bug_patch: pytest.Monkey
             bug_patch.setattr(entries, "_LEFT_OF_LONG", dict.fromkeys(entries._LEFT_OF_LONG, ()))
         case _:
             bug_patch.setattr(entries, "_write", lambda record: _Anything())
-            bug_patch.setattr(entries, "_write_task", lambda record: _Anything())
+            bug_patch.setattr(entries, "_write_versioned", lambda record: _Anything())
     with pytest.raises(AssertionError, match="taken"):
         compare(1, INPUTS)
 

@@ -98,6 +98,7 @@ EXAMPLES: list[tuple[Record, tuple[object, ...]]] = [
     (Cancel("t", 2, "a", 3), ("cancel", "t", 2, "a", 3)),
     (Reopen("t", 2, "a", 3, 4, 5), ("reopen", "t", 2, "a", 3, 4, 5)),
     (Intent("e", 2, "a", "t", 3, "room", b"hi"), ("intent", "e", 2, "a", "t", 3, "room", b"hi")),
+    (Intent("e", 2, "a", "t", 3, "room", b"hi", 8), ("intent", "e", 2, "a", "t", 3, "room", b"hi", 8)),
     (Receipt("e", 2, "a", 3, b"ok"), ("receipt", "e", 2, "a", 3, b"ok")),
     (Doubt("e", 2, "a", 3, "open", 1), ("doubt", "e", 2, "a", 3, "open", 1)),
     (

@@ -100,7 +100,7 @@ def test_effects(load, run_agent, capsys):
     task = bot.submit("pay", {"customer": "ada", "euros": 40}, key=7)
     assert task.state != "done"
     task.resolve("posted", result="mail-1")
-    assert task.result() == {"id": "shop/pay/7/#1"}
+    assert task.result() == {"id": "pay/7/#1"}
     assert (bot.posts("bank"), capsys.readouterr().out.count("mail to ada")) == ([{"euros": 40}], 1)
 
     bot.crash(at="during effect charge")

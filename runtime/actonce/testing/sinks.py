@@ -26,7 +26,7 @@ class Post:
 class RecordingSink(SinkWrapper):
     """Stands in for a declared sink, and deduplicates and looks up keys if that does.
 
-    With `is_called`, it passes each call on. Otherwise it accepts every post, and its receipt is `{"id": key}`.
+    With `is_called`, it passes each call on. Otherwise it accepts every post, and its receipt holds the post's id.
     """
 
     def __init__(
@@ -34,6 +34,7 @@ class RecordingSink(SinkWrapper):
         name: str,
         sink: Sink,
         *,
+        agent: str,
         is_called: bool,
         sent: list[Post],
         wall: Callable[[], float],
@@ -45,6 +46,7 @@ class RecordingSink(SinkWrapper):
             properties = replace(properties, publish_timeout_s=min(properties.publish_timeout_s, fake_timeout_s_max))
         self.declare(properties)
         self._name = name
+        self._agent = agent
         self._called = sink if is_called else None
         self._sent = sent
         self._wall = wall
@@ -55,7 +57,7 @@ class RecordingSink(SinkWrapper):
     async def publish(self, body: Any, key: str, fence: int, gate: Gate) -> Any:
         if self._called is None:
             gate()
-            receipt = {"id": key}
+            receipt = self._receipt(key)
         else:
             receipt = await self._called.publish(body, key, fence, gate)
         now = datetime.fromtimestamp(self._wall(), UTC)
@@ -72,10 +74,13 @@ class RecordingSink(SinkWrapper):
     async def locate(self, key: str, body: Any) -> Any:
         if self._called is not None:
             return await look_up(self._called, key, body)
-        return {"id": key} if self._find(key) is not None else None
+        return self._receipt(key) if self._find(key) is not None else None
 
     async def aclose(self) -> None:
         """The harness closes the sinks that it was given, since they outlive a crash."""
+
+    def _receipt(self, key: str) -> dict[str, str]:
+        return {"id": key.removeprefix(f"{self._agent}/")}
 
     def _find(self, key: str) -> Post | None:
         return next((post for post in reversed(self._sent) if (post.sink, post.key) == (self._name, key)), None)

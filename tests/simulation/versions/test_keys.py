@@ -16,6 +16,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.selection import Selection
 from actonce.engine.status.steps import finish
+from actonce.features.effects.outbox import Outbox
 from actonce.model.run import Run
 from actonce.tasks.intake.inbox import Inbox
 from actonce.testing import Harness
@@ -171,6 +172,42 @@ def test_a_key_that_changes_with_the_raise_is_caught(bug, bug_patch):
     bug(bug_patch)
     with pytest.raises(AssertionError, match=r"kevin/(ship/)?order/1"):
         run(order_through_a_raise)
+
+
+async def submit_on_both_sides_of_the_raise():
+    """Return what the warehouse has done for a task whose earlier submission turns up while its post is in doubt."""
+    shop = Shop(BARE)
+    await shop.form()
+    for name in "cba":
+        await shop.sure(shop.is_formed)
+        await shop.leave(name)
+        shop.nodes[name].version = VERSION
+        shop.start(name)
+    while all(engine.ledger.mesh_version == BARE for engine in shop.live()):  # noqa: ASYNC110
+        await asyncio.sleep(0.0001)  # the raise takes only milliseconds to spread
+    names = {shop.engine(name).ledger.mesh_version: name for name in "cba"}
+    shop.isolate(names[BARE])
+    shop.submit(names[BARE], "ship", "ada", "1")
+    await shop.lapse(1)
+    shop.submit(names[VERSION], "ship", "ada", "1")
+    await shop.sure(lambda: bool(shop.warehouse.requests))
+    shop.heal()
+    await shop.sure(lambda: shop.engine(names[VERSION]).ledger.task("ship/1").task.version == 0)
+    for name in "abc":
+        shop.restart(name)
+        await shop.lapse(3)
+    shop.warehouse.is_down = False
+    assert await shop.quiet(shop.wait_s)
+    return shop.warehouse.done
+
+
+def test_a_post_keeps_its_key_if_its_submission_is_replaced():
+    assert run(submit_on_both_sides_of_the_raise) == ["kevin/ship/1/#1"]
+
+
+def test_a_key_that_follows_the_submission_is_caught(bug_patch):
+    bug_patch.setattr(Outbox, "version_of", lambda self, run, key: run.submission.version)
+    assert run(submit_on_both_sides_of_the_raise) == ["kevin/ship/1/#1", "ship/1/#1"]
 
 
 @FORMS

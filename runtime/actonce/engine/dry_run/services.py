@@ -113,6 +113,7 @@ class _Receipts:
     """An `EffectLog` with the outcomes that the outbox has. An effect without one is an operation without a record."""
 
     def __init__(self, outbox: EffectLog, on_new: Callable[[Run], None]) -> None:
+        self.version_of = outbox.version_of
         self.has_receipt = outbox.has_receipt
         self.is_answered = outbox.is_answered
         self.resolution = outbox.resolution

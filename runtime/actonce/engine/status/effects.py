@@ -80,9 +80,11 @@ def doubt_row(engine: Engine, key: str, effect: EffectState, waits: str = "") ->
 def _sent_key(engine: Engine, effect: str) -> str:
     """Return the idempotency key that the service has got for an effect. A resend has that of its original."""
     state = engine.ledger.tasks.effect(effect)
-    submission = engine.ledger.task(state.intent.task).task if state is not None and state.intent is not None else None
+    if state is None or state.intent is None:
+        return effect
+    submission = engine.ledger.task(state.intent.task).task
     original = resent_effect(submission) if submission is not None else None
-    return key_of(engine.agent.name, submission, effect) if original is None else _sent_key(engine, original)
+    return key_of(engine.agent.name, effect, state.intent.version) if original is None else _sent_key(engine, original)
 
 
 def dead_row(engine: Engine, view: State, submission: Task, done: Done) -> DeadRow:

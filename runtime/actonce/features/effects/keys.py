@@ -3,8 +3,9 @@
 The effect `order/1001/#1` of the agent "shop" is sent with the key `shop/order/1001/#1`. Without the name, a service
 would drop the order 1001 of a second agent as a repeat.
 
-**Invariant: every request and lookup for an effect has the same key.** So the key's form follows from the task's
-submission, and a task that began below mesh version 8 sends its effects' ids as they are.
+**Invariant: every request and lookup for an effect has the same key.** A task that began below mesh version 8 sends its
+effects' ids as they are, so the key's form follows from the version in the task's submission. The effect's intent keeps
+that version, because a submission from the other side of a partition may still replace the one that its author knew.
 """
 
 from __future__ import annotations
@@ -13,8 +14,6 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 
 from actonce.core.blocks import contextmanager
-from actonce.model.run import Run
-from actonce_crdt import Task
 
 NAMED_KEYS_VERSION = 8
 
@@ -22,16 +21,15 @@ _alias: ContextVar[tuple[str, str]] = ContextVar("actonce_effect_alias", default
 """Set by `sent_as`: the id of an effect, and the key that it is sent with."""
 
 
-def key_of(agent: str, submission: Task | None, effect: str) -> str:
-    """Return the idempotency key for an effect of this task."""
-    is_named = submission is not None and submission.version >= NAMED_KEYS_VERSION
-    return f"{agent}/{effect}" if is_named else effect
+def key_of(agent: str, effect: str, version: int) -> str:
+    """Return the idempotency key for the effect with this id. `version` is that of its intent."""
+    return f"{agent}/{effect}" if version >= NAMED_KEYS_VERSION else effect
 
 
-def key_to_send(agent: str, run: Run, effect: str) -> str:
-    """As `key_of`, for an effect that this run sends, perhaps in place of another."""
+def key_to_send(agent: str, effect: str, version: int) -> str:
+    """As `key_of`, for an effect that is sent here, perhaps in place of another."""
     aliased, key = _alias.get()
-    return key if effect == aliased else key_of(agent, run.submission, effect)
+    return key if effect == aliased else key_of(agent, effect, version)
 
 
 @contextmanager

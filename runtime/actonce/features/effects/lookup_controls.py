@@ -95,7 +95,7 @@ class KnownPosts:
                 task = view.tasks[one.intent.task].task if one.intent.task in view.tasks else None
                 has_own_key = task is not None and task.kind in kinds and not is_resend(task.key)
                 if has_own_key and recent_s <= stamp_wall_s(one.receipt.stamp) <= visible_s:
-                    yield KnownPost(key_of(self.agent.name, task, one.intent.key), one.intent.body)
+                    yield KnownPost(key_of(self.agent.name, one.intent.key, one.intent.version), one.intent.body)
 
         posts = list(islice(known_posts(), POSTS_MAX))
         # A lookup that has failed its control does not pass it because the posts have since expired.

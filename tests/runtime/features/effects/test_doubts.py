@@ -46,7 +46,8 @@ def doubt(lab: Lab, name: str = "a") -> Doubt:
 
 def answer(lab: Lab, name: str, what: str, key: str = EFFECT) -> list[str]:
     words: list[str] = []
-    result = pack_value("by hand") if what == "posted" else None
+    is_awaited = lab.engine(name).doubts.of(key.rpartition("/")[0])
+    result = pack_value("by hand") if what == "posted" and is_awaited else None
     lab.engine(name).doubts.resolve(key, what, words.append, result)
     return words
 

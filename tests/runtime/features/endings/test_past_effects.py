@@ -49,7 +49,9 @@ def test_what_happened_is_listed_in_order(fail):
     _, [failure] = fail(work)
     post, hotel = failure.effects
     key = "travel/book/1/z"
-    assert post == PastEffect(type="post", name="room", key=key, in_doubt=False, body="Booking", result={"id": key})
+    assert post == PastEffect(
+        type="post", name="room", key=key, in_doubt=False, body="Booking", result={"id": "book/1/z"}
+    )
     assert (hotel.type, hotel.name, hotel.body["args"], hotel.result) == ("effect", "hotel", ["Rome"], {"booking": 7})
     assert failure.has_all_effects
 
