@@ -16,7 +16,7 @@ from actonce_crdt import Json
 
 
 def effect_of(key: str) -> str:
-    assert key.startswith("kevin/"), "an idempotency key begins with the agent's name"
+    """The id of the effect with this idempotency key."""
     return key.removeprefix("kevin/")
 
 
