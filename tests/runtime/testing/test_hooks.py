@@ -215,9 +215,12 @@ def failing_once(type, when, error=ConnectionError):
         calls[name] += 1
         return calls[name]
 
+    def find(key):
+        return (key == "bot/job/test-1-000001/pay#0" and calls["pay"]) or None
+
     @agent.task("job")
     async def job(ctx, has_lookup):
-        effect = Effect("pay", lookup=(lambda key: calls["pay"] or None) if has_lookup else None)
+        effect = Effect("pay", lookup=find if has_lookup else None)
         return [await ctx.step("read", count, "read"), await ctx.effect(effect, count, "pay")]
 
     return agent, calls

@@ -10,6 +10,8 @@ from tests.agents import new_agent
 from actonce import CallableSink, ConfigError, Effect, TaskFailed, WrongState
 from actonce.testing import Harness
 
+CHARGE_KEY = "shop/pay/test-1-000001/charge#0"
+
 
 def announcer(**options):
     agent = new_agent("shop", sinks={"room": CallableSink(print, **options)})
@@ -39,7 +41,7 @@ def till(effect, charge):
 
 
 @pytest.mark.parametrize("strict", [False, True])
-@pytest.mark.parametrize(("result", "receipt"), [(None, {"confirmed_by": "operator"}), (0, 0), ({"id": 7}, {"id": 7})])
+@pytest.mark.parametrize(("result", "receipt"), [(0, 0), ({"id": 7}, {"id": 7})])
 def test_a_post_waits_for_the_operators_result(result, receipt, strict):
     with Harness(announcer(), strict=strict) as bot:
         bot.lose_answer("post room#2")
@@ -49,6 +51,17 @@ def test_a_post_waits_for_the_operators_result(result, receipt, strict):
         assert bot.posts() == ["a", "b"]
         task.resolve("posted", result=result)
         assert task.result()[1] == receipt
+        assert bot.posts() == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_no_receipt_is_invented_if_the_operator_gives_none(strict):
+    with Harness(announcer(), strict=strict) as bot:
+        bot.lose_answer("post room#2")
+        task = bot.submit("say", ["a", "b", "c"])
+        task.resolve("posted")
+        with pytest.raises(TaskFailed, match="An operator has given none"):
+            task.result()
         assert bot.posts() == ["a", "b", "c"]
 
 
@@ -91,7 +104,7 @@ def test_a_task_rests_while_its_lookup_keeps_failing(strict):
     def find(key):
         if is_down:
             raise ConnectionRefusedError
-        return "payment-1"
+        return key == CHARGE_KEY and "payment-1"
 
     with Harness(till(Effect("charge", lookup=find), str), strict=strict) as bot:
         bot.lose_answer("effect charge")
@@ -105,7 +118,7 @@ def test_the_clock_waits_for_the_lookup_of_a_cancelled_task():
     found = []
 
     async def find(key):
-        return found and await answer_in_a_thread(0.2)
+        return found and key == CHARGE_KEY and await answer_in_a_thread(0.2)
 
     with Harness(till(Effect("charge", lookup=find, lookup_lag="1h"), str)) as bot:
         bot.lose_answer("effect charge")
