@@ -188,7 +188,7 @@ def test_a_replay_stops_if_another_call_has_taken_the_first_calls_records(office
     job = bot.submit("job", "", run=False)
     bot.skip("1m")
     bot.crash()
-    with pytest.raises(TaskFailed, match="was taken for one that comes only now"):
+    with pytest.raises(TaskFailed, match="has begun with other input"):
         job.result(within="3h")
 
 

@@ -15,7 +15,7 @@ import inspect
 import sys
 from collections.abc import Callable, Iterable
 from functools import cache, partial
-from itertools import compress, islice
+from itertools import chain, compress, islice
 from types import FunctionType, MethodType
 from typing import Any
 from weakref import WeakSet
@@ -111,6 +111,9 @@ class AppObjects:
             for key, item in list(islice(dict.items(collection), ITEMS_MAX)):
                 if _is_plain_class(type(item)) and isinstance(key, str | int):
                     self._keys.setdefault(id(item), (item, str(key)))
+        # A dict of options may hold a list of tools, as in `{"tools": [pay, mail]}`.
+        lists = _of_classes(items, (list, tuple).__contains__) if is_dict else ()
+        items += islice(chain.from_iterable(lists), ITEMS_MAX)
         return _of_classes(items, _FUNCTIONS.__contains__)
 
 
