@@ -218,8 +218,7 @@ async def passes_it_too(ctx):
 
 
 async def counts_in_a_decorator(ctx):
-    with ctx.may_differ():  # a captured number is part of the step's input
-        await ctx.step("look", look_up)
+    await ctx.step("look", look_up)
 
 
 async def fills_shared_caches(ctx):

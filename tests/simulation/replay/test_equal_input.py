@@ -149,6 +149,19 @@ def test_bob_does_not_get_the_result_of_anns_step_and_the_step_does_not_run_agai
     assert "`actonce dead retry --from amount` runs it again" in world.error
 
 
+@pytest.mark.parametrize(("later_user", "end"), [("ann", 1), ("bob", STOPS)])
+def test_a_variable_that_a_step_assigns_is_no_input_but_its_arguments_are(world, later_user, end):
+    calls = 0
+    users = iter(["ann", later_user])
+
+    async def count(user):
+        nonlocal calls
+        calls += 1
+        return calls
+
+    assert twice(world, lambda ctx, _: ctx.step("count", count, next(users))) == end
+
+
 def test_a_step_whose_input_is_not_compared_is_caught(world, bug_patch):
     bug_patch.setattr(Matcher, "needs_equal_input", lambda *_: False)
     assert billed(world) == ["bob", 900]
