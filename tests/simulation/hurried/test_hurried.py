@@ -15,7 +15,7 @@ EXPECTED = {
     "triage": "right",
     "assign": "stopped, told",
     "investigate": "right",
-    "nudge": "wrong, told",
+    "nudge": "stopped, told",
     "answer_faq": "stopped, told",
     "first_free_slot": "stopped, told",
     "remind": "right, told",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from tests.agents import new_agent
@@ -85,7 +85,8 @@ def test_an_apology_is_not_taken_for_the_answer(key: str | None) -> None:
         @agent.task("post", retries=1)
         async def post(ctx: Context, payload: Json) -> None:
             if ctx.attempt == 1:
-                await ctx.post("room", "sorry", key=key)
+                with nullcontext() if key else ctx.may_differ():  # either lets the retry leave it out
+                    await ctx.post("room", "sorry", key=key)
                 raise ValueError("not yet")
             await ctx.post("room", "answer")
 
