@@ -132,6 +132,21 @@ def test_two_agents_that_share_a_service_both_get_their_orders_through():
     assert stored == {"shop-de/order/1001/#1": "tea", "shop-fr/order/1001/#1": "jam"}
 
 
+def test_a_retry_takes_the_key_that_the_service_has_got_in_place_of_the_id():
+    warehouse = Warehouse()
+    agent = make_agent(warehouse)
+
+    @agent.task("reserve", retries=0)
+    async def reserve(ctx, _):
+        await ctx.post("warehouse", "tea")
+        assert len(warehouse.done) == 2
+
+    with Harness(agent, sinks=agent.sinks) as bot:
+        task = bot.submit("reserve")
+        task.retry(repeat=warehouse.done)
+        assert task.state == "done"
+
+
 async def order_through_a_raise(*, loses_requests=False, short_key=False):
     shop = Shop(BARE, loses_requests=loses_requests, short_key=short_key)
     await shop.begin("order")

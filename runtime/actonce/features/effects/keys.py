@@ -26,6 +26,12 @@ def key_of(agent: str, effect: str, version: int) -> str:
     return f"{agent}/{effect}" if version >= NAMED_KEYS_VERSION else effect
 
 
+def effect_of(agent: str, task: str, name: str) -> str:
+    """Return the id of the task's effect that has this idempotency key. Return any other name as it is."""
+    is_key = name.startswith(f"{agent}/{task}/") and not name.startswith(f"{task}/")
+    return name.removeprefix(f"{agent}/") if is_key else name
+
+
 def key_to_send(agent: str, effect: str, version: int) -> str:
     """As `key_of`, for an effect that is sent here, perhaps in place of another."""
     aliased, key = _alias.get()
