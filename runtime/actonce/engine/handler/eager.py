@@ -11,8 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from functools import update_wrapper, wraps
+from inspect import iscoroutinefunction
 from types import CoroutineType, FunctionType, MethodType
 from typing import Any, TypeVar, cast
+
+from actonce.core.stored_names import DIGESTED_AS
 
 _Method = TypeVar("_Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -40,6 +43,8 @@ class _EagerMethod:
         self.__code__ = cast(FunctionType, unbound).__code__
         self.__defaults__ = None
         self.__kwdefaults__ = None
+        if iscoroutinefunction(method):  # a step may be given `ctx.sleep`, and records describe it as a function
+            setattr(self, DIGESTED_AS, method)
 
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., Any]:
         """On the class it is a real `async def`, and on an instance a bound method that runs at the call."""
