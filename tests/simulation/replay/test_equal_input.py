@@ -3,13 +3,14 @@
 import asyncio
 import itertools
 import sqlite3
+import sys
 import threading
 import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
 from email.message import EmailMessage
 from functools import cache
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 
 import httpx
 import pytest
@@ -21,6 +22,7 @@ from actonce.features.replay.clock_readings import Readings
 from actonce.features.replay.matching import Matcher
 from actonce.features.replay.records import Record
 from actonce.features.steps import identities
+from actonce.features.steps.app_objects import HOLDERS_MAX
 from actonce.features.steps.fields import Fields
 from actonce.testing import Harness
 
@@ -185,6 +187,14 @@ def test_an_object_of_a_global_dict_is_compared_by_its_key(world):
 
     assert twice(world, work, lambda bot: setattr(unpaid["ann"], "code", 2)) == "done"
     assert twice(world, work, lambda bot: unpaid.pop("ann")) == STOPS
+
+
+def test_a_service_of_the_handler_is_found_however_large_the_app_is(world, monkeypatch):
+    models = ModuleType("models")
+    vars(models).update({f"table_{number}": {} for number in range(2 * HOLDERS_MAX)})
+    monkeypatch.setitem(sys.modules, "models", models)
+    till = Voucher(1)
+    assert twice(world, lambda ctx, _: ctx.step("amount", accept, till), lambda _: setattr(till, "code", 2)) == "done"
 
 
 def test_the_task_of_an_earlier_release_goes_on_and_is_reported(world, monkeypatch, caplog):

@@ -32,7 +32,7 @@ from actonce.features.changes.objects import (
 from actonce.features.replay.identity import captured
 
 HOLDERS_MAX = 5_000
-"""How many objects and functions are looked into, the outermost first."""
+"""How many objects and functions a search looks into, the outermost first."""
 ITEMS_MAX = 1_000
 """How many items of a collection are looked at."""
 _FUNCTIONS = (FunctionType, MethodType, partial)
@@ -66,13 +66,20 @@ class AppObjects:
         return self._answers[id(value)][1]
 
     def _search(self) -> None:
-        """Find the services, level by level."""
+        """Find the services. Those near the handler get a search of their own, which a large app cannot crowd out."""
+        near: list[Any] = [self._handler, *map(inspect.unwrap, list(declared_tools))]
+        near += dict(getattr(inspect.unwrap(self._handler), "__globals__", {})).values()
         modules = sys.modules.copy()
-        namespaces = [getattr(modules[name], "__dict__", {}) for name in filter(is_of_app, modules)]
-        level: list[Any] = [self._handler, *map(inspect.unwrap, list(declared_tools))]
-        for names in (getattr(inspect.unwrap(self._handler), "__globals__", {}), *namespaces):
-            level += dict(names).values()
+        far: list[Any] = []
+        for name in filter(is_of_app, modules):
+            far += dict(getattr(modules[name], "__dict__", {})).values()
         held: dict[int, object] = {}
+        self._add_held(near, held)
+        self._add_held(far, held)
+        self._held = held
+
+    def _add_held(self, level: list[Any], held: dict[int, object]) -> None:
+        """Add these values and what they hold to `held`, level by level."""
         room = HOLDERS_MAX
         while level:
             by_id = dict(zip(map(id, level), level, strict=True))
@@ -81,7 +88,6 @@ class AppObjects:
             holders = [value for value in _of_classes(new, _may_hold_services) if not _is_bare_function(value)][:room]
             room -= len(holders)
             level = [part for holder in holders for part in self._parts_of(holder)]
-        self._held = held
 
     def _parts_of(self, holder: Any) -> Iterable[object]:
         cls = type(holder)
@@ -106,7 +112,7 @@ class AppObjects:
     def _functions_in(self, collection: Any) -> list[object]:
         """Return the functions in a collection, such as a table of tools, and note the keys of a dict's objects."""
         is_dict = isinstance(collection, dict)
-        items = list(islice(dict.values(collection) if is_dict else collection, ITEMS_MAX))
+        items: list[Any] = list(islice(dict.values(collection) if is_dict else collection, ITEMS_MAX))
         if is_dict and _of_classes(items, _is_plain_class):
             for key, item in list(islice(dict.items(collection), ITEMS_MAX)):
                 if _is_plain_class(type(item)) and isinstance(key, str | int):
