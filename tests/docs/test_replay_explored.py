@@ -47,8 +47,8 @@ EXPECTED = {
     "book": ("12A", "reserve 12A"),
 }
 """By kind, the payload, and a pattern for all that the outside world may see."""
-SLEEPERS = ("welcome", "ticket")
-"""Their sleep is long enough for a replay, so they fail without a fault."""
+WAITS = {"welcome": "sleep", "ticket": "sleep", "buy": "wait_for approval"}
+"""These programs are replayed after their wait, so they fail without a fault."""
 
 
 def explore_program(kind, source, folder, **options):
@@ -101,8 +101,8 @@ def test_a_wrong_program_fails_in_a_trial_that_its_right_form_passes(kind, tmp_p
     with pytest.raises(AssertionError, match=r"StepsChanged|the world saw otherwise") as failed:
         explore_program(kind, WRONG[kind], tmp_path_factory.mktemp("wrong"))
     trial = re.search('only="(.*)"', str(failed.value))
-    assert (trial is None) == (kind in SLEEPERS)
-    only = "crash during sleep" if trial is None else trial[1].replace("step charge", "effect charge")
+    assert (trial is None) == (kind in WAITS)
+    only = f"crash during {WAITS[kind]}" if trial is None else trial[1].replace("step charge", "effect charge")
     explore_program(kind, RIGHT[kind], tmp_path_factory.mktemp("right"), only=only)
 
 

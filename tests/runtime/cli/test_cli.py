@@ -243,9 +243,9 @@ async def test_doubts(asked: Asked) -> None:
     assert (await asked("doubts", "resolve", "tell/k/#1")).exit_code == 2
     refused = await asked("doubts", "resolve", "tell/k/#2", "--skip")
     assert refused.stderr == "actonce: no effect 'tell/k/#2' is known here: see `actonce doubts list`\n"
-    answer = await asked("doubts", "resolve", "tell/k/#1", "--posted")
+    answer = await asked("doubts", "resolve", "tell/k/#1", "--posted", "--result", '{"id": 7}')
     assert answer.stdout == "tell/k/#1 counts as posted\n"
-    assert await handle.result(WAIT_S) == {"confirmed_by": "operator"}
+    assert await handle.result(WAIT_S) == {"id": 7}
     assert await asked.json("doubts", "list") == []
     assert [row["settled"] for row in await asked.json("doubts", "list", "--all")] == ["posted"]
     assert "in doubt: posted" in (await asked("doubts", "resolve", "tell/k/#1", "--resend")).stderr

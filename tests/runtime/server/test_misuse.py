@@ -180,14 +180,15 @@ async def test_what_a_sink_did_is_done_whatever_it_returns(tmp_path: Path, caplo
 
     @one.task("tell")
     async def tell(ctx: Context, payload: Any) -> Any:
-        return [await ctx.post("room", payload)]
+        await ctx.post("room", payload)
+        return "told"
 
     async with replica(tmp_path, agent=one) as running:
         for body in ("an object", "too large"):
-            assert await (await running.submit("tell", body)).result(WAIT_S) == [None]
+            assert await (await running.submit("tell", body)).result(WAIT_S) == "told"
         assert [row["state"] for row in await running.inspect(lambda engine: posts(engine, 10))] == ["posted"] * 2
     assert sent == ["an object", "too large"]
-    assert "its receipt is None: the receipt cannot be stored: receipt: object is not JSON-like" in caplog.text
+    assert "raises if it is used: the receipt cannot be stored: receipt: object is not JSON-like" in caplog.text
 
 
 async def test_calls_cannot_break_their_replica(tmp_path: Path) -> None:

@@ -44,7 +44,11 @@ async def started(kind, payload):
     return shop, task
 
 
-@pytest.mark.parametrize(("has_lookup", "cure"), [(False, ATOMIC_HINT), (True, ASSUMED_LAG)], ids=["bare", "lookup"])
+@pytest.mark.parametrize(
+    ("has_lookup", "cure"),
+    [(False, ATOMIC_HINT.format("atomic=True")), (True, ASSUMED_LAG)],
+    ids=["bare", "lookup"],
+)
 def test_the_cure_is_shown_whole_behind_a_long_error_at_every_replica(has_lookup, cure):
     async def scenario():
         shop, task = await started("buy", has_lookup)

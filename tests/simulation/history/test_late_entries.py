@@ -6,9 +6,10 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.voters import Voters
 
-from actonce import Effect, EffectFailed, NonRetryable
+from actonce import Effect, EffectFailed, PayloadInvalid
 from actonce.core.world import nothing
 from actonce.features.effects import rounds
+from actonce.features.effects.lookup_controls import MADE_UP_DIGITS
 from actonce_crdt import Receipt, pack_value
 
 
@@ -26,6 +27,10 @@ async def pay(ctx, mesh, **options):
         return "given up"
 
 
+def finding(result):
+    return lambda key: None if MADE_UP_DIGITS in key else result
+
+
 async def answer_doubt(mesh, answer, result=None):
     await mesh.sure(lambda: mesh.doubts("c"))
     mesh.engine("c").doubts.resolve(mesh.doubts("c")[0], answer, nothing, result and pack_value(result))
@@ -34,11 +39,11 @@ async def answer_doubt(mesh, answer, result=None):
 @pytest.mark.parametrize(
     ("options", "answer", "used"),
     [
-        ({"lookup": lambda key: "found"}, None, "found"),
-        ({"lookup": lambda key: "found" * 50_000}, None, "found" * 50_000),
+        ({"lookup": finding("found")}, None, "found"),
+        ({"lookup": finding("found" * 50_000)}, None, "found" * 50_000),
         ({"dedupe_window": "1d"}, None, "resent"),
         ({}, ("posted", "supplied"), "supplied"),
-        ({}, ("posted",), None),
+        ({}, ("posted",), "unknown"),
         ({}, ("skip",), "given up"),
     ],
     ids=["found", "large", "resent", "supplied", "posted", "skipped"],
@@ -48,7 +53,10 @@ def test_a_replay_gets_the_outcome_that_was_used(options, answer, used):
         payment = await pay(ctx, mesh, **options)
         await ctx.post("out", "mail")
         await ctx.wait_for("packed")
-        return payment == used
+        try:
+            return payment == used
+        except PayloadInvalid:
+            return used == "unknown"
 
     async def scenario():
         mesh = await Voters(handler).open()
@@ -68,15 +76,13 @@ def test_a_replay_gets_the_outcome_that_was_used(options, answer, used):
 
 def test_the_retry_of_a_task_that_lacked_the_receipt_gets_it():
     async def handler(ctx, mesh):
-        if (payment := await pay(ctx, mesh)) is None:
-            raise NonRetryable("no payment")
-        return payment
+        return await pay(ctx, mesh)
 
     async def scenario():
         mesh = await Voters(handler).open()
         task = mesh.begin()
         await answer_doubt(mesh, "posted")
-        assert "no payment" in await mesh.result(task, "c")
+        assert "is unknown" in await mesh.result(task, "c")
         await mesh.rejoin()
         mesh.engine("c").commands.retry(task, nothing)
         assert await mesh.result(task, "c") == "late"

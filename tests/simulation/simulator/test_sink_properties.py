@@ -31,7 +31,9 @@ def test_the_simulator_keeps_every_property():
 
 @pytest.mark.parametrize(("is_called", "timeout_s"), [(True, 7.0), (False, 0.0)])
 def test_the_harness_keeps_every_property_but_waits_only_for_a_sink_that_it_calls(is_called, timeout_s):
-    sink = RecordingSink("bank", declaring_sink(), is_called=is_called, sent=[], wall=float, loses_answer=bool)
+    sink = RecordingSink(
+        "bank", declaring_sink(), agent="shop", is_called=is_called, sent=[], wall=float, loses_answer=bool
+    )
     assert SinkProperties.of(sink) == replace(DECLARED, publish_timeout_s=timeout_s)
 
 

@@ -11,6 +11,7 @@ from tests.runtime.harness import Lab
 
 from actonce.core.errors import ActonceError
 from actonce.engine.context import Context
+from actonce.features.effects.lookup_controls import MADE_UP_DIGITS
 from actonce.model.agent import OnDoubt
 from actonce_crdt import Json
 
@@ -23,7 +24,7 @@ def effect_of(key: str) -> str:
 class Room:
     """A sink that answers as it is told, one answer a request; when there are none left, "ok".
 
-    `sent` has each request under the id of its effect. A lookup answers `known` for the key of any request in `sent`.
+    `sent` has each request under the id of its effect. A lookup answers `known` for any key but a made-up one.
     """
 
     dedupe_window_s = 0.0
@@ -53,7 +54,7 @@ class Room:
 
     async def lookup(self, key: str) -> Json | None:
         self.asked.append(asyncio.get_running_loop().time())
-        return self.known if effect_of(key) in [effect for effect, _, _ in self.sent] else None
+        return None if MADE_UP_DIGITS in key else self.known
 
     async def aclose(self) -> None: ...
 
