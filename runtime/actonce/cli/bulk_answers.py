@@ -13,8 +13,7 @@ from actonce.cli.confirmation import confirm
 from actonce.cli.failure import Failure
 from actonce.cli.show import cell, print_json
 from actonce.client import bulk
-from actonce.core.filters import BATCH_MAX, RESOLVED, error_group
-from actonce.features.effects.doubts import ANSWERS
+from actonce.core.filters import ANSWERS, BATCH_MAX, RESOLVED, error_group
 
 ANSWERED = {
     "posted": "counts as posted",
