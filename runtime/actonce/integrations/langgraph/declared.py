@@ -44,7 +44,8 @@ def declare_functions(nodes_and_tools: Iterable[object]) -> None:
     if current_context() is None:
         for one in nodes_and_tools:
             for name in ("func", "afunc", "coroutine"):
-                adapter_api.declare_tool(getattr(one, name, None))
+                # A wrapper such as `with_fallbacks` may raise any error for an attribute that it forwards.
+                adapter_api.declare_tool(vars(one).get(name))
 
 
 def check_in_run(run: Run, tools: Iterable[BaseTool]) -> None:
