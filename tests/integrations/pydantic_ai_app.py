@@ -50,7 +50,8 @@ agent.sink("room", actonce.CallableSink(lambda body, key: report("reply", body))
 
 @agent.task("chat", retries=0)
 async def chat(ctx, text):
-    result = await assistant.run(f"{text} (asked by process {random.random()})")
+    with ctx.may_differ():
+        result = await assistant.run(f"{text} (asked by process {random.random()})")
     await ctx.step("log", report, "log")
     await ctx.post("room", result.output)
     return result.output
@@ -58,7 +59,8 @@ async def chat(ctx, text):
 
 @agent.task("sync-chat", retries=0)
 def sync_chat(ctx, text):
-    result = assistant.run_sync(f"{text} (asked by process {random.random()})")
+    with ctx.may_differ():
+        result = assistant.run_sync(f"{text} (asked by process {random.random()})")
     ctx.step("log", report, "log")
     ctx.post("room", result.output)
     return result.output

@@ -4,7 +4,7 @@ import logging
 import re
 import sqlite3
 import threading
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from functools import cached_property, lru_cache
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -145,7 +145,9 @@ def test_a_client_is_used_before_and_after_a_restart(make, way, caplog):
         client, use = make(stack)
         for name in ("before", "after"):
             if way == "argument":
-                await ctx.step(name, lambda given: bool(use(given)), client)
+                # A dict is data, so as an argument it is input, even if it is a cache.
+                with ctx.may_differ() if client is PRICES else nullcontext():
+                    await ctx.step(name, lambda given: bool(use(given)), client)
             else:
                 await ctx.step(name, lambda: bool(use(client)))
             await ctx.sleep("1h")

@@ -63,6 +63,11 @@ def expected(rig, opened):
     return json.loads((rig.fixtures / "expected.json").read_text())[opened]
 
 
+def trace_of(rig):
+    """A reminder's task begins when it falls due, so its keys have the agent's name from mesh version 8 on."""
+    return [line.replace("post kit/nudge/", "post nudge/") for line in rig.trace()]
+
+
 def say(rig, task, text):
     return rig.submit(task, {"chat": "ada", "text": text})
 
@@ -145,7 +150,7 @@ def continue_0_4(rig):
         rig.post("a", "/signal", {"task": task, "name": name, "value": value})
 
     def wait_for_line(start):
-        rig.until(start, lambda: any(line.startswith(start) for line in rig.trace()))
+        rig.until(start, lambda: any(line.startswith(start) for line in trace_of(rig)))
 
     made = json.loads((rig.fixtures / "made.json").read_text())
     wait_for_line("post nudge/")  # the reminder that fell due while all replicas were down
@@ -211,7 +216,7 @@ def continue_0_5(rig):
 
     def is_rented():
         """An answer right behind the new question may be void too."""
-        if "desk Leave 45 euros?" in rig.trace():
+        if "desk Leave 45 euros?" in trace_of(rig):
             click("rent/1")
         return rig.get("a", "/result/rent/1")
 
@@ -241,13 +246,13 @@ def continue_work(rig):
         rig.post("a", "/signal", {"task": waiting, "name": waits_of(rig, waiting)[0]["name"], "value": approval})
         say(rig, later, "thanks")
         found[kind] = [rig.outcome(task)["result"] for task in (waiting, later)]
-    return found | {"ran": sorted(rig.trace())}
+    return found | {"ran": sorted(trace_of(rig))}
 
 
 def wait_for_tasks_that_end_unasked(rig):
     """A held task fits the code again, and a reminder has fallen due. Another reminder waits for its conversation."""
     rig.outcome("healed/1")
-    rig.until("the due reminder", lambda: any(line.startswith("post nudge/") for line in rig.trace()))
+    rig.until("the due reminder", lambda: any(line.startswith("post nudge/") for line in trace_of(rig)))
     rig.until("its end", lambda: sum(row["state"] != "done" for row in rig.get("a", "/tasks?kind=nudge")) == 1)
 
 

@@ -114,9 +114,7 @@ async def double_task(ctx, price: Price) -> Price:
 
 @both("everything", retries=0)
 async def everything(ctx, price: Price):
-    tries = []
-
-    async def flaky():
+    async def flaky(tries):
         tries.append(ctx.in_step)
         await ctx.post("room", 1)
         if len(tries) < 2:
@@ -137,7 +135,8 @@ async def everything(ctx, price: Price):
     found = [ctx.attempt, ctx.in_main_flow, actonce.current_context() is ctx]
     with ctx.observe("doubling", ctx.records_inputs):
         found.append(repr(await ctx.step("double", double, price)))
-    found.append(await ctx.step(Step("flaky", retries=1, backoff=0.001, retry_on=lambda error: error.code == 1), flaky))
+    retried = Step("flaky", retries=1, backoff=0.001, retry_on=lambda error: error.code == 1)
+    found.append(await ctx.step(retried, flaky, []))
     try:
         await ctx.step("fail", fail)
     except Declined as error:

@@ -75,7 +75,7 @@ PLANTED = [
     (cancellations_forgotten, 209, "took both paths"),
     (errors_forgotten, 502, "took both paths"),
     (arguments_not_restored, 3, "got the result of"),
-    (segments_ignored, 66, "it stopped"),
+    (segments_ignored, 2, "it stopped"),
     (unexplained_records_ignored, 17, "was done 2 times"),
     (members_not_told_apart, 44, "got the result of"),
     (edits_trusted, 296, "is missing"),

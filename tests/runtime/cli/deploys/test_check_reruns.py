@@ -24,7 +24,6 @@ async def test_such_tasks_fit(tmp_path):
     @agent.task("note")
     async def note(ctx, text):
         ctx.memory.list("latest").append(text)
-        ctx.memory.list("latest").trim(1)
         ctx.memory.text("all").append(text * 20_000)
 
     @agent.task("read")

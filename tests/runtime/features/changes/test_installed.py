@@ -53,7 +53,8 @@ async def order(ctx, has_file):
     quote, till = models.Quote(), Till()
     await ctx.step("close", quote.close)
     await ctx.step("open", till.open)
-    await ctx.step("visit", models.visit, models.VISITS)
+    with ctx.may_differ():
+        await ctx.step("visit", models.visit, models.VISITS)
     if has_file:
         await ctx.step("attach", lambda quote: setattr(quote, "file", iter([])), quote)
     await ctx.sleep("1h")

@@ -4,6 +4,7 @@ With STOPS in its environment, a process stops at a fixed point of each task and
 """
 
 import asyncio
+import itertools
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -69,13 +70,12 @@ def pool(ctx, payload):
 @agent.task("late", placement="primary")
 def late(ctx, payload):
     """The first call times out, and tries its effect while the second one runs."""
-    calls = []
+    calls = itertools.count()
     retried = threading.Event()
     refused = threading.Event()
 
     def slow():
-        calls.append(None)
-        if len(calls) > 1:
+        if next(calls) > 0:
             retried.set()
             return refused.wait(60)
         retried.wait(60)
