@@ -50,7 +50,8 @@ def agent_maker(*, can_lookup: bool) -> MakeAgent:
         @agent.task("reply")
         async def reply(ctx: Context, payload: dict[str, Any]) -> Any:
             if payload["n"] % 3 == 0:
-                await ctx.step("think", anyio.sleep, world.rng.uniform(0.0, payload["work_s"]))
+                with ctx.may_differ():
+                    await ctx.step("think", anyio.sleep, world.rng.uniform(0.0, payload["work_s"]))
             else:
                 await anyio.sleep(world.rng.uniform(0.0, payload["work_s"]))
             for part in range(payload["posts"]):

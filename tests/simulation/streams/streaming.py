@@ -127,7 +127,8 @@ class StreamRun(Run):
                 return run
 
             await say("before", 2)
-            self.step_of[run] = await ctx.step("model", say, "step", 5)
+            with ctx.may_differ():  # `say` has captured the name of this run
+                self.step_of[run] = await ctx.step("model", say, "step", 5)
             await say("after", 3)
             if number % 3 == 0 and ctx.attempt == 1:
                 raise ValueError("try again")

@@ -92,7 +92,7 @@ def ended_with_the_outcome(monkeypatch):
     ("plant", "shows", "expected"),
     [
         (resets_left_out, 1, "no prefix of one generation"),
-        (offset_kept_across_generations, 4, "no prefix of one generation"),
+        (offset_kept_across_generations, 5, "no prefix of one generation"),
         (ended_with_the_outcome, 1, "without the whole generation"),
     ],
 )
