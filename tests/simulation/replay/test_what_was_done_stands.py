@@ -6,10 +6,10 @@ from contextlib import contextmanager, nullcontext, suppress
 
 import pytest
 from tests.agents import new_agent
+from tests.marks import require
 
 from actonce import CallableSink, Effect, EffectFailed, SinkRefused, Step, TaskFailed
 from actonce.features.replay.omissions import Omissions
-from actonce.loop import run_turn
 from actonce.testing import Harness
 
 STOPS = "stops"
@@ -66,6 +66,10 @@ ACTS = {
 def trip(shop, act, place, *, key=None, around=lambda ctx: nullcontext()):
     """Return a handler that books a hotel, undoes that if its search fails, and otherwise books a flight."""
 
+    if place == "tool":
+        require("openai")
+        from actonce.loop import run_turn
+
     async def book(ctx):
         await ctx.post("out", "hotel")
         try:
@@ -109,7 +113,9 @@ def trip(shop, act, place, *, key=None, around=lambda ctx: nullcontext()):
     return {"handler": in_handler, "sync handler": in_sync_handler, "tool": in_tool}.get(place, in_step)
 
 
-everywhere = pytest.mark.parametrize("place", ["handler", "sync handler", "step", "retried step", "tool"])
+everywhere = pytest.mark.parametrize(
+    "place", ["handler", "sync handler", "step", "retried step", pytest.param("tool", marks=pytest.mark.slow)]
+)
 of_each_type = pytest.mark.parametrize("act", ACTS)
 
 
