@@ -13,7 +13,7 @@ from __future__ import annotations
 import gc
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
 from itertools import chain, compress, islice
 from types import FunctionType, MethodType
@@ -32,7 +32,7 @@ from actonce.features.changes.objects import (
 from actonce.features.replay.identity import captured
 
 HOLDERS_MAX = 5_000
-"""How many objects and functions a search looks into, the outermost first."""
+"""How many objects and functions are looked into from each set of roots, the outermost first."""
 ITEMS_MAX = 1_000
 """How many items of a collection are looked at."""
 _FUNCTIONS = (FunctionType, MethodType, partial)
@@ -52,42 +52,46 @@ class AppObjects:
         self._keys: dict[int, tuple[object, str]] = {}
         """By their ids, the objects that the app's dicts hold, each with its key."""
         self._classes: set[type] = set()
+        """The classes for which a search has run to its end."""
         self._answers: dict[int, tuple[object, str | None]] = {}
         """The first answer for each object stays, since a step may hand the run's own object to a service."""
 
     def name_of(self, value: object) -> str | None:
         """Return the key of a service, "" for a service without one, and None for any other object."""
         if id(value) not in self._answers:
-            if type(value) not in self._classes:  # the app may have made a service on its first use
-                self._classes.add(type(value))
-                self._search()
+            # Each class gets a new search, because the app may have made a service on its first use.
+            if id(value) not in self._held and type(value) not in self._classes:
+                self._search(value)
             by_key = self._keys.get(id(value), (value, None))
             self._answers[id(value)] = (value, "") if id(value) in self._held else by_key
         return self._answers[id(value)][1]
 
-    def _search(self) -> None:
-        """Find the services. Those near the handler get a search of their own, which a large app cannot crowd out."""
-        near: list[Any] = [self._handler, *map(inspect.unwrap, list(declared_tools))]
-        near += dict(getattr(inspect.unwrap(self._handler), "__globals__", {})).values()
-        modules = sys.modules.copy()
-        far: list[Any] = []
-        for name in filter(is_of_app, modules):
-            far += dict(getattr(modules[name], "__dict__", {})).values()
+    def _search(self, value: object) -> None:
+        """Find services, level by level, until this value is among them. Most are near the handler."""
         held: dict[int, object] = {}
-        self._add_held(near, held)
-        self._add_held(far, held)
-        self._held = held
+        for level in self._roots():
+            room = HOLDERS_MAX
+            while level:
+                by_id = dict(zip(map(id, level), level, strict=True))
+                new = [one for key, one in by_id.items() if key not in held]
+                held |= by_id
+                self._held |= by_id
+                if id(value) in held:
+                    return
+                holders = [one for one in _of_classes(new, _may_hold_services) if not _is_bare_function(one)][:room]
+                room -= len(holders)
+                level = [part for holder in holders for part in self._parts_of(holder)]
+        self._classes.add(type(value))
 
-    def _add_held(self, level: list[Any], held: dict[int, object]) -> None:
-        """Add these values and what they hold to `held`, level by level."""
-        room = HOLDERS_MAX
-        while level:
-            by_id = dict(zip(map(id, level), level, strict=True))
-            new = [value for key, value in by_id.items() if key not in held]
-            held |= by_id
-            holders = [value for value in _of_classes(new, _may_hold_services) if not _is_bare_function(value)][:room]
-            room -= len(holders)
-            level = [part for holder in holders for part in self._parts_of(holder)]
+    def _roots(self) -> Iterator[list[Any]]:
+        """Yield the handler's surroundings, and then the app's other variables, which must not crowd those out."""
+        own_variables = dict(getattr(inspect.unwrap(self._handler), "__globals__", {}))
+        yield [self._handler, *map(inspect.unwrap, list(declared_tools)), *own_variables.values()]
+        modules = sys.modules.copy()
+        variables: list[Any] = []
+        for name in filter(is_of_app, modules):
+            variables += dict(getattr(modules[name], "__dict__", {})).values()
+        yield variables
 
     def _parts_of(self, holder: Any) -> Iterable[object]:
         cls = type(holder)
