@@ -11,10 +11,17 @@ import pytest
 from tests.simulation.replay.deploying import release
 
 from actonce import Step, TaskFailed
+from actonce.features.changes import sharing
 from actonce.features.changes.closures import Closure
 from actonce.testing import Harness
 
 SAYS = "changes the handler's variable `cart` through a closure: return the value from the step"
+
+
+@pytest.fixture(autouse=True)
+def app_of_one_module(monkeypatch):
+    """The other test modules would count as the app too. Their variables lead to all that the test run holds."""
+    monkeypatch.setattr(sharing, "is_of_app", lambda module: module == __name__)
 
 
 def outcome(job):
