@@ -25,6 +25,7 @@ MAJORITY_LIMIT_S = 6.0
 ROSTER_LIMIT_S = 20.0
 MINORITY_LIMIT_S = 3.0
 DIGESTS_LIMIT_S = 2.0
+CLOCKS_LIMIT_S = 3.0
 ROWS = 10_000
 WATCH_INTERVAL_S = 0.1
 """Between two looks at a partition whose minority has reported it. `/status` competes with the load for two cores."""
@@ -130,13 +131,21 @@ class Story:
         await self._whole("kill")
 
     async def _clocks(self) -> None:
-        """Whoever is an hour ahead is named by the others."""
+        """Whoever is an hour ahead is named by the others. One that has just restarted needs its heartbeats first."""
+        deadline = time.monotonic() + CLOCKS_LIMIT_S
+        while (violations := await self._misnamed_clocks()) and time.monotonic() < deadline:
+            await asyncio.sleep(WATCH_INTERVAL_S)
+        self.violations += violations
+        self.facts["skewed"] = self.skewed
+
+    async def _misnamed_clocks(self) -> list[str]:
+        violations = []
         for replica, facts in zip(self.stage.replicas, await self.stage.statuses(), strict=True):
             told = {name for name in "abc" if any(f"stamps of {name} are 60 min" in fact for fact in facts["degraded"])}
             expected = set(self.skewed) - {replica.name} if replica.name not in self.skewed else set()
             if told != expected:
-                self.violations.append(f"{replica.name} names the clocks of {sorted(told)}, not of {sorted(expected)}")
-        self.facts["skewed"] = self.skewed
+                violations.append(f"{replica.name} names the clocks of {sorted(told)}, not of {sorted(expected)}")
+        return violations
 
     async def _one_way(self) -> None:
         """Frames of a do not reach c; all else passes."""
