@@ -133,8 +133,10 @@ class Story:
     async def _clocks(self) -> None:
         """Whoever is an hour ahead is named by the others. One that has just restarted needs its heartbeats first."""
         deadline = time.monotonic() + CLOCKS_LIMIT_S
-        while (violations := await self._misnamed_clocks()) and time.monotonic() < deadline:
+        violations = await self._misnamed_clocks()
+        while violations and time.monotonic() < deadline:
             await asyncio.sleep(WATCH_INTERVAL_S)
+            violations = await self._misnamed_clocks()
         self.violations += violations
         self.facts["skewed"] = self.skewed
 
