@@ -22,7 +22,7 @@ class Offline(Telegram):
         pass
 
 agent = Agent("bot")
-chat = Offline(agent, "1:made-up", api_url="http://127.0.0.1:9")
+chat = Offline(agent, "1:made-up", api_url="http://127.0.0.1:9", allow=[8])
 chat.on_message(typing=False)(lambda ctx, message: None)
 agent.sinks[chat.name] = FileSink("trace")
 agent.cron("0 9 1 7 *", name="summer", tz="EST")(lambda ctx, slot: None)

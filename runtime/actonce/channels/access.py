@@ -16,6 +16,8 @@ log = logging.getLogger("actonce.sources")
 Ids: TypeAlias = str | int | Collection[str | int]
 Allow: TypeAlias = Ids | Callable[[Any], object] | None
 
+ANYONE = "anyone"
+"""The `allow=` of a public bot."""
 REMEMBERED_MAX = 10_000
 
 
@@ -56,15 +58,13 @@ class Access:
 
     def __init__(self, allow: Allow, *, name: str, id_pattern: str) -> None:
         self._name = name
-        self._is_open = allow is None
+        self.is_declared = allow is not None
+        self._is_open = allow == ANYONE
         self._predicate = allow if callable(allow) else None
         check_key_function(self._predicate, option="allow")
-        self._ids = frozenset(() if allow is None or callable(allow) else read_ids("allow", allow, id_pattern))
+        has_ids = self.is_declared and not self._is_open and self._predicate is None
+        self._ids = frozenset(read_ids("allow", allow, id_pattern) if has_ids else ())
         self._logged = Recent()
-
-    def warn_if_open(self) -> None:
-        if self._is_open:
-            log.warning("%s: anyone who can write to this bot may use it; limit that with allow=", self._name)
 
     def allows(self, message: object, *, sender: str, chat: str, parents: Iterable[str | None] = ()) -> bool:
         """Whether the message may become a task. A predicate that fails refuses it."""

@@ -9,7 +9,8 @@
     actonce run assistant.py:agent --name c --listen 127.0.0.1:7423
 
 Write to the bot, and kill replicas. It remembers each chat, and answers every message once and in order. Send it
-a file, or say /forget. ALLOW, a list of ids with commas, limits who may use a bot that is on one service.
+a file, or say /forget. The bot answers only the ids in ALLOW, a list with commas, and logs the ids of all others.
+Ids differ between the services, so a bot on several needs ALLOW=anyone.
 """
 
 import os
@@ -18,7 +19,8 @@ from contextlib import suppress
 from actonce import Agent, ConfigError, Context, WaitTimeout
 from actonce.channels import AttachmentError, Channel, Message, escape_markdown
 
-ALLOW = os.environ["ALLOW"].split(",") if "ALLOW" in os.environ else None
+IDS = os.environ.get("ALLOW", "").replace(",", " ").split()
+ALLOW = "anyone" if IDS == ["anyone"] else IDS
 
 agent = Agent("assistant")
 

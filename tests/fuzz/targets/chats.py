@@ -111,7 +111,7 @@ def parsed(data):
 
 
 def reception():
-    made = Reception(None, name="chat", access=Access(None, name="chat", id_pattern=""))
+    made = Reception(None, name="chat", access=Access("anyone", name="chat", id_pattern=""))
     made.ignore = lambda reason: None
     return made
 

@@ -11,11 +11,13 @@ from actonce.channels import Message
 
 
 def telegram(agent):
-    return require("actonce.channels.telegram").Telegram(agent, "123456:ABC", api_url="http://127.0.0.1:9")
+    return require("actonce.channels.telegram").Telegram(
+        agent, "123456:ABC", api_url="http://127.0.0.1:9", allow="anyone"
+    )
 
 
 def matrix(agent):
-    return require("actonce.channels.matrix").Matrix(agent, "http://127.0.0.1:9", "token")
+    return require("actonce.channels.matrix").Matrix(agent, "http://127.0.0.1:9", "token", allow="anyone")
 
 
 async def model(ctx, messages):

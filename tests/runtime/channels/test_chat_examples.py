@@ -29,6 +29,7 @@ def servers(monkeypatch):
         monkeypatch.setenv("SLACK_BOT_TOKEN", found["slack"].token)
         monkeypatch.setenv("SLACK_APP_TOKEN", found["slack"].app_token)
         monkeypatch.setenv("DISCORD_TOKEN", found["discord"].token)
+        monkeypatch.setenv("ALLOW", "anyone")
         yield found
 
 

@@ -93,7 +93,7 @@ async def echo(matrix, ctx, message):
 async def running(server, handle=echo, **options):
     async with scripted(server) as at:
         agent = new_agent("bot")
-        matrix = Matrix(agent, at.url, TOKEN, **options)
+        matrix = Matrix(agent, at.url, TOKEN, **({"allow": "anyone"} | options))
 
         @matrix.on_message(retention="2h", interrupt="stop")
         async def answer(ctx, message: Message):
@@ -133,7 +133,6 @@ async def test_an_event_is_a_task_a_dead_letter_or_counted(caplog):
         assert await server.texts(2) == ["[new]", "[yes]"]
         assert (await asyncio.to_thread(client.status))["ignored"] == {"matrix": dict.fromkeys(ignored, 1)}
         assert sum("refused:" in row["task"] for row in await asyncio.to_thread(client.tasks)) == len(bad)
-    assert "anyone who can write" in caplog.text
 
 
 @pytest.mark.slow

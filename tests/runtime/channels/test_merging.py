@@ -20,7 +20,7 @@ class Quiet(Channel):
 
 def bot(handler, **options):
     agent = new_agent("kevin")
-    Quiet(agent, name="chat", sink=CallableSink(print)).on_message(**options)(handler)
+    Quiet(agent, name="chat", sink=CallableSink(print), allow="anyone").on_message(**options)(handler)
     return agent
 
 

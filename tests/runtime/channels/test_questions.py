@@ -34,7 +34,7 @@ class Chat(Channel):
 def bot(body):
     agent = new_agent("bot")
     api = Api("http://127.0.0.1:9", service="chat", tokens=[], timeout_s=1, proxy=None, keeps=False)
-    channel = Chat(agent, name="chat", sink=Sink(api))
+    channel = Chat(agent, name="chat", sink=Sink(api), allow="anyone")
 
     @channel.on_message(retries=0)
     async def answer(ctx, message: Message):

@@ -30,7 +30,6 @@ def test_only_allowed_senders_and_chats_get_a_task(server, tmp_path, caplog):
     assert len(server.posts) == 2
     assert tasks.isdisjoint(f"{server.name}/{server.key(private, one)}" for one in refused)
     assert caplog.text.count(f"refused sender '{server.stranger}' in chat '{private}'") == 1
-    assert "anyone" not in caplog.text
 
 
 @only("telegram")
@@ -53,6 +52,15 @@ def test_an_allow_that_cannot_work_is_refused(server):
             server.declare(new_agent("bot"), allow=allow)
 
 
+def test_a_channel_that_receives_needs_allow(server):
+    agent = new_agent("bot")
+    channel = server.declare(agent, allow=None)
+    assert channel.name in agent.sinks  # it can send
+    with pytest.raises(ConfigError, match=r'allow=\[ID\].*allow="anyone"'):
+        channel.on_message(always)
+    assert not agent.tasks
+
+
 UPDATES = {
     "telegram": ({"pinned_message": {}}, "notice pinned_message", {"hologram": {}}, {"date": "now"}),
     "slack": ({"subtype": "channel_join"}, "notice channel_join", {"subtype": "hologram"}, {"thread_ts": 7}),
@@ -60,7 +68,7 @@ UPDATES = {
 }
 
 
-def test_an_update_is_a_task_a_dead_letter_or_counted(server, tmp_path, caplog):
+def test_an_update_is_a_task_a_dead_letter_or_counted(server, tmp_path):
     notice, reason, unknown, malformed = UPDATES[server.name]
     chat = server.chat(1)
     with running(echo(server), tmp_path / "a") as client:
@@ -71,7 +79,6 @@ def test_an_update_is_a_task_a_dead_letter_or_counted(server, tmp_path, caplog):
         assert ignored(client, server) == {reason: 1}
         assert sum("malformed" in row["task"] for row in client.tasks()) == 1
     assert server.texts() == [f"{chat} ", f"{chat} last"]
-    assert "anyone who can write to this bot may use it" in caplog.text
 
 
 def paragraph(text):

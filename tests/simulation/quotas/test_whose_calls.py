@@ -24,7 +24,7 @@ def make_bot(*errors):
     """Each user has two calls, and all have five. The provider first raises these errors."""
     agent = new_agent("bot")
     agent.quota("model", 5, "day", limit_per_user=2)
-    channel = Matrix(agent, "http://127.0.0.1:9", "token")
+    channel = Matrix(agent, "http://127.0.0.1:9", "token", allow="anyone")
     failures = list(errors)
 
     async def model(ctx):

@@ -35,7 +35,8 @@ class Discord(Channel):
         mentions_only: outside direct messages, handle only those that mention the bot. False needs the privileged
             Message Content intent.
         message_content: use that intent with `mentions_only` too, to read messages that mention only the bot's role.
-        allow: the ids of the users and chats that may use the bot, or a predicate of the `Message`. Anyone by default.
+        allow: the ids of the users and chats that may use the bot, a predicate of the `Message`, or "anyone" for a
+            public bot. A channel that only sends needs none.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request. After a crash, a message is sent again with the same nonce this much later.
             Raise it to send large files over a slow link.

@@ -43,7 +43,8 @@ class Matrix(Channel):
         homeserver: its URL, such as `https://matrix.example`.
         token: an access token of the bot's account. Give all replicas the same one if you can, because the homeserver
             then discards duplicates, even in a long partition.
-        allow: the ids of the users and rooms that may use the bot, or a predicate of the `Message`. Anyone by default.
+        allow: the ids of the users and rooms that may use the bot, a predicate of the `Message`, or "anyone" for a
+            public bot. A channel that only sends needs none.
         accept_invites: join a room if `allow` admits the invitation, as a message without text from the inviter.
         shared_device: True only if all replicas use one token. An in-doubt post is then resent within 30 minutes, and
             not looked up, so tokens of different devices cause duplicates. To replace the token, shut down all

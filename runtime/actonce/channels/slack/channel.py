@@ -33,7 +33,8 @@ class Slack(Channel):
         token: the bot token, `xoxb-...`.
         app_token: the app-level token for Socket Mode, `xapp-...`. Only `on_message` needs it.
         mentions_only: outside direct messages, handle only those that mention the bot.
-        allow: the ids of the users and chats that may use the bot, or a predicate of the `Message`. Anyone by default.
+        allow: the ids of the users and chats that may use the bot, a predicate of the `Message`, or "anyone" for a
+            public bot. A channel that only sends needs none.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request. After a crash, a message that is not found is sent again this much later.
             Raise it to send large files over a slow link.

@@ -30,7 +30,8 @@ class Telegram(Channel):
 
     Args:
         token: from BotFather.
-        allow: the ids of the users and chats that may use the bot, or a predicate of the `Message`. Anyone by default.
+        allow: the ids of the users and chats that may use the bot, a predicate of the `Message`, or "anyone" for a
+            public bot. A channel that only sends needs none.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request. Raise it to send large files over a slow link.
         proxy: as for `HttpSink`.

@@ -10,7 +10,7 @@ NAMES = ("telegram", "slack", "discord")
 
 @contextlib.contextmanager
 def serving(name):
-    """A running service. Its `declare(agent, **options)` makes a channel that is pointed at it."""
+    """A running service. Its `declare(agent, **options)` makes a public channel that is pointed at it."""
     require("aiohttp")
     channel = getattr(require(f"actonce.channels.{name}"), name.title())
     server = importlib.import_module(f"{__name__}.{name}").Server()

@@ -59,7 +59,7 @@ class Server(Service):
 
     @property
     def options(self):
-        return {"token": self.token, "api_url": f"{self.url}/api/v10"}
+        return {"token": self.token, "api_url": f"{self.url}/api/v10", "allow": "anyone"}
 
     @property
     def sockets(self):

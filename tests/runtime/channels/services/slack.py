@@ -43,7 +43,7 @@ class Server(Service):
 
     @property
     def options(self):
-        return {"token": self.token, "app_token": self.app_token, "api_url": f"{self.url}/api"}
+        return {"token": self.token, "app_token": self.app_token, "api_url": f"{self.url}/api", "allow": "anyone"}
 
     def routes(self):
         return [

@@ -37,7 +37,7 @@ class Server(Service):
 
     @property
     def options(self):
-        return {"token": self.token, "api_url": self.url}
+        return {"token": self.token, "api_url": self.url, "allow": "anyone"}
 
     def routes(self):
         return [
