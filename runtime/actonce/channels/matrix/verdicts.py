@@ -25,7 +25,7 @@ class TypedVerdicts:
         while True:
             payload = await self._ctx.next_message()
             message = as_message(payload)
-            is_asked = message.sender == self._sender.user
+            is_asked = message.sender == self._sender.user  # a turn that 0.9.0 began may have taken anyone's
             verdict = read_verdict(own_words(message)) if is_asked else None
             if verdict is None:
                 self._others.append(payload)

@@ -114,7 +114,7 @@ class Backend(Protocol):
 
     def first(self, calls: Mapping[str, WaitCall]) -> Pending: ...
 
-    def next_message(self, timeout: Until | None) -> Pending: ...
+    def next_message(self, timeout: Until | None, anyone: bool) -> Pending: ...
 
     def quota(self, name: str, *, unsent: tuple[type[BaseException], ...], **options: Any) -> Spending: ...
 
@@ -183,8 +183,8 @@ class LocalBackend:
     def first(self, calls: Mapping[str, WaitCall]) -> Pending:
         return self.wait(Calls.first, calls)
 
-    def next_message(self, timeout: Until | None) -> Pending:
-        return self.wait(Calls.next_message, timeout)
+    def next_message(self, timeout: Until | None, anyone: bool) -> Pending:
+        return self.wait(Calls.next_message, timeout, anyone)
 
     def quota(self, name: str, **options: Any) -> Spending:
         return self.calls.quota(name, **options)

@@ -49,6 +49,14 @@ def find_origin(agent: Agent, ledger: Ledger, memory: Memory, task: str) -> str 
     return None
 
 
+def channel_origin(agent: Agent, ledger: Ledger, memory: Memory, task: str) -> Task | str:
+    """Return the channel's task from which a task descends, or the id of its schedule's sender, or else ""."""
+    origin = find_origin(agent, ledger, memory, task)
+    if isinstance(origin, Sender):
+        return str(origin.user)
+    return origin if isinstance(origin, Task) else ""
+
+
 def web_user_of(conversation: str) -> str | None:
     """Return the user whose web chat this conversation is, if any."""
     return user_of(split_conversation(conversation)[1]) if conversation else None

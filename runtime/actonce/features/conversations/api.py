@@ -9,7 +9,8 @@ from actonce.core.errors import ConfigError
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.user_keys import user_of
 from actonce.core.values.typed import unpack_typed
-from actonce.features.conversations.messages import MESSAGE, Messages
+from actonce.features.conversations.messages import FROM_ANYONE, MESSAGE, Messages
+from actonce.features.conversations.senders import is_of_channel
 from actonce.features.conversations.taking import Taking
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.scopes import scope_of
@@ -85,7 +86,7 @@ class MessageServices(ThreadBridge):
 
 
 def message_spec(
-    services: MessageServices, agent: Agent, run: Run, deadline: AttemptDeadline, timeout: Until | None
+    services: MessageServices, agent: Agent, run: Run, deadline: AttemptDeadline, timeout: Until | None, *, anyone: bool
 ) -> WaitSpec:
     """The wait behind `Context.next_message`. It records the payload, because the consumed turn may expire first.
 
@@ -101,7 +102,17 @@ def message_spec(
     async def resolve(recorded: Any) -> Any:
         return unpack_typed(recorded[1], annotation, what="the payload")
 
-    return WaitSpec(source=MESSAGE, name="", call=NEXT_MESSAGE, timeout=timeout, expand=expand, resolve=resolve)
+    name = FROM_ANYONE if anyone and is_of_channel(agent, run.conversation) else ""
+    # The label keeps the name out of the steps, so a deploy may add `anyone=True` while tasks wait.
+    return WaitSpec(
+        source=MESSAGE,
+        name=name,
+        call=NEXT_MESSAGE,
+        label=NEXT_MESSAGE,
+        timeout=timeout,
+        expand=expand,
+        resolve=resolve,
+    )
 
 
 def message_kind(run: Run) -> str:

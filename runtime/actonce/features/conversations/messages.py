@@ -11,30 +11,36 @@ from functools import partial
 
 from actonce.core.errors import NoSuchTask
 from actonce.core.world import nothing
+from actonce.features.conversations.senders import Senders
 from actonce.features.conversations.taking import Taking, taken_by
 from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.commits import Commits
 from actonce.tasks.turns.passing import AWAITS_MESSAGE
-from actonce.tasks.turns.queues import Place, Stage, TurnHeap, TurnQueues, is_message
+from actonce.tasks.turns.queues import Place, Stage, TurnQueues, is_message
 from actonce_crdt import Condition, Done, Json, Turn, pack_value, stamp_wall_s
 
 MESSAGE = AWAITS_MESSAGE
 """The name of this source of wake-ups."""
+FROM_ANYONE = "from anyone"
+"""The name of a wait that any member of a group can end. Other waits for a message have no name."""
 
 
 class Messages:
     """The queued turns that can answer a running one. Implements `WakeSource`."""
 
-    def __init__(self, *, ledger: Ledger, queues: TurnQueues, waits: Waits, taking: Taking, commits: Commits) -> None:
+    def __init__(
+        self, *, ledger: Ledger, queues: TurnQueues, waits: Waits, taking: Taking, commits: Commits, senders: Senders
+    ) -> None:
+        self._senders = senders
         self._commits = commits
         self._ledger = ledger
         self._queues = queues
         self._waits = waits
         self._taking = taking
         self._turns: dict[str, Turn] = {}
-        self._answers: dict[str, dict[int, TurnHeap]] = {}
+        self._answers: dict[str, dict[int, dict[str, Place]]] = {}
         """Running turn -> the number of its posts -> the turns that were submitted then."""
 
     def changed(self, keys: Iterable[str]) -> None:
@@ -49,7 +55,7 @@ class Messages:
             if found is not None and task not in self._turns:
                 turn, place = found
                 self._turns[task] = turn
-                self._answers.setdefault(turn.during, {}).setdefault(turn.posts, TurnHeap()).put(place)
+                self._answers.setdefault(turn.during, {}).setdefault(turn.posts, {})[task] = place
                 asking[turn.during] = None
         for task in asking:
             self._waits.poke(task)
@@ -64,8 +70,8 @@ class Messages:
 
     def _remove(self, turn: Turn) -> None:
         by_posts = self._answers[turn.during]
-        del by_posts[turn.posts].places[turn.key]
-        if not by_posts[turn.posts].places:
+        del by_posts[turn.posts][turn.key]
+        if not by_posts[turn.posts]:
             del by_posts[turn.posts]
         if not by_posts:
             del self._answers[turn.during]
@@ -88,22 +94,35 @@ class Messages:
         return wait.start
 
     def offer(self, run: Run, wait: OpenWait, is_taken: Callable[[Json], bool]) -> Wakeup | None:
-        heaps = [heap for posts, heap in self._answers.get(run.task, {}).items() if posts >= wait.start]
-        first = min((heap.head for heap in heaps if heap.head is not None), default=None)
         merged = self._taking.unavailable(run)
-        if first is not None and (first.task in merged or is_taken(first.task)):  # as by a parallel wait
-            places = sorted(place for heap in heaps for place in heap.places.values() if place.task not in merged)
-            first = next((place for place in places if not is_taken(place.task)), None)
+        queued = self._queued_since(run.task, posts=wait.start)
+        free = (message for message in queued if message not in merged and not is_taken(message))
+        first = self._first_answer(run.task, wait.name, free)
         if first is None or self._queues.interrupter_of(self._ledger.task(run.task)):
             return None
-        sent_ms = int(stamp_wall_s(self._turns[first.task].stamp) * 1000)
-        consume = partial(self._commits.commit, run, partial(self._consume, first.task), nothing)
-        return Wakeup(value=first.task, sent_ms=sent_ms, commit=consume)
+        sent_ms = int(stamp_wall_s(self._turns[first].stamp) * 1000)
+        consume = partial(self._commits.commit, run, partial(self._consume, first), nothing)
+        return Wakeup(value=first, sent_ms=sent_ms, commit=consume)
 
     def is_ready(self, task: str, condition: Condition) -> bool:
-        heaps = [heap for posts, heap in self._answers.get(task, {}).items() if posts >= condition.mark]
-        merged = set(taken_by(self._ledger, task)) if heaps else set()
-        return any(answer not in merged for heap in heaps for answer in heap.places)
+        queued = self._queued_since(task, posts=condition.mark)
+        merged = set(taken_by(self._ledger, task)) if queued else set()
+        free = (message for message in queued if message not in merged)
+        return self._first_answer(task, condition.name, free) is not None
+
+    def _queued_since(self, task: str, *, posts: int) -> list[str]:
+        """The messages that came after the task had made this many posts, in the order of their queue."""
+        groups = [places for known, places in self._answers.get(task, {}).items() if known >= posts]
+        return [place.task for place in sorted(place for places in groups for place in places.values())]
+
+    def _first_answer(self, task: str, wait_name: str, messages: Iterable[str]) -> str | None:
+        for message in messages:
+            may_answer = wait_name == FROM_ANYONE or self._senders.may_answer(message, task)
+            if may_answer is None:  # a later message must not overtake it
+                return None
+            if may_answer:
+                return message
+        return None
 
     def _consume(self, task: str) -> None:
         state = self._ledger.task(task)

@@ -144,8 +144,8 @@ class Operations:
 
         return replace(spec, resolve=resolve, needs_value=needs_value)
 
-    def next_message(self, timeout: Until | None, *, is_packed: bool = True) -> WaitSpec:
-        spec = self._calls.next_message(timeout)
+    def next_message(self, timeout: Until | None, anyone: bool, *, is_packed: bool = True) -> WaitSpec:
+        spec = self._calls.next_message(timeout, anyone)
 
         async def resolve(recorded: Any) -> Any:
             assert spec.resolve is not None
