@@ -17,6 +17,7 @@ import httpx2
 from mcp.client.streamable_http import MCP_SESSION_ID, streamable_http_client
 
 from actonce.core.outage_errors import is_unsent
+from actonce.sinks.routes import direct_mounts
 
 TIMEOUT = httpx2.Timeout(30.0, read=300.0)
 """That of the HTTP client which the SDK makes for a URL."""
@@ -134,7 +135,8 @@ def watched_transports(client: Any) -> Callable[[], Any] | None:
 async def _transport(url: str, *, auth: Any = None, http_client: Any = None, **options: Any) -> AsyncIterator[Any]:
     async with AsyncExitStack() as stack:
         if http_client is None:
-            http_client = await stack.enter_async_context(httpx2.AsyncClient(timeout=TIMEOUT, auth=auth))
+            http_client = httpx2.AsyncClient(timeout=TIMEOUT, auth=auth, mounts=direct_mounts(url))
+            await stack.enter_async_context(http_client)
         hooks = http_client.event_hooks
         if _note_request not in hooks["request"]:  # a program may share its HTTP client among all turns
             hooks["request"].append(_note_request)

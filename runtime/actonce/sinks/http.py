@@ -113,7 +113,8 @@ class HttpSink:
             response does not tell. After None or an error, the post stays in doubt. It also gets a bare
             "404 page not found", which may be a proxy's, and which means not performed only if it returns False.
         proxy: the URL of an HTTP proxy, or "env" to follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. By default the
-            sink connects directly. The proxy's URL must begin with `http://`.
+            sink connects directly. The proxy's URL must begin with `http://`. `NO_PROXY` may list names, addresses,
+            and networks such as `10.0.0.0/8`.
         ssl_context: for a private authority or a client certificate. By default all sinks share one context, which
             trusts the authorities of the system and of certifi, and follows `SSL_CERT_FILE`.
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import base64
+import ipaddress
 import os
 import ssl
 import urllib.request
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -67,8 +69,23 @@ def choose_proxy(proxy: str | None, url: str) -> Proxy | None:
     )
 
 
+def direct_mounts(url: str) -> dict[str, None]:
+    """The `mounts` for an httpx client that follows the environment, since httpx knows no networks in NO_PROXY."""
+    parsed = httpx.URL(url)
+    return {f"all://{parsed.netloc.decode()}": None} if _is_in_exempt_network(parsed.host) else {}
+
+
+def _is_in_exempt_network(host: str) -> bool:
+    """Whether NO_PROXY has a network, such as 10.0.0.0/8, with this address. As in curl, a name is not resolved."""
+    for entry in urllib.request.getproxies().get("no", "").split(","):
+        with suppress(ValueError):  # the host or the entry is a name
+            if ipaddress.ip_address(host) in ipaddress.ip_network(entry.strip(), strict=False):
+                return True
+    return False
+
+
 def _from_environment(url: httpx.URL) -> str | None:
-    if urllib.request.proxy_bypass(url.netloc.decode()):
+    if urllib.request.proxy_bypass(url.netloc.decode()) or _is_in_exempt_network(url.host):
         return None
     proxies = urllib.request.getproxies()
     return proxies.get("https" if url.scheme in ("https", "wss") else "http") or proxies.get("all")

@@ -137,6 +137,36 @@ async def test_plain_requests_are_forwarded_and_no_proxy_applies_to_each_host(mo
     assert CREDENTIALS in head
 
 
+async def test_a_post_to_a_network_in_no_proxy_does_not_reach_the_proxy(monkeypatch):
+    async with serving(http(200, b"1")) as posts, proxying() as (proxy, heads):
+        monkeypatch.setenv("HTTP_PROXY", proxy)
+        monkeypatch.setenv("NO_PROXY", "localhost,127.0.0.0/8")
+        async with using(posts.url, proxy="env") as sink:
+            assert await sink.publish(BODY, "k", 1, opened) == 1
+    assert heads == []
+
+
+@pytest.mark.parametrize(
+    ("no_proxy", "host", "is_direct"),
+    [
+        ("a.example, 192.0.2.0/25", "192.0.2.7:8080", True),
+        ("192.0.2.9/24", "192.0.2.7", True),
+        ("192.0.2.0/25", "192.0.2.200", False),
+        ("192.0.2.0/24", "192.0.2.7.example", False),
+        ("192.0.2.0/24,2001:db8::/32", "[2001:db8::7]:8080", True),
+        ("::1", "[::1]:8080", True),
+        ("::/0", "192.0.2.7", False),
+        ("192.0.2.0/99,/,,", "192.0.2.7", False),
+        ("192.0.2.0/24,.example", "a.example", True),
+    ],
+)
+async def test_no_proxy_takes_networks_beside_names(monkeypatch, no_proxy, host, is_direct):
+    monkeypatch.setenv("ALL_PROXY", "127.0.0.1:3128")
+    monkeypatch.setenv("no_proxy", no_proxy)
+    assert (choose_proxy("env", f"https://{host}") is None) is is_direct
+    assert choose_proxy("127.0.0.1:3128", f"https://{host}") is not None
+
+
 async def test_the_environment_counts_only_on_request(monkeypatch):
     monkeypatch.setenv("HTTPS_PROXY", "127.0.0.1:3128")
     assert choose_proxy(None, "https://a.example") is None

@@ -14,6 +14,7 @@ import msgspec
 
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.lab.demo.chat.protocol import MODEL_LIMIT_S, ChatMessage
+from actonce.sinks.routes import direct_mounts
 
 THINK_S = (0.1, 0.3)
 ERROR_CHARS_MAX = 300
@@ -136,7 +137,9 @@ class RemoteModel:
         self._choice = {"model": name} if name else {}
         self.label = f"{name or 'the default model'} at {self._shown_url}"
         headers = {"Authorization": f"Bearer {self._key}"} if self._key else {}
-        self._http = httpx.AsyncClient(headers=headers, timeout=None, trust_env=not _is_loopback(base.host))
+        self._http = httpx.AsyncClient(
+            headers=headers, timeout=None, trust_env=not _is_loopback(base.host), mounts=direct_mounts(url)
+        )
 
     async def complete(self, request: dict[str, Any]) -> ChatMessage:
         """See `Model`."""
