@@ -15,7 +15,7 @@ from actonce.core.http_protocol import hook_token
 from actonce.model.webhooks import check_path
 
 
-@click.command(epilog="Example: actonce hook shop/orders --at example.org:7421 --secret-file ./secret")
+@click.command(epilog="Example: actonce hook shop/orders --at example.org:7421 --secret-file agent.secret")
 @click.argument("path")
 @click.option(
     "--in-url",

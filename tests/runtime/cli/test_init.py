@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from click.testing import CliRunner
+from tests.deploy.image import build_context
 from tests.processes import WAIT_S
 from tests.release.program import CURRENT
 
@@ -31,7 +32,7 @@ def test_the_agent_passes_its_test_with_a_key_from_the_env_file(tmp_path):
 def test_nothing_is_overwritten(tmp_path, name, status, files):
     (tmp_path / name).write_text("mine")
     assert init(tmp_path).exit_code == status
-    assert (tmp_path / name).read_text() == "mine"
+    assert (tmp_path / name).read_text().splitlines()[0] == "mine"
     assert len(list(tmp_path.iterdir())) == files
 
 
@@ -66,6 +67,49 @@ def test_the_web_project_keeps_an_env_file_and_has_git_ignore_it(tmp_path):
     assert init_web(tmp_path).exit_code == 0
     assert (tmp_path / ".env").read_text() == "KEY=mine"
     assert (tmp_path / ".gitignore").read_text().startswith("mine\n.env\n")
+
+
+PRIVATE = [
+    ".env",
+    "agent.secret",
+    "web.token",
+    "a.key",
+    "backup-2030-01-01.actonce",
+    "interrupted.actonce.new",
+    "actonce-data/a/journal.db",
+]
+PRIVATE_IN_WEB_PROJECT = ["backups/2030.tar.gz", "before.tar.gz", "before.tar.gz.part", "shop.db"]
+
+
+def write_private(folder, names):
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text("private")
+
+
+@pytest.mark.parametrize("has_own_file", [False, True])
+@pytest.mark.parametrize(("write", "private"), [(init, PRIVATE), (init_web, PRIVATE + PRIVATE_IN_WEB_PROJECT)])
+def test_git_takes_the_whole_project_but_no_secret_token_or_backup(tmp_path, write, private, has_own_file):
+    if has_own_file:
+        (tmp_path / ".gitignore").write_text("mine")
+    assert write(tmp_path).exit_code == 0
+    source = set(contents(tmp_path)) - {".env"}
+    write_private(tmp_path, private)
+    write_private(tmp_path / "app", PRIVATE)
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    listing = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore"]
+    assert set(subprocess.check_output(listing, cwd=tmp_path, text=True).splitlines()) == source
+
+
+def test_no_secret_token_or_backup_goes_to_the_builder_of_the_image(tmp_path):
+    project = tmp_path / "project"
+    assert init_web(project).exit_code == 0
+    source = contents(build_context(project, tmp_path / "before"))
+    write_private(project, PRIVATE_IN_WEB_PROJECT)
+    for folder in (".", "app", "web/public"):
+        write_private(project / folder, PRIVATE)
+    assert "app/bot.py" in source
+    assert contents(build_context(project, tmp_path / "after")).keys() == source.keys()
 
 
 def contents(folder):
