@@ -32,9 +32,10 @@ class HttpRequest:
     """One request.
 
     `path` is percent-decoded. `query` has the last value of each name, `headers` lower-case names and repeated values
-    joined by ", ". `loopback` tells that the client is on this host; `crowded`, that many others are connected, so that
-    nobody should wait for an answer. `fingerprint` is that of the certificate which we showed to the client; it is
-    empty on a connection without TLS.
+    joined by ", ". `loopback` tells that the client is on this host. If the transport has no secret, it is false for
+    the other users of the host too, except root. `crowded` tells that many others are connected, so that nobody should
+    wait for an answer. `fingerprint` is that of the certificate which we showed to the client; it is empty on a
+    connection without TLS.
     """
 
     method: str

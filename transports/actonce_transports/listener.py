@@ -10,6 +10,7 @@ import re
 import socket
 import ssl
 from dataclasses import replace
+from functools import partial
 from weakref import WeakSet
 
 from .address import is_loopback
@@ -18,6 +19,7 @@ from .connection_tls import TLS_FIRST_BYTE, TlsStream
 from .http import BodyReader, HttpGuard, HttpHandler, HttpRequest, HttpResponse, is_websocket
 from .limits import CONNECTIONS_MAX, HEAD_BYTES_MAX, accepted_max
 from .listener_http import HttpConnection, Pacers, has_large_body
+from .local_users import is_other_user
 from .tls import ServerIdentity
 from .websocket_messages import server_protocol
 
@@ -124,14 +126,20 @@ class Listener:
         try:
             # asyncio sets it only on sockets that were made with the protocol's number, which accepted ones are not.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await self.hub.loop.connect_accepted_socket(self.accept, accepted)
+            is_stranger = not self.hub.secrets and is_other_user(accepted)
+            await self.hub.loop.connect_accepted_socket(partial(self.accept, is_stranger=is_stranger), accepted)
         except OSError as exc:
             logger.info("a connection was gone before it began: %s", exc)
             accepted.close()
 
-    def accept(self) -> asyncio.Protocol:
-        """The protocol of a new connection."""
-        first_bytes = FirstBytes(self, welcome=not self._closed and not self.full)
+    def accept(self, *, is_stranger: bool = False) -> asyncio.Protocol:
+        """The protocol of a new connection.
+
+        Args:
+            is_stranger: there is no secret, and the client is another user of this host. It gets no link, and its
+                HTTP requests do not count as local.
+        """
+        first_bytes = FirstBytes(self, welcome=not self._closed and not self.full, is_stranger=is_stranger)
         self.unknown.add(first_bytes)
         self._idle.clear()
         return first_bytes
@@ -212,9 +220,10 @@ class FirstBytes(asyncio.Protocol):
     """A connection of which nothing is known yet; becomes a Connection or an HttpConnection with its first whole
     head."""
 
-    def __init__(self, listener: Listener, *, welcome: bool) -> None:
+    def __init__(self, listener: Listener, *, welcome: bool, is_stranger: bool) -> None:
         self._listener = listener
         self._welcome = welcome
+        self._is_stranger = is_stranger
         self._head = bytearray()
         self._transport: asyncio.Transport | None = None
         self._deadline: asyncio.TimerHandle | None = None
@@ -264,12 +273,12 @@ class FirstBytes(asyncio.Protocol):
         stream.data_received(hello)
 
     def _next(self) -> asyncio.Protocol:
-        if is_websocket(bytes(self._head)):
+        if is_websocket(bytes(self._head)) and not self._is_stranger:
             return Connection(self._listener.hub, server_protocol()).socket
         assert self._transport is not None
         peername = self._transport.get_extra_info("peername")
         return self._listener.http_connection(
-            loopback=bool(peername) and is_loopback(str(peername[0])),
+            loopback=bool(peername) and is_loopback(str(peername[0])) and not self._is_stranger,
             fingerprint=self._transport.fingerprint if isinstance(self._transport, TlsStream) else b"",
         )
 

@@ -13,6 +13,7 @@ import contextlib
 import enum
 import logging
 import ssl
+from http import HTTPStatus
 from typing import Protocol
 
 from websockets.client import ClientProtocol
@@ -278,6 +279,8 @@ class MessageSocket(asyncio.Protocol):
         elif self._ws.handshake_exc is not None:
             exc = self._ws.handshake_exc
             status = f" (HTTP {exc.response.status_code})" if isinstance(exc, InvalidStatus) else f": {exc}"
+            if isinstance(exc, InvalidStatus) and exc.response.status_code == HTTPStatus.FORBIDDEN:
+                status += "; replicas that run as different users need a secret"
             self._end(End.LOST, f"the other end does not speak websocket with us{status}")
         elif self._ws.eof_sent:
             self._end(End.LOST, "a websocket on a path that is not ours")

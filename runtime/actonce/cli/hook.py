@@ -49,4 +49,4 @@ def hook(path: str, in_url: bool, at: str, secret_file: Path | None, as_json: bo
     elif in_url:
         print_lines([url])
     else:
-        print_lines([url, header or "no header: without a secret only programs on the replica's own host can send"])
+        print_lines([url, header or "no header: without a secret only the replica's own user can send, on its host"])

@@ -33,7 +33,7 @@ secret_option = click.option(
     show_envvar=True,
     metavar="FILE",
     help="File with the secret that all replicas of the agent share; a final line break is ignored. Create one with"
-    " `openssl rand -hex 32`. Without a secret, only programs on this host can connect.",
+    " `openssl rand -hex 32`. Without a secret, only your own programs on this host can connect.",
 )
 
 at_option = click.option(

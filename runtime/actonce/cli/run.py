@@ -604,7 +604,7 @@ async def _run(
                 url = dashboard_url(replica.address, given_tls())
                 screen.event("dashboard", f"dashboard: {url}", url=url)
                 if no_secret:
-                    screen.event("no-secret", "no secret: only programs on this host can connect")
+                    screen.event("no-secret", "no secret: only your own programs on this host can connect")
                 await watch(replica, screen, stop, join)
                 if supervised is not None and supervised.is_replaced():
                     replica.interrupt_on_exit(after=RELOAD_GRACE_S)

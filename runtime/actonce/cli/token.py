@@ -81,7 +81,7 @@ def create(
         until = f"until {cell(created['expires'])}" if created["expires"] else "until it is revoked"
         click.echo(f"created token {cell(created['id'])}, valid {until}; it cannot be shown again", err=True)
     if not is_secured:
-        warn("the mesh has no secret, so local programs get full access without a token")
+        warn("the mesh has no secret, so your local programs get full access without a token")
 
 
 _lifetime = click.option(

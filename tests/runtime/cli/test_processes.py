@@ -180,7 +180,7 @@ def test_a_killed_replica_starts_again_beside_its_forked_children(folder: Path) 
 def test_plain_lines_and_the_word_about_secrets(folder: Path) -> None:
     with Process(folder, "run", "bot.py:agent", "--name", "a", "--listen", "127.0.0.1:0", "--new") as process:
         assert process.line("listening").startswith("a: agent kevin: listening on 127.0.0.1:")
-        assert process.line("secret") == "a: no secret: only programs on this host can connect\n"
+        assert process.line("secret") == "a: no secret: only your own programs on this host can connect\n"
         assert process.line("settled") == "a: settled: first replica of a new mesh\n"
         assert process.line("view") == "a: view 1: a\n"
 

@@ -1,8 +1,8 @@
 """Decides who may make an HTTP request. Only its head is needed, so a refusal comes before the body is read.
 
 With a secret, a request needs a bearer token: a scoped one, or one derived from the secret (`http_token` for
-everything, `hook_token` for one webhook). Without a secret, only programs on this host get in, and they need no token.
-A scoped token is held to its scopes either way.
+everything, `hook_token` for one webhook). Without a secret, only local programs of the replica's own user and of root
+get in, and they need no token. A scoped token is held to its scopes either way.
 
 A conversation token opens only the routes that declare their `reach`, which `HttpApi` checks once the body is there. It
 is the only credential that a page of another origin can use, and only if that origin is allowed. A user token is
@@ -297,7 +297,8 @@ def _hook_scopes(request: HttpRequest) -> tuple[str, ...]:
 def _is_local(request: HttpRequest) -> bool:
     """Whether a program on this host asks for itself. The Host header keeps out pages whose name resolves to loopback.
 
-    A local proxy asks for others, and most say so. It may forward only webhooks, whose signatures it can check.
+    On Linux, the transport has already taken `loopback` from other users, such as that of a proxy. Any other local
+    proxy is known only if it says that it asks for others. It may forward only webhooks, whose signatures it can check.
     """
     host = re.sub(":[0-9]*$", "", request.headers.get("host", "")).strip("[]")
     for_others = "x-forwarded-for" in request.headers and not request.path.startswith(HOOK)
@@ -309,7 +310,11 @@ def _is_same(given: str, expected: str) -> bool:
 
 
 def _not_local() -> HttpResponse:
-    return _refusal(403, "a replica without a secret answers programs on its own host only")
+    return _refusal(
+        403,
+        "a replica without a secret answers only its own user and root, on its own host: run this as that user, or "
+        "give the mesh a secret with --secret-file, and send a token",
+    )
 
 
 def _expired(caller: Caller) -> HttpResponse:

@@ -18,7 +18,7 @@ API_VERSION = "1"
 """Releases only add to the API, so this stays."""
 DESCRIPTION = (
     "Every replica serves this API on its port, and any replica may be asked. "
-    "A mesh with a secret needs a bearer token; one without answers only programs on its own host. "
+    "A mesh with a secret needs a bearer token; one without answers only its own user on its own host. "
     "Bytes are base64 in JSON. Every GET route also answers HEAD."
 )
 ERRORS = {
