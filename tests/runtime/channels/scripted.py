@@ -38,12 +38,16 @@ def http(status: int, content: object, *headers: str) -> bytes:
 
 @dataclass
 class Scripted:
-    """`answer(asked)` decides. It hangs up after each answer if `hang_up`."""
+    """`answer(asked)` decides. It hangs up after each answer if `hang_up`.
+
+    The question that precedes each post, whether the room is encrypted, goes to `encryption`, and is not in `asked`.
+    """
 
     answer: Callable[[Asked], Answer]
     hang_up: bool = False
     url: str = ""
     asked: list[Asked] = field(default_factory=list)
+    encryption: Callable[[Asked], Answer] = lambda asked: http(404, {"errcode": "M_NOT_FOUND"})
 
     def paths(self) -> list[str]:
         return [one.path for one in self.asked]
@@ -51,14 +55,16 @@ class Scripted:
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             while (asked := await self.read(reader)) is not None:
-                self.asked.append(asked)
-                answer = self.answer(asked)
+                is_scripted = not asked.path.endswith("/state/m.room.encryption")
+                if is_scripted:
+                    self.asked.append(asked)
+                answer = self.answer(asked) if is_scripted else self.encryption(asked)
                 if answer is None:
                     await reader.read()  # until the client gives up
                     break
                 writer.write(answer)
                 await writer.drain()
-                if self.hang_up:
+                if self.hang_up and is_scripted:
                     break
         except ConnectionError:
             pass

@@ -183,11 +183,12 @@ async def test_another_kind_of_proxy_is_refused_without_its_password(proxy):
 
 async def test_matrix_uses_the_proxy():
     answer = http(200, b'{"event_id": "$1"}')
-    async with serving(answer) as server, proxying() as (proxy, heads):
+    not_encrypted = http(404, b"{}")
+    async with serving(not_encrypted, answer) as server, proxying() as (proxy, heads):
         matrix = MatrixSink(server.url, "token", room="!a:b", shared_device=True, proxy=proxy)
         assert await matrix.publish({"text": "hello"}, "k", 1, opened) == {"event_id": "$1"}
         await matrix.aclose()
-    assert [head.split()[0] for head in heads] == ["PUT"]
+    assert [head.split()[0] for head in heads] == ["GET"]  # the PUT follows on that connection
 
 
 @needs_coincurve

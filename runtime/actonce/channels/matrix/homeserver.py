@@ -18,6 +18,7 @@ from actonce.core.limit_headers import RETRY_AFTER_S_MAX, http_date, retry_after
 from actonce.sinks.http import SendTracker, checked_url, describe_error
 from actonce.sinks.http_stream import GateTransport
 from actonce.sinks.routes import choose_proxy
+from actonce.sinks.sink import no_gate
 
 API = "/_matrix/client/v3"
 ANSWER_BYTES_MAX = 32 * 1_048_576
@@ -80,6 +81,21 @@ class Homeserver:
             MatrixError: any other answer than 200 with a JSON object, or none within `timeout_s`.
         """
         return await self._call("GET", path, timeout_s, params=params)
+
+    async def get_before_put(self, path: str, timeout_s: float) -> dict[str, Any]:
+        """As `get`, but it replaces a pooled connection that has died, as `put` does. So that costs a post no try."""
+        what = f"{self.url}: GET {unquote(path)}"
+        sending = SendTracker(no_gate)
+
+        async def attempt(client: httpx.AsyncClient) -> dict[str, Any]:
+            extensions = {"trace": sending.trace}
+            return await self._request(client, what, "GET", path, headers=self._headers, extensions=extensions)
+
+        try:
+            with anyio.fail_after(timeout_s):
+                return await sending.sent(self._one_client(), self._new_client, attempt)
+        except (httpx.TransportError, TimeoutError) as error:
+            raise NotSent(f"{what}: {describe_error(error)}") from None
 
     async def post(self, path: str, body: Mapping[str, Any], timeout_s: float) -> dict[str, Any]:
         """As `get`."""

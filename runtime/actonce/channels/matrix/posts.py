@@ -14,7 +14,7 @@ from actonce.channels.matrix.homeserver import API, Homeserver, MatrixError, aut
 from actonce.channels.matrix.media import upload
 from actonce.channels.matrix.plain_text import plain_text
 from actonce.channels.matrix.rooms import NOTICE
-from actonce.channels.matrix.sink import MatrixSink
+from actonce.channels.matrix.sink import MatrixSink, refuse_if_encrypted
 from actonce.channels.matrix.upgrades import successors
 from actonce.channels.messages import Post, read_post
 from actonce.channels.repeats import MARK
@@ -41,7 +41,7 @@ class MatrixPosts(ChatSink):
         )
         self.can_lookup = self._events.can_lookup
         self.lookup_lag_s = self._events.lookup_lag_s
-        self.dedupe_window_s = max(0.0, self._events.dedupe_window_s - api.timeout_s)  # an upload may come first
+        self.dedupe_window_s = max(0.0, self._events.dedupe_window_s - 2 * api.timeout_s)  # a file's check and upload
 
     def render(self, text: str, *, markup: bool) -> str:
         """As `ChatSink.render`."""
@@ -96,6 +96,8 @@ class MatrixPosts(ChatSink):
             raise SinkRefused(error.reason, error.retry_after_s) from None
 
     async def _send_to_room(self, post: Post, key: str, gate: Gate) -> Json:
+        if post.file is not None:  # its upload is in clear text too, and comes before the event's own check
+            await refuse_if_encrypted(self._server, str(post.chat), self.api.timeout_s)
         content = await self._content(post, gate)
         content["m.mentions"] = {}  # without it, "@room" or a name in the text notifies
         if relation := _relation(post):

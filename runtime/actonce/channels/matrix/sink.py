@@ -17,16 +17,21 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 import anyio
+import httpx
 
 from actonce.channels.api import RateLimited, Rejected
 from actonce.channels.matrix.homeserver import Homeserver, MatrixError, NotSent, is_id, part
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
 from actonce.core.naming import as_seconds
+from actonce.core.sink import RecipientRefused
 from actonce.core.values.payloads import well_formed
 from actonce_crdt import Json
 
 MESSAGE = "m.room.message"
+ENCRYPTED = "m.room.encrypted"
+ENCRYPTION = "m.room.encryption"
+"""The state event that turns a room's encryption on."""
 KEY_FIELD = "org.actonce.key"
 """In the content of each event that we send: its transaction id, which others than the sending device do not see."""
 SHARED_WINDOW_S = 1800.0
@@ -66,8 +71,8 @@ class MatrixSink:
         timeout_s: limit for one whole publish, and for each request of a lookup (at least one per room).
         proxy: as for `HttpSink`.
 
-    Not for encrypted rooms: events are sent in plain text. Use one agent per account, since transaction ids do not name
-    the agent. A redacted event counts as not sent.
+    It cannot encrypt, so it refuses a post to an encrypted room. Use one agent per account, since transaction ids do
+    not name the agent. A redacted event counts as not sent.
     """
 
     def __init__(
@@ -117,7 +122,10 @@ class MatrixSink:
         path = f"/rooms/{part(room)}/send/{part(kind)}/{transaction}"
         try:
             async with self._limiter():
-                return receipt_of(await self._server.put(path, data, gate, self.publish_timeout_s))
+                deadline = anyio.current_time() + self.publish_timeout_s
+                if kind != ENCRYPTED:
+                    await refuse_if_encrypted(self._server, room, self.publish_timeout_s)
+                return receipt_of(await self._server.put(path, data, gate, deadline - anyio.current_time()))
         except MatrixError as error:
             raise to_sink_error(error) from None
 
@@ -219,6 +227,23 @@ class MatrixSink:
         sent_ms = event.get("origin_server_ts") if isinstance(event, dict) else None
         now_ms = self._server.answered_ms
         return isinstance(sent_ms, int) and now_ms is not None and sent_ms < now_ms - 1000 * self._lookback_s
+
+
+async def refuse_if_encrypted(server: Homeserver, room: str, timeout_s: float) -> None:
+    """A homeserver takes clear text for any room. The answer is not cached, since an admin may encrypt at any time.
+
+    Raises:
+        SinkRefused: the room is encrypted, or the server does not tell.
+    """
+    try:
+        await server.get_before_put(f"/rooms/{part(room)}/state/{ENCRYPTION}", timeout_s)
+    except MatrixError as error:
+        # With 403 the account is not in the room. The post then gets that refusal itself.
+        if error.status in (httpx.codes.NOT_FOUND, httpx.codes.FORBIDDEN):
+            return
+        failure = to_sink_error(error)
+        raise (failure if isinstance(failure, SinkRefused) else SinkRefused(error.reason)) from None
+    raise RecipientRefused(f"the room {room} is encrypted, and this bot cannot encrypt: use a room without encryption")
 
 
 def transaction_id(key: str) -> str:
