@@ -343,3 +343,37 @@ def test_a_page_of_an_allowed_origin_may_delete_a_chat():
         assert await ada.ask("DELETE /chat/reply/1", None, page) == {"id": "1"}
 
     run(scenario)
+
+
+def test_an_operators_deletion_removes_the_messages_and_ends_the_old_token():
+    async def scenario():
+        lab = (operator := await start("ab")).lab
+        ada = operator.operator()
+        await ada.become_end_user()
+        await ada.follow(await ada.send(f"note {SECRET_WORD}"))
+        await ada.send(f"hang {SECRET_WORD}")
+        await lab.sure(lambda: holders(lab, SECRET_WORD) == ["a", "b"])
+
+        assert (await operator.ask("DELETE /conversations/reply/ada"))["cancelled"] == 1
+        for name in "ab":
+            ada.at = operator.at = name
+            assert await status_of(ada, "GET /chat/reply/ada") == 401
+            assert await operator.turns() == []
+        await until_purged(lab)
+        assert holders(lab, SECRET_WORD) == []
+        assert await status_of(operator, "DELETE /conversations/reply/ada") == 404
+
+    run(scenario)
+
+
+def test_a_user_token_finds_nothing_of_a_conversation_that_an_operator_has_deleted():
+    async def scenario():
+        operator = await start("a")
+        ada = await person(operator)
+        task = await ada.send(f"note {SECRET_WORD}", conversation="gone")
+        await ada.follow(task)
+        await operator.ask(f"DELETE /conversations/reply/{chat_key('reply', user_prefix('ada'), 'gone')}")
+        assert (await chats(ada), (await reopen(ada, "gone")).messages) == ([], [])
+        assert SECRET_WORD not in json.dumps(await ada.follow(task))
+
+    run(scenario)

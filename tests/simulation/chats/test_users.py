@@ -8,6 +8,7 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import SETTINGS, Shop, answer, chats, content, echo, person, read_events, start
 
+from actonce.engine.commands import Commands
 from actonce.features.conversations.erasure import Erasures
 
 ERASE = "POST /user-erasures/reply/ada"
@@ -195,7 +196,7 @@ def test_an_erasure_removes_every_chat_of_the_user_and_no_other():
         await ada.send("passport", conversation="waits")
         await asyncio.sleep(10)
         key = next(row["key"] for row in await operator.ask("GET /conversations?search=ada~"))
-        await operator.ask(f"DELETE /conversations/reply/{key}")  # which leaves its turns
+        await operator.lab.ask("a", Commands.delete_conversation, f"reply/{key}")  # as an expiry, it leaves the turns
         assert traces(operator.lab) == ["a", "b", "c"]
         assert (await operator.ask(ERASE, {}))["found"]
         await until_erased(operator)

@@ -108,9 +108,11 @@ def test_a_deletion_that_races_with_a_turn_leaves_nothing(left_s):
         await chat.say("a", 2, work_s=5.0)
         await chat.lapse(1.0)
         chat.network.slow_peers_s["a"] = 0.2
+        engine, outcomes = chat.engine("a"), []
+        engine.erasures.starting.subscribe(lambda *_: outcomes.append(engine.ledger.task("chat/1").done))
         answer = await Api(chat).ask("DELETE", f"/conversations/chat/{chat.key}")
         assert answer == (200, {"conversation": f"chat/{chat.key}", "cancelled": 2})
-        assert chat.engine("a").ledger.task("chat/1").done.ok == (left_s < 1)
+        assert [done.ok for done in outcomes] == [left_s < 1]
         assert [chat.items(name) for name in "abc"] == [[], [], []]
         assert await Api(chat).ask("GET", "/conversations") == (200, [])
         assert (await Api(chat).ask("DELETE", f"/conversations/chat/{chat.key}"))[0] == 404

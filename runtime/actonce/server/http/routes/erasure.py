@@ -1,7 +1,8 @@
-"""Routes that erase and export a conversation."""
+"""Routes that delete, erase and export a conversation."""
 
 import sys
 from functools import partial
+from typing import TypedDict
 
 import anyio.lowlevel
 
@@ -19,6 +20,34 @@ from actonce_transports import HttpResponse
 
 HISTORIES_BYTES_MAX = 256 * MIB
 """Every turn repeats the client's history, so those of a chat with photos would fill any memory."""
+
+
+class ConversationDeleted(TypedDict):
+    """A deleted conversation, and the number of its turns that were cancelled."""
+
+    conversation: str
+    cancelled: int
+
+
+@Route(
+    "DELETE /conversations/{conversation}",
+    scope=Scope.ADMIN,
+    guard=Exempt.DELETION,
+    place=of_conversation,
+    answer="No reachable replica shows its messages or its memory any more.",
+    on_timeout="repeat the deletion",
+)
+async def delete_conversation(call: Call, conversation: ConversationPath) -> ConversationDeleted:
+    """Cancel a conversation's turns, and then erase it."""
+    kind, key = split_conversation(conversation)
+    conversation = conversation_id(kind, key)
+    async with call.confirming(call.queries.guard_of(kind), asks_first=True):
+        deleted = await call.command(partial(call.commands.delete_conversation, conversation))
+    if not deleted.found and not await paced(call.queries.chat_has_content(conversation)):
+        raise Refused(404, f"no conversation {conversation!r} is known here")
+    # The erasure comes second, because it would end the unfinished turns without their failure hooks.
+    await begin_erasure(call, conversation)
+    return ConversationDeleted(conversation=conversation, cancelled=deleted.cancelled)
 
 
 class ErasureStarted(ErasureStatus):

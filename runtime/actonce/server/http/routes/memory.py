@@ -17,7 +17,7 @@ from actonce.server.http.call import Call
 from actonce.server.http.pages import LIMIT, SEARCH, read_limit
 from actonce.server.http.places import by_handler, home_cell, of_conversation
 from actonce.server.http.responses import Refused
-from actonce.server.http.route import WITH_MSGPACK, Answer, Exempt, Parameter, Route
+from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED
 from actonce_transports import HttpResponse
 
@@ -187,29 +187,3 @@ async def read_conversation(call: Call, conversation: ConversationPath) -> HttpR
     if found is None:
         raise Refused(404, f"no conversation {conversation!r} is known here")
     return await call.report(found, whole=True)
-
-
-class ConversationDeleted(TypedDict):
-    """A deleted conversation, and the number of its turns that were cancelled."""
-
-    conversation: str
-    cancelled: int
-
-
-@Route(
-    "DELETE /conversations/{conversation}",
-    scope=Scope.ADMIN,
-    guard=Exempt.DELETION,
-    place=of_conversation,
-    answer="The deletion is stored.",
-    on_timeout="repeat the deletion",
-)
-async def delete_conversation(call: Call, conversation: ConversationPath) -> ConversationDeleted:
-    """Cancel a conversation's turns and delete its memory."""
-    kind, key = split_conversation(conversation)
-    conversation = conversation_id(kind, key)
-    async with call.confirming(call.queries.guard_of(kind), asks_first=True):
-        deleted = await call.command(partial(call.commands.delete_conversation, conversation))
-    if not deleted.found:
-        raise Refused(404, f"no conversation {conversation!r} is known here")
-    return ConversationDeleted(conversation=conversation, cancelled=deleted.cancelled)
