@@ -9,13 +9,29 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User, text_of
 
+from actonce import CallableSink
 
-async def start(kind, result, *, shares_a_value=False, send_result="auto"):
+ACTIONS = {
+    "post": lambda ctx: ctx.post("staff", "Please review Ada."),
+    "effect": lambda ctx: ctx.effect("flag", nothing),
+    "child": lambda ctx: ctx.spawn("audit", "ada"),
+}
+
+
+async def nothing(ctx=None, payload=None):
+    return None
+
+
+async def start(kind, result, *, shares_a_value=False, send_result="auto", action=None, is_chat=False):
     agent = new_agent("shop")
+    agent.sink("staff", CallableSink(lambda body, key: None))
+    agent.task("audit")(nothing)
 
     @agent.task("remind", retries=0, send_result=send_result)
     async def remind(ctx, message):
         ctx.conversation["state" if shares_a_value else "other"] = "reminded"
+        if action is not None:
+            await action(ctx)
         if kind == "remind":
             ctx.emit("for operators")
         if isinstance(result, Exception):
@@ -31,6 +47,8 @@ async def start(kind, result, *, shares_a_value=False, send_result="auto"):
         return str(await ctx.wait_for("approval"))
 
     agent.chat("reply")
+    if is_chat:
+        agent.chat("remind")
     user = User(Lab(agent, "ab", SETTINGS))
     await user.lab.form()
     await user.become_end_user()
@@ -96,3 +114,38 @@ def test_a_kind_can_keep_its_text_out_of_the_chat():
         assert (await user.request(f"GET /chat-stream/{row['task']}")).status in (403, 404)
 
     run(scenario)
+
+
+@pytest.mark.parametrize("is_chat", [False, True], ids=["plain kind", "another chat's kind"])
+@pytest.mark.parametrize("action", ACTIONS)
+def test_the_text_of_a_job_that_has_acted_is_withheld(action, is_chat, caplog):
+    async def scenario():
+        user = await start("remind", "Risk 0.93", action=ACTIONS[action], is_chat=is_chat)
+        with pytest.raises(TimeoutError):
+            await next_reminder(user)
+        (row,) = await user.operator().ask("GET /tasks?kind=remind")
+        assert row["state"] == "done"
+        assert await user.turns("text") == [("buy",)]
+        assert "Risk" not in json.dumps(await user.ask("GET /ai-sdk/reply/ada/messages"))
+        assert (await user.request(f"GET /chat-stream/{row['task']}")).status in (403, 404)
+
+    run(scenario)
+    assert caplog.text.count('send_result="always"') == 1
+
+
+@pytest.mark.parametrize(
+    ("kind", "send_result", "action"),
+    [
+        pytest.param("remind", "always", ACTIONS["post"], id="its kind says so"),
+        pytest.param("reply", "auto", ACTIONS["post"], id="a turn of the chat itself"),
+        pytest.param("remind", "auto", lambda ctx: ctx.step("look", nothing), id="a step"),
+        pytest.param("remind", "auto", lambda ctx: ctx.schedule("next", "audit", 1, every="1d"), id="a schedule"),
+    ],
+)
+def test_a_reminder_that_does_more_than_speak_is_still_shown(kind, send_result, action, caplog):
+    async def scenario():
+        user = await start(kind, "Tea!", send_result=send_result, action=action)
+        assert (await next_reminder(user))["answer"] == "Tea!"
+
+    run(scenario)
+    assert "send_result" not in caplog.text

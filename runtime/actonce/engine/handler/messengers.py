@@ -7,6 +7,7 @@ the user waits for an answer. This module makes the `Notice`, and `notices.py` s
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from functools import partial
 
@@ -14,11 +15,15 @@ import msgspec
 
 from actonce.engine.handler.services import HandlerServices
 from actonce.features.chats.senders import Sender, find_origin, sender_of_reminder, store_sender, web_user_of
+from actonce.features.chats.staff_jobs import WITHHELD, has_text, is_staff_job
 from actonce.features.replay.operations import Operation
+from actonce.model.conversations import split_conversation
 from actonce.model.quotas import spent_notice_in
 from actonce.model.run import Run
 from actonce.tasks.finished import Finished
 from actonce_crdt import Task, pack_value
+
+log = logging.getLogger("actonce.handlers")
 
 FAILED = "I could not finish my answer. A part of what you asked for may have been done."
 ACTIONS_MAX = 20
@@ -101,6 +106,7 @@ class Messenger:
         """Return the packed `Notice` for a task that ends in this way, if any is due."""
         run = self._run
         if ended.result is not None:  # after a success, only the result of a reminder is sent
+            await self._warn_if_web_chat_withholds(ended.result)
             to = sender_of_reminder(self._services.memory, run.conversation, run.task)
             if to is None or ended.result == pack_value(None) or run.spec.send_result == "never":
                 return None
@@ -115,6 +121,23 @@ class Messenger:
             return None
         action_ids = [action.id for action in self._last_actions[-ACTIONS_MAX:]]
         return _packed(Notice(to=sender, text=text, actions=action_ids))
+
+    async def _warn_if_web_chat_withholds(self, result: bytes) -> None:
+        """Tell the developer, once for each kind, why the text of a scheduled task does not appear in its chat."""
+        services, run = self._services, self._run
+        kind = run.spec.kind
+        if not run.is_reminder or not run.conversation or run.spec.send_result != "auto":
+            return
+        chat_kind = split_conversation(run.conversation)[0]
+        if chat_kind == kind or chat_kind not in services.agent.chats or kind in services.warned_kinds:
+            return
+
+        def is_withheld() -> bool:
+            return is_staff_job(services.agent, services.ledger.view_of(run.task), kind, run.task)
+
+        if has_text(result) and await services.ask(lambda reply: reply(is_withheld())):
+            services.warned_kinds.add(kind)
+            log.warning(WITHHELD, kind)
 
 
 def _packed(notice: Notice) -> bytes:

@@ -15,6 +15,7 @@ import msgspec
 from actonce.engine.context import handling
 from actonce.engine.handler.context_calls import Calls
 from actonce.engine.handler.messengers import Notice
+from actonce.features.chats.staff_jobs import WITHHELD
 from actonce.features.replay.history import History
 from actonce.features.replay.records import ACTIONS, CHILD
 from actonce.features.steps.api import inside
@@ -22,11 +23,6 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import Done
 
 log = logging.getLogger("actonce.handlers")
-
-WITHHELD = (
-    "a scheduled task of the kind %r has acted, so the text that it returned was not sent to the chat. "
-    'Declare the kind with send_result="always" to send it, or with send_result="never" to silence this warning'
-)
 
 
 async def send_notice(calls: Calls, payload: Any) -> None:
