@@ -10,9 +10,8 @@ from actonce.features.chats.operator_approvals import OPERATOR_APPROVAL
 from actonce.features.steps.options import ValueStep, keyed_name
 from actonce.features.waits.questions import DEFAULT_QUESTION
 from actonce.features.waits.specs import check_deadline
-from actonce.loop.tools import Unanswered, denials, running_tool
+from actonce.loop.tools import EXPIRED, Unanswered, denials, running_tool
 
-EXPIRED = "Nobody approved this call in time."
 STAFF_ASKED = "I have asked our staff to approve this."
 """All that the chat's user reads. The question is written for staff, and may hold what the user must not see."""
 BUTTONS = "actonce buttons"

@@ -50,6 +50,7 @@ class Rounds:
         is_native: bool,
         is_aside: bool,
         is_in_messenger: bool,
+        has_tool_details: bool,
     ) -> None:
         self._ctx = ctx
         self._streaming = _without_stream(ctx) if is_aside else ctx
@@ -63,6 +64,7 @@ class Rounds:
         self._raises = raises
         self._is_native = is_native
         self._is_in_messenger = is_in_messenger
+        self._has_tool_details = has_tool_details
         self._messages: list[Message] = []
         self._window = Window(history, self._messages, chars=chars)
         self._history = history
@@ -146,7 +148,15 @@ class Rounds:
                 continue
             shown_id = f"call-{self._names.prefix}{len(self._messages)}"  # some servers repeat their ids
             self._running_call = call
-            result = await call_tool(self._ctx, call, tools, self._calls, shown_id=shown_id, emit=self._emit)
+            result = await call_tool(
+                self._ctx,
+                call,
+                tools,
+                self._calls,
+                shown_id=shown_id,
+                emit=self._emit,
+                has_details=self._has_tool_details,
+            )
             self._running_call = None
             self._add_result(call, result.text)
             must_answer = must_answer or result.is_last

@@ -25,6 +25,7 @@ from actonce import (
 )
 from actonce.engine.handler import adapter_api
 from actonce.integrations.effects import CONFIRMED
+from actonce.integrations.events import Event, as_private
 from actonce.integrations.past_calls import CallLog
 from actonce.loop.names import accepted_names
 from actonce.loop.schemas import inline_references
@@ -36,6 +37,7 @@ RESULT_CHARS = 20_000
 CRASHED = "The tool has failed, and may have done a part of its work. Tell the user so, and do not call it again."
 NOT_DONE = "The action was refused by its service, or given up by our staff. Tell the user so, and do not try again."
 NO_ANSWER = "The tool has waited for an answer, and none came in time. It has stopped there. Do not call it again."
+EXPIRED = "Nobody approved this call in time."
 NOT_READ = "The tool has failed, and has changed nothing."
 NOT_SAVED = "(Its turn has ended early, so what it wrote to the agent's memory is lost. All else that it did holds.)"
 ORDINARY = (NonRetryable, QuotaError, StepTimeout, TaskFailed, WaitTimeout)  # Actonce's errors that a model may get
@@ -49,7 +51,7 @@ denials: ContextVar[list[str]] = ContextVar("actonce_denials")
 
 
 class ToolError(Exception):
-    """Raise this in a tool that has changed nothing. The model and the user read its text, and the model may retry."""
+    """Raise this in a tool that has changed nothing. The model reads its text, and may try again."""
 
 
 class FinalToolError(ToolError):
@@ -130,10 +132,15 @@ async def call_tool(
     *,
     shown_id: str,
     emit: Callable[[object], object],
+    has_details: bool,
 ) -> Result:
-    """Run a model's call, unless it has finished in an earlier run, and show it with its result."""
+    """Run a model's call, unless it has finished in an earlier run, and emit it with its result.
+
+    Without `has_details`, a chat shows only the tool's name, and whether it has failed.
+    """
     name, arguments = call["function"]["name"], call["function"]["arguments"]
-    emit({"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)})
+    began: Event = {"type": "tool_call", "id": shown_id, "name": name, "arguments": _shortened(arguments)}
+    emit(began if has_details else as_private(began))
 
     async def run() -> list[object]:
         tool = next((one for one in tools if one.__name__ == name), None) or _renamed_tool(tools, name)
@@ -147,7 +154,9 @@ async def call_tool(
         result = Result(*fields)
         failed = bool(result.failed)
         returned(f"{result.text}\n{NOT_SAVED}" if has_written else result.text, failed=failed)
-    emit({"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": failed})
+    ended: Event = {"type": "tool_result", "id": shown_id, "name": name, "result": result.text, "failed": failed}
+    has_expired = result.text == EXPIRED  # by this text, a chat knows to mark the approval's card as expired
+    emit(ended if has_details or has_expired else as_private(ended))
     return result
 
 

@@ -10,6 +10,7 @@ from actonce import ConfigError, Context
 from actonce.core.durations import Duration
 from actonce.core.naming import parse_duration_s
 from actonce.engine.handler import adapter_api
+from actonce.integrations.events import check_tool_details
 from actonce.loop import compatible
 from actonce.loop.answers import AnswerType
 from actonce.loop.history import Exchange, History, without_photos
@@ -39,6 +40,7 @@ class _Options(TypedDict, total=False):
 
     client: AsyncOpenAI | StandIn | None
     tools: Sequence[Tool]
+    tool_details: bool
     quota: str | None
     context_chars: int
     max_rounds: int
@@ -91,6 +93,7 @@ async def run_turn(
     model: str | PydanticModel,
     prompt: str,
     tools: Sequence[Tool] = (),
+    tool_details: bool = False,
     quota: str | None = None,
     context_chars: int = 200_000,
     max_rounds: int = 10,
@@ -114,6 +117,8 @@ async def run_turn(
         tools: async functions that take the context, and then annotated arguments. The model reads their docstrings. A
             tool returns text, or data that becomes JSON, of which the model gets 20,000 characters. A wrong or unknown
             argument goes back to the model, and the tool does not run.
+        tool_details: whether a chat shows its user the tools' arguments, results and error texts. By default it shows
+            only their names, and the arguments of a call that the user is asked to approve.
         quota: the name of a quota that counts the model's requests, including the client's own retries, and the tokens
             that the provider reports.
         context_chars: the most characters that the model gets of the message and the earlier turns. Old tool results
@@ -165,6 +170,7 @@ async def run_turn(
             raise ConfigError(f"{name} must be a whole number from 1, not {number!r}")
     if on_incomplete not in (None, "notice", "raise"):
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
+    check_tool_details(tool_details, stream=True)
     send = _sender(client, model, {} if extra_body is None else extra_body, max_silence)
     described = describe_all(tools)
     tool_names = [tool["function"]["name"] for tool in described]
@@ -195,6 +201,7 @@ async def run_turn(
                 is_native=client is None,
                 is_aside=aside,
                 is_in_messenger=sender is not None,
+                has_tool_details=tool_details,
             )
             request = Request(prompt=prompt, tools=described, quota=quota, zone=history.zone)
             try:

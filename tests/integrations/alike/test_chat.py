@@ -95,16 +95,14 @@ def shown(page):
     return lines
 
 
-def expected(framework, tool_details, state):
-    """PydanticAI's calls have always had their arguments."""
-    has_arguments = tool_details or framework is pydantic_ai
+def expected(tool_details, state):
     found, error, receipt = (
         ("a secret lamp", ": a secret error", "a secret receipt") if tool_details else (None, "", None)
     )
     return [
         "Let me look.",
-        ("find", "output-available", {"order": 7} if has_arguments else {}, found),
-        ("track", "output-error", {"parcel": "P1"} if has_arguments else {}, FAILED + error),
+        ("find", "output-available", {"order": 7} if tool_details else {}, found),
+        ("track", "output-error", {"parcel": "P1"} if tool_details else {}, FAILED + error),
         ("refund", state, {"euros": 4000}, receipt if state == "output-available" else None),
         *([] if state == "approval-requested" else ["Settled."]),
     ]
@@ -137,7 +135,7 @@ def differences(framework, *, tool_details=False, approves=True, kill_after_s=No
     seen = run(lambda: views(desk, approves=approves, kill_after_s=kill_after_s))
     states = ["approval-requested"] * 2 + ["output-available" if approves else "output-denied"] * 2
     assert desk.refunds == [4000] * approves
-    return [view for view, state in zip(seen, states, strict=True) if view != expected(framework, tool_details, state)]
+    return [view for view, state in zip(seen, states, strict=True) if view != expected(tool_details, state)]
 
 
 @each_framework

@@ -70,7 +70,8 @@ class Asking:
     def emitted(self, emitted: object, packed: bytes, step: str) -> ChatEvent | None:
         """Read an event as the readers of the stream will, and return that."""
         try:
-            event = read_event(self._chat, emitted if type(emitted) is str else unpack_value(packed))
+            value = emitted if type(emitted) is str else unpack_value(packed)
+            event = read_event(self._chat, value, with_withheld=True)
         except PayloadInvalid:
             return None  # the readers report it
         if event is not None:
@@ -109,6 +110,8 @@ class Asking:
                 return spec
             if "name" in announced and "id" not in announced:
                 announced["id"] = self._passage.call_of(announced)
+            if announced.get("id") and "arguments" not in announced:
+                self._passage.disclose_arguments(announced["id"])
             self._keep(self._passage.before_question())
             self._count += 1
             self.numbers[spec.name] = self._count

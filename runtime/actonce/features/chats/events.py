@@ -20,8 +20,11 @@ def wait_marker(number: int) -> ChatEvent:
     return {"type": "wait", "number": number, "delta": ""}
 
 
-def read_event(chat: ChatSpec, emitted: object) -> ChatEvent | None:
+def read_event(chat: ChatSpec, emitted: object, *, with_withheld: bool = False) -> ChatEvent | None:
     """The standard form of an emitted value; None if a chat does not show it.
+
+    A tool's event that is marked as private loses its arguments and its result. With `with_withheld`, the arguments
+    move to the field "withheld" instead, since the card of an approval may have to show them.
 
     Raises:
         PayloadInvalid: the chat's `event` function raised.
@@ -36,6 +39,11 @@ def read_event(chat: ChatSpec, emitted: object) -> ChatEvent | None:
     match emitted:
         case {"type": "reasoning", "text": str(text)} if chat.show_reasoning and text:
             return {"type": "reasoning", "text": text}
+        case {"type": "tool_call" | "tool_result", "private": True, **rest}:
+            public = _standard_form({**emitted, "arguments": None, "result": None})
+            assert public is not None
+            withheld = _texts({"withheld": rest.get("arguments")}, "withheld") if with_withheld else {}
+            return public | withheld
     return _standard_form(emitted)
 
 

@@ -98,6 +98,12 @@ class Recording:
             return ""
         return calls[0].id
 
+    def disclose_arguments(self, call_id: str) -> None:
+        """The user is asked to approve this call, and so must see its arguments even if they are private."""
+        for _, _, event in self._events:
+            if event.get("id") == call_id and "withheld" in event:
+                event["arguments"] = event.pop("withheld")
+
     def before_question(self) -> Passage:
         text = self.draft.text
         return replace(self._without_text(), text=text if len(text) > FIELD_CHARS_MAX else "")

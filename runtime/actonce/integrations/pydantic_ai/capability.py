@@ -252,7 +252,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
             return await super().wrap_tool_validate(ctx, call=call, tool_def=tool_def, args=args, handler=handler)
         except (ValidationError, ModelRetry) as error:
             if self._streams:
-                events.emit_tool_call(call)
+                events.emit_tool_call(call, has_details=self._has_details)
                 events.emit_tool_error(call, error, has_details=self._has_details)
             raise
 
@@ -269,7 +269,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         execute = partial(super().wrap_tool_execute, ctx, call=call, tool_def=tool_def, args=args, handler=handler)
         if not self._streams:
             return await self._with_key(execute, ctx, call, tool_def)
-        events.emit_tool_call(call)
+        events.emit_tool_call(call, has_details=self._has_details)
         try:
             result = await self._with_key(execute, ctx, call, tool_def)
         except Exception as error:

@@ -21,7 +21,15 @@ from pydantic_ai import (
     ToolReturnPart,
 )
 
-from actonce.integrations.events import approval_event, bounded, emit, is_in_doubt, tool_call_event, tool_result_event
+from actonce.integrations.events import (
+    approval_event,
+    as_private,
+    bounded,
+    emit,
+    is_in_doubt,
+    tool_call_event,
+    tool_result_event,
+)
 
 EventHandler = Callable[[RunContext[Any], AsyncIterable[AgentStreamEvent]], Awaitable[None]]
 
@@ -60,9 +68,10 @@ def emit_response(response: ModelResponse) -> None:
         emit({"type": "message", **bounded("text", response.text)})
 
 
-def emit_tool_call(call: ToolCallPart) -> None:
+def emit_tool_call(call: ToolCallPart, *, has_details: bool) -> None:
     """A tool begins to execute."""
-    emit(tool_call_event(call.tool_call_id, call.tool_name, call.args_as_json_str()))
+    event = tool_call_event(call.tool_call_id, call.tool_name, call.args_as_json_str())
+    emit(event if has_details else as_private(event))
 
 
 def emit_tool_result(call: ToolCallPart, result: object, *, has_details: bool) -> None:

@@ -353,7 +353,7 @@ class TurnFollower:
         yield from self._show(text or first.said)
         for question in self.turn.approvals:
             if question.key not in self._announced:
-                yield {"type": "approval", "task": self.turn.task, **approval_row(question)}
+                yield {"type": "approval", "task": self.turn.task, **approval_row(self.turn, question)}
         self._announced.update(question.key for question in self.turn.pending)
 
     async def _ending(self) -> list[ChatEvent]:
