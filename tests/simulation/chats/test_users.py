@@ -196,7 +196,9 @@ def test_an_erasure_removes_every_chat_of_the_user_and_no_other():
         await ada.send("passport", conversation="waits")
         await asyncio.sleep(10)
         key = next(row["key"] for row in await operator.ask("GET /conversations?search=ada~"))
-        await operator.lab.ask("a", Commands.delete_conversation, f"reply/{key}")  # as an expiry, it leaves the turns
+        deleted = []  # the command alone is like an expiry, and leaves the turns
+        Commands(operator.lab.engine("a")).delete_conversation(f"reply/{key}", deleted.append)
+        await operator.lab.sure(lambda: deleted)
         assert traces(operator.lab) == ["a", "b", "c"]
         assert (await operator.ask(ERASE, {}))["found"]
         await until_erased(operator)
