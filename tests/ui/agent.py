@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
@@ -53,6 +54,27 @@ async def refund(ctx, question):
 @agent.task("quote")
 async def quote(ctx, payload):
     return await ctx.wait_for("price", returns=int)
+
+
+@dataclass
+class Offer:
+    euros: int
+    note: str = ""
+
+
+@agent.task("haggle")
+async def haggle(ctx, question):
+    await ctx.post("desk", {"text": question})
+    return (await ctx.wait_for("offer", returns=Offer)).euros
+
+
+@agent.task("refunds")
+async def refunds(ctx, amounts):
+    answers = []
+    for euros in amounts:
+        await ctx.post("desk", {"text": f"Refund {euros} euros?"})
+        answers.append(await ctx.wait_for("approval"))
+    return answers
 
 
 async def transfer(text):

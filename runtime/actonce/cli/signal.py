@@ -17,9 +17,19 @@ from actonce.core.errors import ActonceError
 @click.argument("name")
 @click.argument("value", default="null")
 @click.option("--key", metavar="KEY", help="Signals with the same NAME and KEY are one, however often they are sent.")
+@click.option("--question", metavar="ID", help="Answer only the wait with this id, which `actonce tasks` shows.")
 @cell_option
 @client_options
-def signal(task: str, name: str, value: str, key: str | None, at: str, secret_file: Path | None, as_json: bool) -> None:
+def signal(
+    task: str,
+    name: str,
+    value: str,
+    key: str | None,
+    question: str | None,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
     """Send a signal to a task.
 
     `ctx.wait_for(NAME)` in the task's handler returns VALUE, which is JSON and defaults to null. A signal that comes
@@ -27,15 +37,19 @@ def signal(task: str, name: str, value: str, key: str | None, at: str, secret_fi
     If the task is waiting for another name, a notice on stderr says so.
 
     Without --key, a signal that equals the previous one is a repeat, unless the task is waiting for NAME again.
+
+    An approval takes true or false. Unless it is the task's first question of that name, it also needs --question.
     """
     parsed = parse_json(value, "VALUE")
     client = Client(at, secret_file)
     awaited = awaited_names(client, task, "signal")  # first, because this signal may move the task to its next wait
-    is_new = client.signal(task, name, parsed, key=key)
+    is_new = client.signal(task, name, parsed, key=key, question=question)
     if as_json:
         print_json({"task": task, "name": name, "new": is_new})
     elif is_new:
         click.echo(f"sent {name!r} to {task}")
+    elif question is not None:
+        click.echo(f"{task} has this answer already")
     else:
         click.echo(f"{task} has this signal already; to send another, give a new --key")
     if awaited and name not in awaited:

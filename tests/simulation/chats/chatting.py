@@ -11,6 +11,7 @@ from urllib.parse import parse_qsl
 from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
+from actonce import CallableSink
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import LAN
 from actonce.mesh.blobs.pieces import CutValue
@@ -88,6 +89,7 @@ def store_payloads_whole(patch):
 
 async def start(handler, names="a", *, settings=SETTINGS, **options):
     agent = new_agent("shop")
+    agent.sink("desk", CallableSink(lambda body, key: None))
     agent.task("reply", retries=0, interrupt=lambda payload: "stop" in str(payload))(handler)
     agent.chat("reply", **options)
     lab = Lab(agent, names, settings)

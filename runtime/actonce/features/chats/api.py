@@ -20,6 +20,7 @@ from actonce.features.waits.questions import CUT, DEFAULT_QUESTION, Question, bo
 from actonce.features.waits.service import OpenWait
 from actonce.features.waits.signals import SIGNAL
 from actonce.features.waits.specs import WaitSpec
+from actonce.features.waits.terms import Terms
 from actonce.model.chats import ChatSpec
 from actonce_crdt import Step, unpack_value
 
@@ -106,7 +107,8 @@ class Asking:
         """A wait for a signal or a message, which records its question if it is one for the user."""
         with self._lock:
             announced = self._take_announced(spec.name) if self._chat.approvals else {}
-            if spec.source == SIGNAL and not (self._chat.approvals and (announced or is_approval(spec.name))):
+            is_for_user = self._chat.approvals and Terms.ELSEWHERE not in spec.terms
+            if spec.source == SIGNAL and not (is_for_user and (announced or is_approval(spec.name))):
                 return spec
             if "name" in announced and "id" not in announced:
                 announced["id"] = self._passage.call_of(announced)
@@ -126,6 +128,7 @@ class Asking:
             question = earlier  # a replay lacks what finished steps have said
         return replace(
             spec,
+            asks_anew=spec.asks_anew or bool(question.said),
             on_entry=partial(self._enter, question, is_announced),
             before_begin=partial(self._ask, question, is_announced),
             check_answer=partial(self._check_answer, question) if is_announced else None,
@@ -145,6 +148,8 @@ class Asking:
 
     def _ask(self, question: Question, is_announced: bool, wait: OpenWait) -> None:
         """After a deploy, the old question stays until its answer is judged, unless an event can replace it now."""
+        if wait.source == SIGNAL and Terms.ELSEWHERE in Terms(wait.start):
+            return  # this replay has skipped the finished block that posted the question
         subject = wait_subject(wait.name, wait.since_ms)
         if wait in self._deployed and subject in self._earlier:
             is_other_event = is_announced and not self._earlier[subject].asks_the_same(question)

@@ -3,20 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from typing import Any, Literal, NamedTuple, get_args, get_origin
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
-from actonce.core.values.annotations import bare, is_union
-from actonce.features.replay.recorded import FIRST, IN_BRANCH, SIGNALS, WAITS
+from actonce.features.replay.recorded import FIRST, FIRST_WITH_APPROVAL, IN_BRANCH, SIGNALS, WAITS
+from actonce.features.waits.terms import Terms
 from actonce_crdt import Condition, Step, ValueInvalid, read_note, unpack_value
-
-NEEDS_VALUE = 1
-"""The `start` of a wait for a signal whose `returns=` is no boolean. Other waits for signals record 0.
-
-Every release carries this number along without reading it, so all replicas can tell an operator what to send.
-"""
 
 _LABEL_ENDING = re.compile(rf"({IN_BRANCH})?(#\d+)?(:began|:retry \d+)?")
 """What may follow the name of a wait in the label of its first step."""
@@ -33,6 +27,15 @@ class Beginning(NamedTuple):
     """For `ctx.first`: the keyword of the wait whose deadline is `until_ms`."""
     typed_signals: tuple[str, ...] = ()
     """For `ctx.first`: the signals whose `returns=` is no boolean."""
+
+
+class Begun(NamedTuple):
+    """A wait for a signal that has begun."""
+
+    label: str
+    stamp: int
+    since_ms: int
+    terms: Terms
 
 
 def beginning_of(step: Step) -> Beginning | None:
@@ -52,21 +55,23 @@ def call_of(label: str) -> str:
     return label[: ending.start()]
 
 
-def is_value_type(returns: Any) -> bool:
-    """Whether a wait with this `returns=` needs a value, because True and False do not both fit the type."""
-    return returns is not None and _booleans_in(returns) != {True, False}
+def waits_for_signal(steps: Iterable[Step], name: str) -> Iterator[Begun]:
+    """Yield each `ctx.wait_for` of this name among the steps, and each `ctx.first` whose approval has this name."""
+    calls = (SIGNALS + name, FIRST_WITH_APPROVAL + name)
+    for step in steps:
+        if step.name.startswith(calls):
+            is_first_step = any(
+                step.name.startswith(call) and _LABEL_ENDING.fullmatch(step.name, len(call)) for call in calls
+            )
+            if is_first_step and (beginning := beginning_of(step)) is not None:
+                yield Begun(beginning.label, step.stamp, beginning.since_ms, Terms(beginning.start))
 
 
-def _booleans_in(annotation: Any) -> set[bool]:
-    """`int` has none here: a handler that asks for a number does not mean an approval to count as 1."""
-    annotation = bare(annotation)
-    if annotation in (bool, Any, object):
-        return {True, False}
-    if get_origin(annotation) is Literal:
-        return {choice for choice in get_args(annotation) if isinstance(choice, bool)}
-    if is_union(annotation):
-        return {boolean for member in get_args(annotation) for boolean in _booleans_in(member)}
-    return set()
+def races(steps: Iterable[Step]) -> Iterator[Begun]:
+    """Yield each `ctx.first` among the steps, without terms, since those hold only for its approval."""
+    for step in steps:
+        if step.name.startswith(FIRST) and (beginning := beginning_of(step)) is not None:
+            yield Begun(beginning.label, step.stamp, beginning.since_ms, Terms.NONE)
 
 
 def needs_value(wait: Condition, steps: Iterable[Step]) -> bool:
@@ -80,5 +85,5 @@ def needs_value(wait: Condition, steps: Iterable[Step]) -> bool:
         elif step.name.startswith(prefix) and _LABEL_ENDING.fullmatch(step.name, len(prefix)):
             beginning = beginning_of(step)
             if beginning is not None and beginning.since_ms == wait.since_ms:
-                return beginning.start == NEEDS_VALUE
+                return Terms.NEEDS_VALUE in Terms(beginning.start)
     return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import TypeVar
 
@@ -14,6 +15,8 @@ DEFAULT_QUESTION = "Do you approve?"
 FIELD_CHARS_MAX = 8_000
 """Of each text in a note, so that all fit into one entry."""
 CUT = " [shortened] "
+QUESTION_KEY = re.compile("[0-9a-f]{8}")
+"""The form of what `question_key` returns."""
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -65,6 +68,7 @@ _Noted = TypeVar("_Noted", Question, Reply, Sent, Reason)
 NOTES = {Question: Note.ASKED, Reply: Note.REPLIED, Sent: Note.SENT, Reason: Note.REASON}
 _ENDINGS = {kind: note_fields(note, "", "")[0] for kind, note in NOTES.items()}
 """How the name of each kind's step ends."""
+_EXPECTS = note_fields(Note.EXPECTS, "", "")[0]
 
 
 def bounded(text: str, chars_max: int = FIELD_CHARS_MAX) -> str:
@@ -107,8 +111,7 @@ def reason_of(view: State, task: str, number: int) -> str:
     return next((reason.text for subject, reason in read_notes(view, task, Reason) if subject == key), "")
 
 
-def keys_of_other_questions(view: State, task: str, subject: str) -> set[str]:
-    """Those of all questions of a turn but the latest one of this wait."""
-    asked = read_notes(view, task, Question)
-    own = dict(asked).get(subject)
-    return {question.key for _, question in asked if own is None or question.key != own.key}
+def value_types(view: State, task: str) -> dict[str, str]:
+    """Return the latest `Expected.description` for each signal that the task has awaited with a type."""
+    notes = sorted((step for step in view.steps_of(task) if step.name.endswith(_EXPECTS)), key=lambda step: step.stamp)
+    return {read_note(step)[1]: unpack_value(step.result) for step in notes}

@@ -1,6 +1,7 @@
-"""The signals that no longer count, because a deploy or a partition has changed the question that they answered.
+"""The signals that no longer count, because a deploy, a partition or a retry has withdrawn their question.
 
-They are those from the answer that was voided, up to the sending of the new question.
+They are those from the answer that was voided, up to the sending of the new question. An operator's
+`--void-answers` names each signal that it voids (`features/steps/rewinds.py`).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Sequence
 import msgspec
 
 from actonce.features.replay.operations import Answer
+from actonce.features.replay.recorded import VOID_ANSWER
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce_crdt import Note, Signal, State, pack_value, read_note, stamp_wall_s, unpack_value
@@ -46,6 +48,8 @@ def void_among(view: State, named: Sequence[Signal]) -> set[str]:
             voided = msgspec.convert(unpack_value(step.result), _Voided)
             since = (one for one in named if one.stamp >= voided.since)
             void.update(one.id for one in since if one.stamp < step.stamp or _is_before(one, view, voided.post))
+        elif step.name.startswith(VOID_ANSWER):
+            void.update(one.id for one in named if step.name == VOID_ANSWER + one.key)
     return void
 
 

@@ -12,6 +12,7 @@ from langgraph.constants import END
 from langgraph.types import Command, Interrupt, StateSnapshot
 
 from actonce import ConfigError, WaitTimeout, current_context
+from actonce.features.waits.terms import read_by_adapter
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.events import approval_event, bounded, emit
 from actonce.integrations.handler_loop import run_blocking
@@ -169,7 +170,8 @@ def is_question(chunk: Any) -> bool:
 
 def _ask_blocking(approve: Approver, request: ApprovalRequest) -> Any:
     try:
-        answer = approve(request)
+        with read_by_adapter(request.signal):
+            answer = approve(request)
     except WaitTimeout:
         return "Nobody approved this call in time."
     if inspect.isawaitable(answer) or (answer is False and current_context() is not None):  # which may have a reason

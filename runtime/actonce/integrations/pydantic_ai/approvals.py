@@ -77,7 +77,7 @@ def _results(run: RunContext[Any], requests: DeferredToolRequests, decisions: li
 async def _decide(run: RunContext[Any], call: ToolCallPart, limit: Duration | None) -> _Decided:
     signal = await _announce(run, call)
     try:
-        answer = await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=limit))
+        answer = await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=limit, returns=Any))
         return signal, _decision(await with_reason(answer, signal))
     except WaitTimeout:
         return signal, ToolDenied("Nobody approved this tool call in time.")

@@ -91,7 +91,7 @@ class SignalWaiter(ExternalEventWaiter):
         if answer is not None:
             return answer
         try:
-            return await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=timeout))
+            return await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=timeout, returns=Any))
         except WaitTimeout as error:
             raise ExternalEventError(f"No resolution arrived within {timeout}.") from error
 

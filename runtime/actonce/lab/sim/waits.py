@@ -12,9 +12,11 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any
 
+from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.engine.engine import Engine
 from actonce.engine.status.reporting import task_state
 from actonce.features.waits.signals import SIGNAL
+from actonce.features.waits.terms import Terms
 from actonce.lab.sim.checkers import UNDONE
 from actonce.lab.sim.cluster import Cluster
 from actonce_crdt import Condition, Json
@@ -54,7 +56,7 @@ class WaitDriver:
         self._rng = random.Random(f"{cluster.seed}/waits")
         self._has_begun = False
         self._has_healed = False
-        self._answered: set[tuple[str, str, int]] = set()
+        self._answered: set[tuple[str, str, int | str]] = set()
         self._answers = Counter[str]()
         self._sending = 0
         self._left: frozenset[str] = frozenset()
@@ -88,23 +90,40 @@ class WaitDriver:
     def _answer_new(self) -> None:
         for task, condition in self._conditions():
             pattern = self._pattern_for(task, condition)
-            question = (task, condition.name, condition.mark)
-            if pattern is not None and question not in self._answered:
-                self._answered.add(question)
+            if pattern is None:
+                continue
+            question = self._question(task, condition)
+            asked = (task, condition.name, condition.mark if question is None else question)
+            if asked not in self._answered:
+                self._answered.add(asked)
                 self._answers[task] += 1
                 self._sending += 1
-                self._spawn(self._answer(task, condition, self._signals[pattern]))
+                self._spawn(self._answer(task, condition, self._signals[pattern], question))
 
-    async def _answer(self, task: str, condition: Condition, value: Json) -> None:
-        """Send to any replica until one confirms it. Some are then sent once more."""
+    def _question(self, task: str, condition: Condition) -> str | None:
+        """The id that a person would read in a listing, if the wait is for an approval."""
+        answers = self._cluster.live()[0].signals.answers(task, condition.name)
+        return answers.id_of(condition.since_ms) if Terms.QUESTION in answers.terms_of(condition.since_ms) else None
+
+    def _is_asked(self, task: str, question: str) -> bool:
+        return any(self._question(task, one) == question for asker, one in self._conditions() if asker == task)
+
+    async def _answer(self, task: str, condition: Condition, value: Json, question: str | None) -> None:
+        """Send to any replica until one confirms it, or its question has closed. Some are then sent once more."""
         cluster = self._cluster
         await asyncio.sleep(self._rng.uniform(0.0, ANSWER_S_MAX))
         confirmations = self._rng.choice((1, 1, 2))
         while confirmations > 0 and self._is_open(task):
             name = self._rng.choice(sorted(cluster.nodes))
-            replies = cluster.signal(name, task, condition.name, value, key=f"simulated-{condition.mark}")
+            replies = cluster.signal(
+                name, task, condition.name, value, key=f"simulated-{condition.mark}", question=question
+            )
             await cluster.until(replies.__len__, RESEND_S)  # type: ignore[arg-type]
-            confirmations -= sum(isinstance(reply, bool) for reply in replies)
+            confirmations -= sum(isinstance(reply, bool | PayloadInvalid) for reply in replies)
+            is_refused = any(isinstance(reply, WrongState) for reply in replies)
+            if question is not None and is_refused and not self._is_asked(task, question):
+                self._answered.discard((task, condition.name, question))  # a takeover may open it again
+                break
             await asyncio.sleep(POLL_S)
         cluster.history.sometimes["signals"] += 1
         self._sending -= 1

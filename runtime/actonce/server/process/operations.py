@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextvars import Context
 from dataclasses import replace
 from functools import partial
@@ -23,6 +23,7 @@ from actonce.features.steps.functions import latest
 from actonce.features.steps.options import Step
 from actonce.features.steps.threads import USES_THREAD
 from actonce.features.waits.specs import Until, WaitSpec
+from actonce.features.waits.terms import Expected
 from actonce.server.process.messages import Function
 from actonce_crdt import Json, unpack_value
 
@@ -130,9 +131,9 @@ class Operations:
         return self._calls.first(calls, partial(self.wait_for, is_in_first=True))
 
     def wait_for(
-        self, name: str, timeout: Until | None, *, is_typed: bool, needs_value: bool, is_in_first: bool = False
+        self, name: str, timeout: Until | None, *, is_typed: bool, expected: Sequence[Any], is_in_first: bool = False
     ) -> WaitSpec:
-        spec = self._calls.wait_for(name, timeout, Packed)
+        spec = self._calls.wait_for(name, timeout, Packed, Expected(*expected))
         which_signal = (name,) if is_in_first else ()
 
         async def resolve(key: Json) -> Any:
@@ -142,7 +143,7 @@ class Operations:
                 await self._invoker.invoke(Function.CHECK, value, *which_signal)
             return value
 
-        return replace(spec, resolve=resolve, needs_value=needs_value)
+        return replace(spec, resolve=resolve)
 
     def next_message(self, timeout: Until | None, anyone: bool, *, is_packed: bool = True) -> WaitSpec:
         spec = self._calls.next_message(timeout, anyone)

@@ -4,10 +4,11 @@
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { setbacks } from "../lib/states.js";
+import { signalButtons } from "./answers.js";
 import { attributeTags } from "./attributes.js";
 import { eventValue } from "./event-values.js";
 import { heldButton } from "./retry.js";
-import { deadLetterButtons, doubtButtons, lateResultButton, signalButtons } from "./task-actions.js";
+import { deadLetterButtons, doubtButtons, lateResultButton } from "./task-actions.js";
 import { taskName } from "./turn.js";
 import { errorView, valueView } from "./value.js";
 import { badge, replica, time } from "./widgets.js";
@@ -45,24 +46,30 @@ function block({ key, title, details, tags, values, actions }) {
 
 /**
  * One block for each signal that a row of `/tasks` waits for. `context` has [label, event] pairs that explain it.
- * A question among `events` is answered with the chat's key for it, so that only one answer counts.
- * `needs_value` is that of the task's timeline.
+ * `events`, `needs_value` and `value_types` are those of the task's timeline.
  */
-export function signalRequests(row, { context = [], events, needs_value = [] }) {
+export function signalRequests(row, { context = [], events, needs_value = [], value_types = {} }) {
   return row.waiting_for
     .filter((wait) => wait.type === "signal")
     .map((wait) => {
       const asked = events.findLast((one) => one.signal_key && one.name === `${Date.parse(wait.since)} ${wait.name}`);
-      const values = context.map(([label, event]) => [label, eventValue(row.task, event)]);
       const recorded = events.findLast((event) => isOperatorQuestion(event) && event.name === wait.name);
-      if (recorded) values.unshift(["Question", eventValue(row.task, recorded)]);
-      else if (asked) values.unshift(["Question", valueView(asked.question)]);
+      function explanation(pairs) {
+        const values = pairs.map(([label, event]) => [label, eventValue(row.task, event)]);
+        if (recorded) values.unshift(["Question", eventValue(row.task, recorded)]);
+        else if (asked) values.unshift(["Question", valueView(asked.question)]);
+        return values;
+      }
+      // A dialog covers the page, so it repeats the last post even where the page shows that in its timeline.
+      const lastPost = events.findLast((event) => event.type === "post");
+      const question = () => explanation(lastPost && context.length === 0 ? [["Last post", lastPost]] : context);
+      const expected = { needsValue: needs_value.includes(wait.name), type: value_types[wait.name] };
       return block({
-        key: `${row.task} ${wait.name} ${wait.since}`,
+        key: `${row.task} ${wait.name} ${wait.id}`,
         title: [taskName(row), badge(isOperatorApproval(wait.name) ? "for staff" : wait.name, "wait")],
         details: ["Asked ", time(wait.since), wait.until && [" · times out ", time(wait.until)]],
-        values,
-        actions: signalButtons(row.task, wait, { needsValue: needs_value.includes(wait.name), key: asked?.signal_key }),
+        values: explanation(context),
+        actions: signalButtons(row.task, wait, { ...expected, question }),
       });
     });
 }

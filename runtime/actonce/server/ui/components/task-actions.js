@@ -31,29 +31,6 @@ export function deadLetterButtons(task, cell) {
   return [retryButton(task, { cell, tone: "primary" }), action({ label: "Drop", subject: task, dialog, run })];
 }
 
-/** `wait` is an item of `waiting_for`. The key is that of this wait, so a second answer cannot reach a later one. */
-export function signalButtons(task, wait, { needsValue, key = `dashboard ${wait.since}` }) {
-  const common = { subject: `${task} ${wait.name}`, scope: "submit" };
-  async function send(value, message) {
-    const answer = await post("signal", { task, name: wait.name, value, key });
-    return answer.new ? `${message} ${task}.` : `${task} already has this answer.`;
-  }
-  const input = () =>
-    h("textarea", { name: "value", rows: 5, required: true, spellcheck: "false", oninput: checkJson });
-  const dialog = () => ({
-    title: `Send the signal ${wait.name}`,
-    confirm: "Send",
-    body: field("Value, as JSON", input()),
-  });
-  const asksForValue = { ...common, dialog, run: ({ value }) => send(parseJson(value), "Signalled") };
-  if (needsValue) return [action({ ...asksForValue, label: "Enter a value…", tone: "primary" })];
-  return [
-    action({ ...common, label: "Approve", tone: "primary", run: () => send(true, "Approved") }),
-    action({ ...common, label: "Reject", run: () => send(false, "Rejected") }),
-    action({ ...asksForValue, label: "Other value…" }),
-  ];
-}
-
 export function checkJson({ target }) {
   try {
     if (target.value || target.required) JSON.parse(target.value);

@@ -4,7 +4,7 @@ import { post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { href } from "../lib/router.js";
 import { action } from "./action.js";
-import { signalButtons } from "./task-actions.js";
+import { signalButtons } from "./answers.js";
 import { valueView } from "./value.js";
 import { badge } from "./widgets.js";
 
@@ -62,15 +62,15 @@ function toolCall(event) {
   );
 }
 
-function approval(task, { signal, key, question, tool, arguments: given, needsValue }) {
+function approval(task, { signal, key, question, tool, arguments: given, needsValue, type }) {
   function button(label, value, tone) {
     async function run() {
-      await post("signal", { task, name: signal, value, key });
+      await post("signal", { task, name: signal, value, question: key });
     }
     return action({ label, tone, run, subject: `${task} ${signal}`, scope: "submit" });
   }
   const buttons = needsValue
-    ? signalButtons(task, { name: signal }, { needsValue, key })
+    ? signalButtons(task, { name: signal, id: key }, { needsValue, type, question: () => [["Question", question]] })
     : [button("Approve", true, "primary"), button("Reject", false)];
   return h(
     "article",

@@ -50,7 +50,7 @@ function waitKey(row) {
 
 /** The events with the questions, with the payload, and with the last post, which is often the question. */
 async function context(task) {
-  const { events, needs_value } = await get(pathOf("timeline", task));
+  const { events, needs_value, value_types } = await get(pathOf("timeline", task));
   const chosen = [
     ["Last post", events.findLast((event) => event.type === "post")],
     ["Payload", events.find((event) => event.type === "submit")],
@@ -59,7 +59,7 @@ async function context(task) {
   const pairs = present.map(async ([label, event]) => [label, await withValue(task, event)]);
   const forUsers = events.filter((event) => event.signal_key);
   const forOperators = await Promise.all(events.filter(isOperatorQuestion).map((event) => withValue(task, event)));
-  return { context: await Promise.all(pairs), events: [...forUsers, ...forOperators], needs_value };
+  return { context: await Promise.all(pairs), events: [...forUsers, ...forOperators], needs_value, value_types };
 }
 
 export function view(data, route) {

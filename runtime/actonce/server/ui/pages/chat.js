@@ -46,8 +46,11 @@ async function explainFailure(turn) {
 
 /** The chat routes call every question an approval, even if its wait takes no boolean. */
 async function markValueQuestions(turn) {
-  const { needs_value = [] } = await get(pathOf("timeline", turn.task)).catch(() => ({}));
-  for (const approval of turn.approvals) approval.needsValue = needs_value.includes(approval.signal);
+  const { needs_value = [], value_types = {} } = await get(pathOf("timeline", turn.task)).catch(() => ({}));
+  for (const approval of turn.approvals) {
+    approval.needsValue = needs_value.includes(approval.signal);
+    approval.type = value_types[approval.signal];
+  }
 }
 
 /** The chat routes call a turn running while it waits for an outage to end or for an operator, which may take hours. */

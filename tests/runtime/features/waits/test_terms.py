@@ -5,7 +5,7 @@ from typing import Annotated, Any, Literal, NewType
 
 import pytest
 
-from actonce.features.waits.beginnings import is_value_type
+from actonce.features.waits.terms import expected_by
 
 
 @dataclass
@@ -18,7 +18,7 @@ class Verdict:
     [None, bool, Any, object, bool | None, bool | str, Literal[True, False], Annotated[bool, []], NewType("Ok", bool)],
 )
 def test_a_type_that_takes_both_booleans_needs_no_value(returns):
-    assert not is_value_type(returns)
+    assert not expected_by("price", returns).description
 
 
 @pytest.mark.parametrize(
@@ -26,4 +26,4 @@ def test_a_type_that_takes_both_booleans_needs_no_value(returns):
     [int, float, str, dict, list[bool], Verdict, Verdict | None, Literal["yes"], Literal[0, 1], Literal[True]],
 )
 def test_any_other_type_needs_one(returns):
-    assert is_value_type(returns)
+    assert expected_by("price", returns).description
