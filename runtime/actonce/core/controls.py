@@ -1,12 +1,15 @@
-"""Keeps control sequences in quoted text away from terminals."""
+"""Keeps control sequences in quoted text away from terminals, and keys and users' input out of the log."""
 
 from __future__ import annotations
 
 import logging
 import re
 
-from actonce.core.url_keys import mask_url_keys
+from actonce.core.errors import storable
+from actonce.core.quoted_inputs import mask_quoted_inputs
 
+_LOGGERS_OF_LATE_IMPORTS = ("actonce.chats", "actonce.langgraph", "actonce.matrix", "actonce.sinks", "actonce.sources")
+"""A handler may import their modules only after the replica has started."""
 _STYLE = re.compile(r"(\x1b\[[0-9;:]*m)")
 _LONE_RETURN = re.compile(r"\r(?!\n)")
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
@@ -28,7 +31,9 @@ def escape_all_but_styles(text: str) -> str:
 
 
 def guard_loggers() -> None:
-    """Escape the records of Actonce's own loggers, for whichever handlers the program has installed."""
+    """Escape and mask the records of Actonce's own loggers, for whichever handlers the program has installed."""
+    for name in _LOGGERS_OF_LATE_IMPORTS:
+        logging.getLogger(name)
     for name, logger in list(logging.root.manager.loggerDict.items()):
         if name.partition(".")[0] == "actonce" and isinstance(logger, logging.Logger):
             logger.addFilter(_escape_record)
@@ -40,11 +45,15 @@ def _escape_record(record: logging.LogRecord) -> bool:
         message = record.getMessage()
     except Exception:
         return True  # the handler fails in the same way, and reports it
-    escaped = escape_controls(message)
+    escaped = _loggable(message)
     if escaped != message:
         record.msg = escaped
         record.args = ()
     if record.exc_info:
         text = record.exc_text or logging.Formatter().formatException(record.exc_info)
-        record.exc_text = escape_controls(mask_url_keys(text))
+        record.exc_text = _loggable(text)
     return True
+
+
+def _loggable(text: str) -> str:
+    return storable(mask_quoted_inputs(escape_controls(text)))

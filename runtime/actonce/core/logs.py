@@ -83,7 +83,7 @@ class JsonLogFormatter(logging.Formatter):
             "logger": record.name,
             "message": record.getMessage(),
             **{name: attributes[PREFIX + name] for name in FIELDS},
-            "exception": self.formatException(record.exc_info) if record.exc_info else record.exc_text,
+            "exception": record.exc_text or (self.formatException(record.exc_info) if record.exc_info else None),
             "stack": record.stack_info,
             "extra": {str(name): _plain(value) for name, value in attributes.items() if name not in _NOT_EXTRA} or None,
         }

@@ -47,7 +47,7 @@ async def ask_model(ctx: Context, send: Send, request: Request, window: Window) 
         try:
             return await _send_until_taken(ctx, send, request, window)
         except BadCall as error:
-            log.warning("the provider has rejected a tool call: %s", error)
+            log.warning("the provider has rejected a tool call")  # its reason may quote what the user has written
             request = replace(request, remark=f"(Your next tool call was invalid, and has not run: {error})")
     raise Incomplete(notices.UNFINISHED)
 

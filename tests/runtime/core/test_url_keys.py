@@ -1,4 +1,4 @@
-"""Keys in URLs stay out of stored errors."""
+"""Keys in URLs stay out of stored errors and of the log."""
 
 import urllib.error
 from dataclasses import replace
@@ -9,10 +9,11 @@ from tests.agents import new_agent
 from tests.runtime.server.test_replica import sees
 
 from actonce import LAN, CallableSink, Effect, Replica, SinkRefused, TaskFailed
-from actonce.core.url_keys import mask_url_keys
+from actonce.core.url_keys import mask_path_keys, mask_url_keys
 from actonce.features.steps.errors import pack_error, rebuild_error
 
 KEY = "made-up-key-0123456789"
+PATH_KEY = "0f9a8b7c6d5e4f3a2b1c0d9e"
 URL = f"https://example.org/forecast?city=Bern&api_key={KEY}"
 
 
@@ -33,6 +34,21 @@ URL = f"https://example.org/forecast?city=Bern&api_key={KEY}"
 )
 def test_keys_are_masked_and_the_rest_stays(text, masked):
     assert mask_url_keys(text) == mask_url_keys(masked or text) == (masked or text)
+
+
+@pytest.mark.parametrize(
+    ("text", "masked"),
+    [
+        (f"for url 'https://example.org/v6/{PATH_KEY}/latest'", "for url 'https://example.org/v6/***/latest'"),
+        (f"https://example.org:8443/hook/key_{PATH_KEY}.json?a=1", "https://example.org:8443/hook/***.json?a=1"),
+        (f"exceeded with url: /v6/{PATH_KEY} (Caused by", "exceeded with url: /v6/*** (Caused by"),
+        ("https://example.org/orders/123e4567-e89b-12d3-a456-426614174000/lines/12345678901234567890", None),
+        ("https://example.org/blog/internationalization-in-2030-and-after", None),
+        (f"task order/{PATH_KEY}/#1 in /var/lib/{PATH_KEY}", None),
+    ],
+)
+def test_keys_in_a_path_are_masked_and_the_rest_stays(text, masked):
+    assert mask_path_keys(text) == mask_path_keys(masked or text) == (masked or text)
 
 
 def status_error():

@@ -23,6 +23,7 @@ from actonce.core.errors import ConfigError, GateClosed
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import return_type
 from actonce.core.world import RunAsync
+from actonce.features.changes.http import mask_requested_urls
 from actonce.features.steps.threads import Reservation
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
@@ -114,6 +115,10 @@ def within(label: str | None) -> Iterator[None]:
     except SystemExit as error:
         # In one of several parallel steps, this would end the replica's process, and then that of the next owner.
         raise RuntimeError(f"step {label!r} ended with SystemExit: {error}") from error
+    except Exception as error:
+        if label:  # the error is about to be recorded
+            mask_requested_urls(error)
+        raise
     finally:
         inside.reset(token)
         latest.reset(outer)

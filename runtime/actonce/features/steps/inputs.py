@@ -43,6 +43,14 @@ _ROOM_MIN = 64
 SECRET_NAME = re.compile(
     r"(password|passwd|secret|token|authorization|cookie|credentials?|(api|access|private|secret)[-_]?key)$", re.I
 )
+_AUTH_NAME = re.compile(r"(^|[-_])auth$|subscription[-_]key$", re.I)
+_BEARER = re.compile(r"Bearer [\w.~+/=-]+")
+
+
+def is_credential(name: str, value: object) -> bool:
+    """Whether a field's name says that it holds a credential, or its value is that of an `Authorization` header."""
+    is_bearer = isinstance(value, str) and _BEARER.fullmatch(value) is not None
+    return is_bearer or bool(SECRET_NAME.search(name) or _AUTH_NAME.search(name))
 
 
 def capture(read: Callable[[], object]) -> Any:
@@ -109,7 +117,7 @@ class _Copier:
         copied = {}
         for key, value in list(islice(fields.items(), _ITEMS_MAX)):
             name = cut_text(str(self.copy(key, depth=depth)), _NAME_BYTES_MAX)
-            copied[name] = HIDDEN if SECRET_NAME.search(name) else self.copy(value, depth=depth)
+            copied[name] = HIDDEN if is_credential(name, value) else self.copy(value, depth=depth)
         return copied | {LEFT_OUT: None} if len(fields) > _ITEMS_MAX else copied
 
     def _list(self, items: list[Any], depth: int) -> list[Any]:
