@@ -32,11 +32,13 @@ async def refund(ctx: Context, order: dict) -> str:
 """
 PROGRAM = """
 import asyncio
+import os
 import sys
 
 from mcp import Client, StdioServerParameters
 
-SERVER = StdioServerParameters(command=sys.executable, args=["-m", "actonce", "mcp", "--at", "127.0.0.1:7420"])
+ARGUMENTS = ["-m", "actonce", "mcp", "--at", "127.0.0.1:7420", "--allow-approvals"]
+SERVER = StdioServerParameters(command=sys.executable, args=ARGUMENTS, env=dict(os.environ))
 
 
 async def main() -> None:
@@ -73,6 +75,18 @@ async def shop(folder, **options):
     @agent.task("listen")
     async def listen(ctx, _):
         return await ctx.wait_for("answer")
+
+    @agent.task("ask")
+    async def ask(ctx, name):
+        await ctx.wait_for("begin")
+        await ctx.emit({"type": "approval", "signal": name, "question": "Pay 9,000 euros?"})
+        return await ctx.wait_for(name)
+
+    @agent.task("twice")
+    async def twice(ctx, _):
+        first = await ctx.wait_for("approval")
+        await ctx.step("next amount", lambda: 9_000)
+        return [first, await ctx.wait_for("approval")]
 
     @agent.task("fail")
     async def fail(ctx, _):
@@ -144,7 +158,8 @@ async def test_the_official_client_calls_every_tool_over_stdio(tmp_path):
             waiting = await tools.call("result", task=task, wait_s=50)
             assert (waiting["finished"], waiting["waiting_for"][0]["name"]) == (False, "approval")
             assert (await tools.call("status", task=task))["payload"] == order
-            assert (await tools.call("signal", task=task, name="approval", value=True))["new"]
+            assert "a person must answer" in await tools.error("signal", task=task, name="approval", value=True)
+            assert await replica.handle(task).signal("approval", True)
             await replica.handle(task).result(WAIT_S)
             assert (await tools.call("result", task=task, wait_s=0))["result"] == "refunded 40 euros"
             assert [row["name"] for row in (await tools.call("memory"))["names"]] == ["refunds"]
@@ -187,7 +202,7 @@ async def test_errors_tell_the_model_what_to_correct(tmp_path):
         assert "delay" in await tools.error("submit", kind="echo", delay="soon")
         await tools.run("echo", 1, key="k")
         assert "KeyReused" in await tools.error("submit", kind="echo", payload=2, key="k")
-        assert "WrongState" in await tools.error("signal", task="echo/k", name="approval")
+        assert "WrongState" in await tools.error("signal", task="echo/k", name="answer")
         await tools.call("submit", kind="fail", key="k")
         assert "out of stock" in await tools.error("result", task="fail/k", wait_s=50)
         assert "NoSuchTask" in await tools.error("result", task="echo/other", wait_s=0)
@@ -200,6 +215,45 @@ async def test_errors_tell_the_model_what_to_correct(tmp_path):
         names = [tool.name for tool in (await tools.client.list_tools()).tools]
         assert names == ["result", "memory", "status", "schedules"]
         assert "Unreachable" in await tools.error("status")
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.parametrize("name", ["approval", "operator-approval:1", "question:abc", "confirm"])
+async def test_a_model_approves_neither_early_nor_when_the_task_asks(tmp_path, monkeypatch, name):
+    require("mcp")
+    async with shop(tmp_path) as replica, in_process(replica.address) as tools:
+        task = (await tools.call("submit", kind="ask", payload=name))["task"]
+        with monkeypatch.context() as impatient:
+            impatient.setattr("actonce.integrations.mcp.WAIT_S", 0.0)
+            assert "Nothing was sent" in await tools.error("signal", task=task, name=name, value=True)
+        await tools.call("signal", task=task, name="begin")
+        assert "a person must answer" in await tools.error("signal", task=task, name=name, value=True)
+        await open_question(tools, task, name)
+        await replica.handle(task).signal(name, False)
+        assert await replica.handle(task).result(WAIT_S) is False
+
+
+async def open_question(tools, task, name, *, other_than=None):
+    """Wait for it, and return its id."""
+    async with asyncio.timeout(WAIT_S):
+        while True:
+            for wait in (await tools.call("result", task=task))["waiting_for"]:
+                if wait["name"] == name and wait["id"] != other_than:
+                    return wait["id"]
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+async def test_a_model_that_may_approve_names_each_question(tmp_path):
+    async with shop(tmp_path) as replica, in_process(replica.address, allow_approvals=True) as tools:
+        task = (await tools.call("submit", kind="twice"))["task"]
+        first = await open_question(tools, task, "approval")
+        await tools.call("signal", task=task, name="approval", value=True, question=first)
+        second = await open_question(tools, task, "approval", other_than=first)
+        assert "more than one question" in await tools.error("signal", task=task, name="approval", value=False)
+        await tools.call("signal", task=task, name="approval", value=False, question=second)
+        assert await replica.handle(task).result(WAIT_S) == [True, False]
 
 
 def test_a_missing_extra_names_the_install_command(monkeypatch):

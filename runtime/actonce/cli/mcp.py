@@ -25,6 +25,11 @@ TIMEOUT_S = 10.0
 @click.option("--instructions", default="", metavar="TEXT", help="Tell the model the agent's task kinds and payloads.")
 @click.option("--read-only", is_flag=True, help="Leave out the tools that change something.")
 @click.option(
+    "--allow-approvals",
+    is_flag=True,
+    help="Let the model answer approvals. Use it only if a person confirms each tool call.",
+)
+@click.option(
     "--max-chars",
     type=click.IntRange(min=2_000),
     default=50_000,
@@ -32,7 +37,9 @@ TIMEOUT_S = 10.0
     metavar="N",
     help="Cut longer results and memory values, to protect the model's context.",
 )
-def mcp(at: str, secret_file: Path | None, instructions: str, read_only: bool, max_chars: int) -> None:
+def mcp(
+    at: str, secret_file: Path | None, instructions: str, read_only: bool, allow_approvals: bool, max_chars: int
+) -> None:
     """Serve the agent as MCP tools on stdio.
 
     An MCP host, such as an editor or a chat application, starts this command. Its tools are submit, result, signal,
@@ -52,7 +59,13 @@ def mcp(at: str, secret_file: Path | None, instructions: str, read_only: bool, m
 
     async def serve() -> None:
         async with Client(at, secret=secret, token=token, timeout_s=TIMEOUT_S, tls=tls) as client:
-            server = create_server(client, instructions=instructions, read_only=read_only, max_chars=max_chars)
+            server = create_server(
+                client,
+                instructions=instructions,
+                read_only=read_only,
+                allow_approvals=allow_approvals,
+                max_chars=max_chars,
+            )
             await server.run_stdio_async()
 
     anyio.run(serve)
