@@ -8,6 +8,7 @@ import asyncio
 import importlib
 import sys
 import threading
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -345,3 +346,25 @@ def test_global_outlives_the_run_is_wrong_after_a_restart():
 
     job = changing(lambda: BASKET, lambda basket: basket.append("tea"), list)
     assert replayed(job, meanwhile=restart) == STOPS
+
+
+ORDERS = {"open": {}}
+
+
+def add_order(orders):
+    orders["open"]["tea"] = 2
+
+
+@pytest.mark.parametrize("is_cache", [False, True])
+def test_global_outlives_the_run_is_wrong_for_a_dict_unless_it_may_differ(is_cache):
+    def restart(bot):
+        ORDERS["open"].pop("tea")
+        bot.crash()
+
+    async def job(ctx, payload):
+        with ctx.may_differ() if is_cache else nullcontext():
+            await ctx.step("change", add_order, ORDERS)
+        await ctx.sleep("1h")
+        return "done"
+
+    assert (replayed(job, meanwhile=restart) == STOPS) is not is_cache

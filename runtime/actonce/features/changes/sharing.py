@@ -108,8 +108,8 @@ class Shared:
         """Whether a variable holds this object, or another attempt has had it.
 
         This makes the guess `global_outlives_the_run`: an object in a global variable is taken to still have its
-        changes in a replay, which is wrong after a restart of the process. `Arguments` then stops if it is a list. A
-        dict or an object counts as a cache, which the next call fills again.
+        changes in a replay, which is wrong after a restart of the process. `Arguments` then stops if it is data,
+        such as a list, a dict or a model. A plain object is a service, whose state belongs to its process.
         """
         is_held = id(value) in self._outliving.seen and not self.is_registered(value)
         return is_held or _users.get(id(value), self._attempt) is not self._attempt

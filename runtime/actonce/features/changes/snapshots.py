@@ -108,6 +108,8 @@ class Snapshot:
         self._is_state = is_state
         self._room = 0 if is_state else FEW_VALUES
         self._unsaved: list[Unsaved] = []
+        self.roots_of_shared_changes: set[str] = set()
+        """The roots that lead to an object which outlives the run, and which `changes` has found changed."""
         self.layers = Layers(roots, self._admit)
 
     def _admit(self, objects: list[Any], kind: Kind, depth: int) -> list[Any]:
@@ -139,14 +141,13 @@ class Snapshot:
 
     def changes(self) -> list[Change]:
         """Those since the copy, but for what a rerun leaves alone."""
-        changes = [
-            change
-            for layer in filter(Layer.has_changed, self.layers.all)
-            for value, old, new in layer.changed()
-            if not self.is_shared(value)
-            for change in compare(value, layer.kind, old, new)
-            if not self._is_set_up(change)
-        ]
+        changes: list[Change] = []
+        for layer in filter(Layer.has_changed, self.layers.all):
+            for value, old, new in layer.changed():
+                if self.is_shared(value):
+                    self.roots_of_shared_changes.add(self.layers.node(value).way()[0].key)
+                else:
+                    changes += [one for one in compare(value, layer.kind, old, new) if not self._is_set_up(one)]
         return changes + [
             Change(one.value, "unsaved", name, ABSENT)
             for one in self._unsaved
