@@ -154,3 +154,24 @@ def test_the_largest_attributes_fit_a_narrow_and_a_wide_screen(page, expect, rep
             expect(page.locator(content)).to_contain_text("W31" if "/" in address else "+29 more")
             assert page.evaluate(FITS)
             assert page.locator(content).evaluate("(list) => list.getBoundingClientRect().right <= innerWidth")
+
+
+def test_the_box_and_the_list_agree_after_back_and_forward(page, expect, replicas):
+    acme, other = (submit(replicas, "echo", name, customer=name) for name in ("acme", "other"))
+    box = page.get_by_role("textbox", name="Attributes")
+    page.goto(f"{replicas.dashboards['a']}#/tasks?where=customer%3Dacme")
+    page.get_by_label("Kind").select_option("echo")  # a new entry in the history, which the typing then changes
+    expect(listed(page)).to_have_text([acme])
+    box.fill("customer=other")
+    expect(listed(page)).to_have_text([other])
+    expect(box).to_be_focused()
+
+    page.go_back()
+    expect(listed(page)).to_have_text([acme])
+    expect(box).to_have_value("customer=acme")
+
+    box.focus()
+    page.go_forward()
+    expect(listed(page)).to_have_text([other])
+    expect(box).to_have_value("customer=other")
+    assert page.problems == []

@@ -1,10 +1,12 @@
 // The main loop: sign in, fetch the data of the current route, draw it, and repeat.
 
 import { cellTabs } from "./components/cells.js";
+import { releaseFilters } from "./components/filters.js";
 import { focusPage, onKeyDown } from "./components/keyboard.js";
 import { shell } from "./components/shell.js";
 import { signInPage } from "./components/sign-in.js";
 import { card, empty } from "./components/widgets.js";
+import { drawWithAim, forgetAim, watchPointer } from "./lib/aim.js";
 import { ApiError, cell, get, token } from "./lib/api.js";
 import { app } from "./lib/app.js";
 import { h, render } from "./lib/dom.js";
@@ -15,16 +17,12 @@ import { SECTIONS } from "./lib/sections.js";
 import { applyTheme } from "./lib/theme.js";
 import { pageOf } from "./pages/index.js";
 
-/** A poll is not drawn this soon after the pointer moved over an action, so that no other takes its place. */
-const AIMING_MS = 1_500;
-
 /** The page on the screen: {hash, route, data, error}. */
 let shown = null;
 /** While a token is needed: {problem}. */
 let signIn = null;
 let latestRefresh = null;
 let loadingCells = null;
-let aimedAt = -Infinity;
 
 async function refresh({ isRequested = false } = {}) {
   if (signIn) return false;
@@ -41,7 +39,7 @@ async function refresh({ isRequested = false } = {}) {
     const [page] = await Promise.all([keeps ? shown : loadPage(hash, { isRequested }), isFirst || loadOverall(mine)]);
     if (latestRefresh !== mine) return false;
     app.outage = null;
-    if (isRequested || shown?.hash !== hash || performance.now() - aimedAt > AIMING_MS) show(page);
+    show(page);
     return true;
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
@@ -90,8 +88,10 @@ async function loadPage(hash, options) {
 function show(page) {
   const { route } = page;
   const previous = shown?.route;
+  const isOtherAddress = shown?.hash !== page.hash;
   shown = page;
   draw();
+  if (isOtherAddress) forgetAim(); // the operator has asked for other rows
   const isOtherPage = previous && (previous.page !== route.page || previous.id !== route.id);
   const isOtherPart = previous && ["cursor", "after"].some((name) => previous.params[name] !== route.params[name]);
   if (isOtherPage || isOtherPart) scrollTo(0, 0);
@@ -129,10 +129,8 @@ function draw() {
     const { route } = shown;
     const section = SECTIONS.find((one) => one.page === route.page);
     document.title = `${route.id || section?.title || "Not found"} · ${app.status.agent} · Actonce`;
-    render(
-      root,
-      shell({ route, content: content(), isLoading: shown.hash !== location.hash && !app.outage, onSignOut }),
-    );
+    const isLoading = shown.hash !== location.hash && !app.outage;
+    drawWithAim(() => render(root, shell({ route, content: content(), isLoading, onSignOut })));
   } else if (app.outage) {
     const notice = empty("warning", "No connection", `${app.outage} Trying again…`, cellTabs());
     render(root, h("main", { class: "gate" }, notice));
@@ -152,10 +150,9 @@ const poll = startPolling(refresh);
 app.redraw = draw;
 app.reload = () => poll({ isRequested: true });
 addEventListener("keydown", onKeyDown);
-addEventListener("pointermove", (event) => {
-  if (event.target.closest?.(":is(.request, tr) .actions")) aimedAt = performance.now();
-});
-addEventListener("hashchange", () => {
+watchPointer();
+addEventListener("hashchange", (event) => {
+  releaseFilters(event);
   document.querySelector("main")?.setAttribute("aria-busy", "true");
   app.reload();
 });

@@ -1,10 +1,13 @@
 // A button that changes something at the replica. It is disabled without the scope, and while its request runs.
 
+import { noteActed, takeClick } from "../lib/aim.js";
 import { app, refusal } from "../lib/app.js";
 import { h } from "../lib/dom.js";
 import { ask } from "./dialog.js";
 import { icon } from "./icons.js";
 import { toast } from "./toast.js";
+
+const MISSED = "The page changed under your pointer, so this click did nothing. Check the row, and click again.";
 
 const busy = new Set();
 /** The subjects about which the user is being asked. Their buttons stay enabled, so that the focus can return. */
@@ -19,6 +22,8 @@ export function action({ label, subject, scope = "admin", tone, iconName, dialog
   async function onclick(event) {
     if (event.detail > 1) return; // by the second click of a double click, another request may have moved up
     if (asking.has(subject)) return; // the first click's dialog is still being loaded
+    if (!takeClick(event)) return toast("bad", MISSED);
+    const button = event.currentTarget;
     asking.add(subject);
     const fields = await orNull(decide ?? (() => confirm(label, dialog)));
     asking.delete(subject);
@@ -27,6 +32,7 @@ export function action({ label, subject, scope = "admin", tone, iconName, dialog
     app.redraw();
     try {
       const message = await run(fields);
+      noteActed(button);
       if (message) toast("good", message);
     } catch (error) {
       toast("bad", error.message);
@@ -37,7 +43,8 @@ export function action({ label, subject, scope = "admin", tone, iconName, dialog
   }
   const reason = refusal(scope);
   const disabled = reason !== null || busy.has(subject);
-  const props = { key: label, type: "button", class: tone, disabled, title: reason, onclick };
+  const key = `${subject} ${label}`;
+  const props = { key, type: "button", "data-action": true, class: tone, disabled, title: reason, onclick };
   return h("button", props, iconName && icon(iconName), label);
 }
 

@@ -1,15 +1,39 @@
 // Inputs that write to the URL. A change of a filter returns to the first page.
 
 import { h } from "../lib/dom.js";
-import { currentRoute, withParams } from "../lib/router.js";
+import { currentRoute, routeOf, withParams } from "../lib/router.js";
 import { icon } from "./icons.js";
 
 const TYPING_PAUSE_MS = 250;
 const NOT_BLANK = ".*\\S.*";
 const typingTimers = new Map();
+/** The addresses that typing has led to, until their `hashchange` events have come. */
+const typedAddresses = new Set();
 
 export function filterLink(changes) {
   return withParams({ ...changes, cursor: null, after: null });
+}
+
+/** Puts what was typed into the address, without a new entry in the browser's history. */
+function applyTyped(changes) {
+  const before = location.href;
+  location.replace(filterLink(changes));
+  if (location.href !== before) typedAddresses.add(location.href);
+}
+
+/**
+ * Call it for each `hashchange`. If Back or a link has changed a filter, its input gives up what was typed into it.
+ * It also gives up the focus, since drawing leaves the text of a focused input alone.
+ */
+export function releaseFilters({ oldURL, newURL }) {
+  if (typedAddresses.delete(newURL)) return;
+  const [before, after] = [oldURL, newURL].map((address) => routeOf(address).params);
+  for (const input of document.querySelectorAll(".filters input")) {
+    if (before[input.name] === after[input.name]) continue;
+    clearTimeout(typingTimers.get(input.name));
+    input.value = input.defaultValue; // the filter of the rows on the screen, until the new ones are drawn
+    input.blur();
+  }
 }
 
 /** An input whose valid text goes into the parameter `name` once the typing pauses. */
@@ -20,7 +44,7 @@ function textBox(route, name, props) {
     const text = target.value.trim();
     function apply() {
       const { page, id } = currentRoute();
-      if (page === route.page && id === route.id) location.replace(filterLink({ [name]: text }));
+      if (page === route.page && id === route.id) applyTyped({ [name]: text });
     }
     typingTimers.set(name, setTimeout(apply, TYPING_PAUSE_MS));
   }
@@ -63,7 +87,7 @@ export function timeBox(route, name, label, also = {}) {
   const value = Number.isNaN(local.getTime()) ? "" : local.toISOString().slice(0, 16);
   const onchange = ({ target }) => {
     if (!target.validity.valid) return;
-    location.replace(filterLink({ ...also, [name]: target.value && new Date(target.value).toISOString() }));
+    applyTyped({ ...also, [name]: target.value && new Date(target.value).toISOString() });
   };
   const limits = { min: "1971-01-01T00:00", max: "9998-12-31T00:00" };
   const input = h("input", { type: "datetime-local", name, value, onchange, ...limits });

@@ -1,7 +1,11 @@
 // The place in the dashboard, as the URL's fragment: #/PAGE/ID?PARAMETERS. A link so opens the same view anywhere.
 
 export function currentRoute() {
-  const [, page, id, query] = location.hash.match(/^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s);
+  return routeOf(location.href);
+}
+
+export function routeOf(address) {
+  const [, page, id, query] = new URL(address).hash.match(/^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s);
   return { page: page || "overview", id: decode(id), params: Object.fromEntries(new URLSearchParams(query)) };
 }
 
