@@ -63,6 +63,10 @@ def _preview(selected: bulk.Rows) -> Iterator[str]:
         yield cell(f"{row['since']}  {row['effect']}")
     times = [row["since"] for row in selected]
     yield f"{len(selected):,} in doubt, sent from {min(times)} to {max(times)}:"
+    # A replica of 0.9.0 lists no sends.
+    resend_times = [row["sends"][-1]["at"] for row in selected if len(row.get("sends", ())) > 1]
+    if resend_times:
+        yield f"  {len(resend_times):,} already sent again, the last at {max(resend_times)}"
     errors = [row["error"] or "no error is recorded, as after a crash" for row in selected]
     examples = {error_group(error): error for error in errors}
     groups = Counter(map(error_group, errors))

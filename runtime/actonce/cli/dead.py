@@ -79,14 +79,26 @@ def dead() -> None:
 def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List dead tasks, newest first.
 
-    Each row shows why the task ended and which of its effects were not posted.
+    Each row shows why the task ended and the state of each effect that is not known to be posted. Unless that is
+    "refused", the effect may have been sent: see `actonce doubts list`.
     """
     rows = all_rows(Client(at, secret_file), "/dead", query, limit=limit)
-    if on_terminal() and not as_json:  # a column is too narrow for the commands of a stop, which `explain` shows
+    effects_column = "not_posted"  # scripts read this name
+    if on_terminal() and not as_json:
+        effects_column = "effects"
         for row in rows:
-            if isinstance(row["error"], str):
+            row["effects"] = _describe_effects(row["not_posted"])
+            if isinstance(row["error"], str):  # a column is too narrow for a stop's commands, which `explain` shows
                 row["error"] = without_actions(row["error"])
-    print_tasks(rows, ("task", "state", "ended", "retries", "deaths", "error", "not_posted"), as_json)
+    print_tasks(rows, ("task", "state", "ended", "retries", "deaths", "error", effects_column), as_json)
+
+
+def _describe_effects(states: dict[str, str]) -> str:
+    """Say what is known of each effect without a receipt. Only a refusal proves that it has not happened."""
+    return ", ".join(
+        f"{effect} was not sent" if state == "refused" else f"{effect} may have been sent"
+        for effect, state in states.items()
+    )
 
 
 @dead.command(epilog="Example: actonce dead retry reply/message-1")

@@ -99,3 +99,30 @@ async def test_an_operator_answers_the_doubts_of_one_name_that_the_question_has_
         assert await asked.json(*resolve, "--yes") == [{"effect": "call/late/charge#0", "answer": "posted"}]
         assert "no effect is in doubt for effect 'charge'" in (await asked(*resolve)).stderr
         assert [row["task"] for row in await replica.doubts()] == ["call/3"]
+
+
+@pytest.mark.anyio
+async def test_the_effect_of_a_cancelled_task_may_have_been_sent(tmp_path, monkeypatch):
+    agent = new_agent("shop")
+
+    async def send():
+        raise TimeoutError
+
+    @agent.task("mail")
+    async def mail(ctx, payload):
+        await ctx.effect("send", send)
+
+    async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
+        asked = Asked(replica)
+        handle = await replica.submit("mail", None, key="1")
+        with anyio.fail_after(WAIT_S):
+            while not await asked.json("doubts", "list"):
+                await anyio.lowlevel.checkpoint()
+        await asked("cancel", handle.id)
+        monkeypatch.setattr("actonce.cli.dead.on_terminal", lambda: True)
+        monkeypatch.setattr("actonce.cli.show.on_terminal", lambda: True)
+        monkeypatch.setenv("COLUMNS", "200")
+        letters = (await asked("dead", "list")).stdout
+        assert "mail/1/send#0 may have been sent" in letters
+        assert "not posted" not in letters
+        assert "may or may not have happened" in (await asked("explain", handle.id)).stdout

@@ -9,7 +9,7 @@ from actonce.core.user_keys import user_of
 from actonce.engine.engine import Engine
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.previews import turn_preview
-from actonce.engine.status.results import DeadRow, DoubtRow
+from actonce.engine.status.results import DeadRow, DoubtRow, Send
 from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.effects.doubts import Open, error_of
 from actonce.features.effects.keys import key_of
@@ -17,8 +17,9 @@ from actonce.features.effects.outbox import note_on
 from actonce.features.effects.pausing import ASSUMED_LAG
 from actonce.features.effects.refusals import Refusals
 from actonce.features.effects.resends import resent_effect
+from actonce.features.effects.rounds import current_round
 from actonce.model.conversations import split_conversation
-from actonce_crdt import Done, EffectState, Note, State, Task, TaskState, stamp_wall_s
+from actonce_crdt import Done, Doubt, EffectState, Intent, Note, State, Task, TaskState, stamp_wall_s
 
 HINTS = {
     "person": "check at the sink, then run `actonce doubts resolve`",
@@ -68,6 +69,8 @@ def doubt_row(engine: Engine, key: str, effect: EffectState, waits: str = "") ->
         "sink": intent.sink if intent else None,
         "since": moment(stamp_wall_s(intent.stamp)) if intent else None,
         "sent_by": intent.author if intent else None,
+        "sends": _sends(engine, intent) if intent else [],
+        "round": current_round(effect),
         "body": show_value(intent.body) if intent else None,
         **preview,
         "error": error_of(ledger, key),
@@ -75,6 +78,19 @@ def doubt_row(engine: Engine, key: str, effect: EffectState, waits: str = "") ->
         "short_key": shorten(_sent_key(engine, key)),
         "paused_by_error": bool(intent and note_on(ledger, intent.task, Note.DOUBTED, key)),
     }
+
+
+def _sends(engine: Engine, intent: Intent) -> list[Send]:
+    """List the requests that may have arrived. A compaction may remove the resends that are past the retention."""
+    history = engine.ledger.view_of(intent.task).history_of_effect(intent.key)
+    doubts = [entry for entry in history if isinstance(entry, Doubt)]
+    # The intent announces the request of round 0, and each later request opens a round with "sending".
+    requests: dict[int, Intent | Doubt] = {0: intent}
+    requests |= {doubt.round: doubt for doubt in doubts if doubt.settled == "sending"}
+    refused_rounds = {doubt.round for doubt in doubts if doubt.settled == "refused"}
+    unrefused = [entry for doubt_round, entry in requests.items() if doubt_round not in refused_rounds]
+    # An effect can be in doubt although all known requests were refused, as after a partition or a restore.
+    return [Send(at=moment(stamp_wall_s(entry.stamp)), by=entry.author) for entry in unrefused or [intent]]
 
 
 def _sent_key(engine: Engine, effect: str) -> str:
@@ -88,7 +104,7 @@ def _sent_key(engine: Engine, effect: str) -> str:
 
 
 def dead_row(engine: Engine, view: State, submission: Task, done: Done) -> DeadRow:
-    """A dead letter with its unposted effects, from a state that holds the task."""
+    """A dead letter with the effects that are not known to be posted, from a state that holds the task."""
     task = submission.key
     known = view.tasks[task]
     refusals = Refusals(view)

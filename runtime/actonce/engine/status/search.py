@@ -80,8 +80,8 @@ def _candidates(ledger: Ledger, selection: Selection, source: Source) -> Steps[I
     resident = yield from source.resident()
     streams: list[Iterable[_Candidate]] = []
     for batch in slices(chain(*resident.runs)):
-        # The cheap test for a substring spares most tasks the call of `_is_found`.
-        found = sorted(task for _, task in batch if text in task and task > after and _is_found(task, text))
+        # The cheap test for a substring spares most tasks the call of `is_found`.
+        found = sorted(task for _, task in batch if text in task and task > after and is_found(task, text))
         if found:
             streams.append(_Candidate(task, None) for task in found)
         yield
@@ -94,7 +94,7 @@ def _candidates(ledger: Ledger, selection: Selection, source: Source) -> Steps[I
     return heapq.merge(*streams, key=lambda candidate: candidate.task)
 
 
-def _is_found(task: str, text: str) -> bool:
+def is_found(task: str, text: str) -> bool:
     """Whether the id, which is usually "kind/key", or its key starts with the text."""
     return task.startswith(text) or task.partition("/")[2].startswith(text)
 

@@ -44,14 +44,17 @@ async def list_effects(call: Call) -> HttpResponse:
     parameters=(
         Parameter("all", "Include resolved ones.", Flag),
         Parameter("skipped", "List unresolved skipped effects instead.", Flag),
+        Parameter("kind", "Only the effects of tasks of this kind."),
+        Parameter("search", "Only the effects of tasks whose id or key starts with this text, in the same case."),
         LIMIT,
         CURSOR,
     ),
 )
 async def list_doubts(call: Call) -> HttpResponse:
-    """List in-doubt effects."""
+    """List in-doubt effects. The open ones come first, ordered by their ids."""
     cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
-    selection = Selection(limit=read_limit(call), cursor=cursor)
+    kind = call.query.get("kind") or None
+    selection = Selection(limit=read_limit(call), cursor=cursor, kind=kind, search=call.query.get("search", ""))
     if call.query.get("skipped", "0") not in ("", "0"):
         return await answer_page(call, call.queries.skipped(selection))
     resolved = call.query.get("all", "0") not in ("", "0")
@@ -59,10 +62,14 @@ async def list_doubts(call: Call) -> HttpResponse:
 
 
 class Resolution(Struct):
-    """An operator's answer about an in-doubt or skipped effect. With `posted`, the handler gets `result`."""
+    """An operator's answer about an in-doubt or skipped effect. With `posted`, the handler gets `result`.
+
+    Give the `round` of the row that you have checked. The answer is then refused if the effect was sent again since.
+    """
 
     answer: Literal["posted", "resend", "skip"]
     result: Any = None
+    round: int | None = None
 
 
 class Resolved(TypedDict):
@@ -98,7 +105,8 @@ async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Res
         if body.answer != "posted":
             raise PayloadInvalid('only an effect that has happened has a result: answer "posted", or give no result')
         result = await call.work_on_body(partial(pack_payload, "the result", body.result))
-    answer: str = await call.command(partial(call.commands.resolve_doubt, effect, body.answer, result=result))
+    resolve = partial(call.commands.resolve_doubt, effect, body.answer, result=result, seen_round=body.round)
+    answer: str = await call.command(resolve)
     with anyio.move_on_after(CHECK_S):
         while result is not None and call.queries.is_result_unchecked(effect):  # noqa: ASYNC110
             await anyio.sleep(CHECK_POLL_S)

@@ -13,6 +13,7 @@ import { ask, field, withProgress } from "./dialog.js";
 import { comparison, RETRY_CAVEAT } from "./past-actions.js";
 import { dryRun as dryRunOfTask } from "./retry.js";
 import { acceptBox } from "./retry-form.js";
+import { CANCEL_CAVEAT } from "./task-actions.js";
 import { checkFields, describeFilter } from "./task-filters.js";
 import { callout } from "./widgets.js";
 
@@ -30,7 +31,7 @@ const VERBS = {
   cancel: {
     done: "cancelled",
     tone: "danger",
-    consequence: "Their handlers are stopped. Effects that were posted stay posted.",
+    consequence: `Their handlers are stopped. ${CANCEL_CAVEAT}`,
   },
 };
 const REASONS = {

@@ -6,6 +6,7 @@ import { get } from "../lib/api.js";
 import { hasScope } from "../lib/app.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { sendsOf } from "../lib/states.js";
 import { action } from "./action.js";
 import { apply, leftOut, send, willChange } from "./bulk-actions.js";
 import { ask, withProgress } from "./dialog.js";
@@ -86,13 +87,16 @@ async function* dryRun(plan, { purpose, sink }) {
 
 function confirmation({ verb, selected, rows, damaged }, group, changing) {
   const { label, consequence } = ANSWERS[verb];
-  const times = selected.map((row) => row.since).sort();
+  const times = selected.flatMap((row) => sendsOf(row).map((one) => one.at)).sort();
+  const resent = selected.filter((row) => sendsOf(row).length > 1);
   const error = selected.find((row) => row.error)?.error;
   const matches = count(rows.length, "effect matches", "effects match");
   const body = [
     h("p", null, describe(group)),
     h("p", null, h("strong", null, `${matches}.`), " Nothing has changed yet."),
     times.length > 0 && h("p", null, "The first was sent ", time(times[0]), ", and the last ", time(times.at(-1)), "."),
+    // A colleague may have resent them since the page was drawn, and the dry run has selected those new doubts.
+    resent.length > 0 && callout("warn", `${count(resent.length, "effect has", "effects have")} already been sent again.`),
     error && h("div", null, h("h3", null, "The latest error"), valueView(error)),
     leftOut(verb, rows),
     damaged > 0 && callout("warn", `${count(damaged, "damaged archive row")} could not be searched.`),

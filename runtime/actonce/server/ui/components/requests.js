@@ -2,8 +2,7 @@
 // a dead letter.
 
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
-import { setbacks } from "../lib/states.js";
+import { sendsOf, setbacks, unconfirmedEffects } from "../lib/states.js";
 import { signalButtons } from "./answers.js";
 import { attributeTags } from "./attributes.js";
 import { eventValue } from "./event-values.js";
@@ -97,21 +96,24 @@ export function doubtRequest(row) {
     ["User", row.user],
     ["Short key", row.short_key],
   ].filter(([, value]) => value);
+  const sends = sendsOf(row);
+  const sendText = ({ by, at }) => ["by ", replica(by), " ", time(at)];
+  const sendItem = (send) => h("li", null, h("span", null, "Sent ", sendText(send)));
+  const values = [["Body", row.body], ...known].map(([label, value]) => [label, valueView(value)]);
+  if (sends.length > 1) values.unshift(["Sends", h("ol", { class: "made" }, sends.map(sendItem))]);
   return block({
-    key: row.effect,
+    key: `${row.effect} ${row.round}`, // the buttons for a new send are new, so a click that was aimed before it misses
     title: [taskName(row), badge(row.waits ? "in doubt" : "skipped", "warn")],
     details: [
       h("code", null, row.effect),
-      " was sent by ",
-      replica(row.sent_by),
-      " ",
-      time(row.since),
+      sends.length > 1 ? ` was sent ${sends.length} times, last ` : " was sent ",
+      sendText(sends.at(-1)),
       " to ",
       h("code", null, row.sink),
       `. ${advice}`,
     ],
-    values: [["Body", row.body], ...known].map(([label, value]) => [label, valueView(value)]),
-    actions: doubtButtons(row.effect),
+    values,
+    actions: doubtButtons(row),
   });
 }
 
@@ -126,12 +128,7 @@ export function resultRequest(effect) {
 }
 
 export function deadLetterRequest(row) {
-  const unposted = Object.keys(row.not_posted).length;
-  const details = [
-    ...setbacks(row),
-    unposted > 0 && `${count(unposted, "effect")} not posted`,
-    row.cell && `cell ${row.cell}`,
-  ];
+  const details = [...setbacks(row), ...unconfirmedEffects(row), row.cell && `cell ${row.cell}`];
   return block({
     key: `${row.task} ${row.cell}`,
     title: [taskName(row), badge(row.state), row.continued && badge("chat has gone on", "warn")],

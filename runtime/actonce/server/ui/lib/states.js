@@ -33,6 +33,22 @@ export function setbacks({ state, retries, deaths }) {
   return [retries > 0 && failures, deaths > 0 && count(deaths, "process death")].filter(Boolean);
 }
 
+/** What is known of the effects of a row of `/dead`. Only a refusal proves that an effect has not happened. */
+export function unconfirmedEffects({ not_posted }) {
+  const states = Object.values(not_posted);
+  const refused = states.filter((state) => state === "refused").length;
+  const unknown = states.length - refused;
+  return [
+    unknown > 0 && `${count(unknown, "effect")} may have been sent`,
+    refused > 0 && `${count(refused, "effect")} not sent`,
+  ].filter(Boolean);
+}
+
+/** The requests of a row of `/doubts`, oldest first. A replica of 0.9.0 in another cell tells only the first. */
+export function sendsOf({ sends, since, sent_by }) {
+  return sends ?? [{ at: since, by: sent_by }];
+}
+
 /** How many approvals, in-doubt effects, held tasks and dead letters wait for an operator. */
 export function attentionCounts({ activity }) {
   const { signals, doubts, skipped, held } = activity.attention;

@@ -27,8 +27,9 @@ const REPLACED = "Its user has regenerated or edited the turn. It needs no opera
 
 export async function load({ id }) {
   const [explained, timeline] = await Promise.all([get(pathOf("explain", id)), get(pathOf("timeline", id))]);
-  const hadDoubt = timeline.events.some((event) => event.type === "doubt");
-  const doubts = hadDoubt ? await get("doubts", { limit: DOUBTS_MAX }) : [];
+  // An effect that was under way when its task ended is in doubt too, although no event says so.
+  const mayHaveDoubts = DEAD.includes(timeline.state) || timeline.events.some((event) => event.type === "doubt");
+  const doubts = mayHaveDoubts ? await get("doubts", { search: id, limit: DOUBTS_MAX }) : [];
   const isAwaited = (event) => explained.waiting_for.some((wait) => wait.name === event.name);
   const withQuestion = (event) => (isOperatorQuestion(event) && isAwaited(event) ? withValue(id, event) : event);
   timeline.events = await Promise.all(timeline.events.map(withQuestion));
