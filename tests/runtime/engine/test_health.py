@@ -44,7 +44,9 @@ def test_the_minority_says_so_until_it_is_over() -> None:
         await lab.until(lambda: False, LAN.suspicion_s + LAN.grace_s)
         [fact] = troubles(lab.engine("c"))
         assert fact.startswith("2 of 3 replicas are unreachable: a, b. If they are still up, unguarded tasks may run ")
-        assert [list(troubles(lab.engine(name))) for name in "ab"] == [[], []]
+        for name in "ab":
+            [fact] = troubles(lab.engine(name))
+            assert fact.startswith("1 of 3 replicas is unreachable: c. ")
         lab.network.heal()
         assert await lab.until(lambda: not any(list(troubles(engine)) for engine in lab.live()), 10.0)
 

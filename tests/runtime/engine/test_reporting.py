@@ -164,7 +164,8 @@ def test_who_acts_alone_says_so() -> None:
         a = lab.start("a")
         alone = (
             "this replica has acted alone since its start: the replicas of its last view did not appear. If "
-            "they are still up, unguarded tasks may run twice. Restart them or restore the network."
+            "they are still up, unguarded tasks may run twice. Start them if they are down, or else restore the "
+            "network."
         )
         await lab.sure(lambda: alone in reporting.degraded(a))
         lab.start("b")

@@ -169,8 +169,8 @@ def test_a_declared_name_that_was_never_seen_is_named() -> None:
         await lab.sure(lambda: names(lab, "b") == "ab")
         [said] = [fact for fact in reporting.degraded(a) if fact.startswith("never seen")]
         assert said.startswith(
-            "never seen: c, typo, named by --roster. A replica cannot vote before it has joined. Start each, "
-            "or restart a"
+            "never seen: c, typo, named by --roster. A replica cannot vote before it has joined. Start each. "
+            "Keep a running until another voter is up"
         )
         assert reporting.status(a)["roster"]["never_seen"] == ["c", "typo"]
         lab.start("c")

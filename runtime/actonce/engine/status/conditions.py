@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from actonce.engine.engine import Engine
+from actonce.engine.status import elections
 from actonce.mesh.condition import UNFIT, Condition, describe, gravest
-from actonce.mesh.membership import Membership
 
 _DISK = "Check its volume, or replace the replica."
 _LINKS = "Check its network. If it is meant to be far away, give it a --region of its own."
@@ -13,24 +14,27 @@ _ACTIONS = {
     Condition.DISK_STALLED: _DISK,
     Condition.BLOBS_STALLED: _DISK,
     Condition.LOOP_BLOCKED: 'Move blocking calls into sync handlers, or use executor="process".',
-    Condition.LOOP_STUCK: "Restart it, and look for a handler that never returns.",
+    Condition.LOOP_STUCK: "Look for a handler that never returns.",
     Condition.DISTANT: _LINKS,
     Condition.SLOW: _LINKS,
 }
 
 
-def warnings(membership: Membership) -> Iterator[str]:
+def warnings(engine: Engine) -> Iterator[str]:
     """One for this replica and each linked peer that reports a condition."""
+    membership = engine.membership
     if membership.condition:
         is_excluded = membership.is_excluded
-        yield _warning(membership.me.name, membership.condition, membership.round_trip_s, is_excluded=is_excluded)
+        yield _warning(
+            engine, membership.me.name, membership.condition, membership.round_trip_s, is_excluded=is_excluded
+        )
     for name, peer in sorted(membership.peers.items()):
         if peer.linked and peer.condition:
             is_excluded = peer.member not in membership.view.members
-            yield _warning(name, peer.condition, peer.majority_round_trip_s, is_excluded=is_excluded)
+            yield _warning(engine, name, peer.condition, peer.majority_round_trip_s, is_excluded=is_excluded)
 
 
-def _warning(name: str, condition: Condition, round_trip_s: float, *, is_excluded: bool) -> str:
+def _warning(engine: Engine, name: str, condition: Condition, round_trip_s: float, *, is_excluded: bool) -> str:
     cause = gravest(condition)
     fact = f"replica {name} {describe(cause)}"
     if cause in (Condition.DISTANT, Condition.SLOW):
@@ -43,4 +47,7 @@ def _warning(name: str, condition: Condition, round_trip_s: float, *, is_exclude
         consequence = "Its running tasks wait, and new ones go to other replicas."
     else:
         consequence = "Every post and every start of a turn waits for one of them."
-    return f"{fact}. {consequence} {_ACTIONS[cause]}"
+    action = _ACTIONS[cause]
+    if cause is Condition.LOOP_STUCK:
+        action += " " + elections.restart_advice(engine, "Then restart the replica.", [name])
+    return f"{fact}. {consequence} {action}"

@@ -2,7 +2,7 @@
 
 import { app, refusal } from "../lib/app.js";
 import { h } from "../lib/dom.js";
-import { shortNumber, sum } from "../lib/format.js";
+import { capitalize, shortNumber, sum } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { SECTIONS } from "../lib/sections.js";
 import { attentionCounts } from "../lib/states.js";
@@ -11,7 +11,7 @@ import { cellTabs, otherCells } from "./cells.js";
 import { controlBanners } from "./controls.js";
 import { icon } from "./icons.js";
 import { showShortcuts } from "./keyboard.js";
-import { callout, replica, time } from "./widgets.js";
+import { callout, prose, replica, time } from "./widgets.js";
 
 export function shell({ route, content, isLoading, onSignOut }) {
   const skip = () => document.querySelector("main").focus();
@@ -25,7 +25,7 @@ export function shell({ route, content, isLoading, onSignOut }) {
     h(
       "main",
       { tabindex: -1, "aria-busy": String(isLoading) },
-      h("div", { class: "banners", role: "alert" }, outageBanner(), controlBanners()),
+      h("div", { class: "banners", role: "alert" }, outageBanner(), majorityBanner(), controlBanners()),
       h("div", { class: app.outage ? "page stale" : "page", key: `${route.page}/${route.id}` }, tabs, content),
     ),
   );
@@ -95,4 +95,11 @@ function outageBanner() {
     ". Trying again…",
   ];
   return h("div", { key: "outage" }, callout("bad", text, h("div", { class: "actions" }, links)));
+}
+
+function majorityBanner() {
+  const { availability } = app.status; // a cell of an earlier release reports none
+  if (app.outage || !availability?.lacks_majority) return null;
+  const text = [h("strong", null, "No majority. "), prose(capitalize(availability.warning))];
+  return h("div", { key: "majority" }, callout("bad", text));
 }

@@ -29,10 +29,14 @@ export function view({ rows }) {
     ...status.degraded.filter(hasNoBanner),
     ...otherCells().flatMap((row) => row.warnings.filter(hasNoBanner).map((text) => `cell ${row.name}: ${text}`)),
   ];
-  const shown = [...warnings, ...(status.notices ?? [])]; // a notice leaves the mesh healthy
+  // The warning about missing replicas comes first: here, or in the banner of every page if the majority is lost.
+  const { warning: missing, lacks_majority: lacksMajority } = status.availability ?? {};
+  const others = warnings.filter((text) => text !== missing);
+  const shown = [...others, ...(status.notices ?? [])]; // a notice leaves the mesh healthy
   const hint = "Submit one with `actonce submit KIND PAYLOAD`, and it appears here.";
   return [
     heading("Overview", { status: health(replicas, warnings), actions: pauseButton() }),
+    missing && !lacksMajority && h("div", { key: "missing", role: "status" }, callout("warn", prose(missing))),
     tiles(replicas),
     cellsCard(),
     h(
