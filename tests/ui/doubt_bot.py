@@ -35,3 +35,8 @@ async def pay(ctx, error):
 @agent.task("mail")
 async def mail(ctx, error):
     return await ctx.effect("mail", request, ctx.task, error)
+
+
+@agent.task("wait")
+async def wait(ctx, signal):
+    return await ctx.wait_for(signal)

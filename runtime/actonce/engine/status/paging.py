@@ -77,6 +77,8 @@ class Source:
     """Without a link, selects the rows that have all these."""
     awaiting_signal: bool = False
     """Without either, selects the rows of tasks that wait for a signal."""
+    unmatched_max: int | None = None
+    """Ends a page earlier than `UNMATCHED_MAX` does."""
 
 
 class _Candidate(NamedTuple):
@@ -110,7 +112,7 @@ def read_page(
                 last = place
         if archive_row is not None and len(rows) == rows_before:
             unmatched += 1
-            if unmatched > UNMATCHED_MAX:
+            if unmatched > (source.unmatched_max or UNMATCHED_MAX):
                 return Page(rows, Cursor(stamp, task))
     return Page(rows)
 

@@ -37,14 +37,14 @@ const WORDS = {
   advice: "Continue here, which is safe. If you start again, check first what is in doubt by then.",
 };
 
-/** A row with the three answers for each name among these rows of `/doubts`. A token that may not answer gets none. */
-export function answerTable(doubts, skipped) {
-  if (!hasScope("admin") || doubts.length + skipped.length < 2) return null;
-  const groupsOf = (rows, purpose) => {
-    const sinks = new Set(rows.map((row) => row.sink));
-    return [...sinks].sort().map((sink) => ({ purpose, sink }));
-  };
-  const groups = [...groupsOf(doubts, "doubts"), ...groupsOf(skipped, "skipped")];
+/**
+ * A row with the three answers for each name among these rows of `/doubts`. A token that may not answer gets none.
+ * `purpose` is "doubts" or "skipped".
+ */
+export function answerTable(rows, purpose) {
+  if (!hasScope("admin") || rows.length < 2) return null;
+  const sinks = new Set(rows.map((row) => row.sink));
+  const groups = [...sinks].sort().map((sink) => ({ purpose, sink }));
   const run = (job) => apply(job, WORDS);
   const buttons = (group) =>
     Object.entries(ANSWERS).map(([verb, { label }]) =>
@@ -54,7 +54,7 @@ export function answerTable(doubts, skipped) {
     { title: "Answer many at once", class: "fill", cell: describe },
     { title: "", cell: (group) => h("div", { class: "actions" }, buttons(group)) },
   ];
-  return table(columns, groups, ({ purpose, sink }) => `${purpose} ${sink}`);
+  return table(columns, groups, (group) => group.sink);
 }
 
 function describe({ purpose, sink }) {

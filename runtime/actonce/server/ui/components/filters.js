@@ -5,13 +5,15 @@ import { currentRoute, routeOf, withParams } from "../lib/router.js";
 import { icon } from "./icons.js";
 
 const TYPING_PAUSE_MS = 250;
+/** The parameters that hold a position in a listing. "Needs you" has one for each of its lists. */
+const POSITIONS = ["cursor", "after", "approvals", "doubts", "skipped", "held", "signals"];
 const NOT_BLANK = ".*\\S.*";
 const typingTimers = new Map();
 /** The addresses that typing has led to, until their `hashchange` events have come. */
 const typedAddresses = new Set();
 
 export function filterLink(changes) {
-  return withParams({ ...changes, cursor: null, after: null });
+  return withParams({ ...changes, ...Object.fromEntries(POSITIONS.map((name) => [name, null])) });
 }
 
 /** Puts what was typed into the address, without a new entry in the browser's history. */
