@@ -39,8 +39,8 @@ def read_event(chat: ChatSpec, emitted: object, *, with_withheld: bool = False) 
     match emitted:
         case {"type": "reasoning", "text": str(text)} if chat.show_reasoning and text:
             return {"type": "reasoning", "text": text}
-        case {"type": "tool_call" | "tool_result", "private": True, **rest}:
-            public = _standard_form({**emitted, "arguments": None, "result": None})
+        case {"type": "tool_call" | "tool_result" as kind, "private": True, **rest}:
+            public = _standard_form({**rest, "type": kind, "arguments": None, "result": None})
             assert public is not None
             withheld = _texts({"withheld": rest.get("arguments")}, "withheld") if with_withheld else {}
             return public | withheld
