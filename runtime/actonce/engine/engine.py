@@ -264,6 +264,7 @@ class Engine(Parts):
         self.waits.tick()
         if is_active:
             self.passing.tick()
+            self.silent_turns.tick()
             self.throughput.tick()
             self.census.tick()
         if self.idleness.is_idle:

@@ -8,6 +8,7 @@ from typing import Any
 from zoneinfo import ZoneInfo, available_timezones
 
 from actonce import Context
+from actonce.engine.handler import adapter_api
 from actonce.loop import notices
 from actonce.loop.endings import BadCall, Incomplete
 from actonce.loop.history import Exchange
@@ -57,7 +58,8 @@ async def _send_until_taken(ctx: Context, send: Send, request: Request, window: 
     is_amended = False
     while True:
         try:
-            said = await send(ctx, request, *window.messages())
+            with adapter_api.awaiting_model(ctx):
+                said = await send(ctx, request, *window.messages())
         except Refused as error:
             refusal = error
         except Incomplete as error:

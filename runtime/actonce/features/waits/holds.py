@@ -10,12 +10,13 @@ from hashlib import blake2b
 
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
-from actonce.model.outages import AWAITS_OUTAGE
+from actonce.model.outages import AWAITS_OUTAGE, SILENT_MODEL
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.sleepers import DEPLOY, Sleepers, is_held
 from actonce.tasks.executor import Executor
+from actonce.tasks.turns.passing import OTHER_TURNS
 from actonce_crdt import AFTER_MAX, Condition, Waiting
 
 WHY_BYTES_MAX = 500
@@ -73,11 +74,21 @@ class Holds:
 
         self._when_known(run, unload)
 
+    def hold_for_reminders(self, run: Run, *, count: int, needs: Sequence[str]) -> None:
+        """Unload a running turn, and replay it once no other turn can run. All members must have read what it knows.
+
+        To the queue, this is an outage without a next attempt, so reminders pass. Its `mark` keeps the `count`.
+        """
+        now_ms = int(self._world.wall() * 1000)
+        passable = Condition(source=AWAITS_OUTAGE, name=SILENT_MODEL, mark=count, since_ms=now_ms, until_ms=0)
+        resumption = Condition(source=OTHER_TURNS, name="", mark=0, since_ms=now_ms, until_ms=0)
+        self._executor.unload(run)
+        self._write_conditions(run, [passable, resumption], needs)
+
     def _when_known(self, run: Run, then: Callable[[], None]) -> None:
         self._barrier.when_all_read(run, lambda: self._barrier.when_open(run, then))
 
     def _write(self, run: Run, why: str, source: str, needs: Sequence[str], *, until_ms: int = 0) -> None:
-        earlier = self._ledger.task(run.task).waiting
         condition = Condition(
             source=source,
             name=why.encode()[:WHY_BYTES_MAX].decode(errors="ignore"),
@@ -85,6 +96,10 @@ class Holds:
             since_ms=int(self._world.wall() * 1000),
             until_ms=until_ms,
         )
+        self._write_conditions(run, [condition], needs)
+
+    def _write_conditions(self, run: Run, conditions: Sequence[Condition], needs: Sequence[str]) -> None:
+        earlier = self._ledger.task(run.task).waiting
         self._ledger.write(
             Waiting(
                 key=run.task,
@@ -93,7 +108,7 @@ class Holds:
                 task=run.task,
                 required=True,
                 epoch=run.epoch,
-                conditions=(tuple(condition),),  # type: ignore[arg-type]
+                conditions=tuple(map(tuple, conditions)),  # type: ignore[arg-type]
                 unloaded=True,
                 needs=tuple(dict.fromkeys([*(earlier.needs if earlier else ()), *needs]))[:AFTER_MAX],
             )
