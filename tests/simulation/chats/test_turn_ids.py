@@ -198,7 +198,7 @@ def test_a_tab_that_has_not_seen_a_purchase_cannot_remove_it(has_edited):
         await page.say("one")
         stale = await reopen(user)
         await (page.edit(0, "buy") if has_edited else page.say("buy"))
-        await assert_refused(stale, stale.regenerate())
+        await assert_refused(stale, stale.regenerate(3))
         assert cafe.bought == 1
 
     run(scenario)

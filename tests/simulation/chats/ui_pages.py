@@ -40,8 +40,9 @@ class Page:
         await self.say(text, name=name, messageId=name)
 
     async def regenerate(self, index=-1):
+        named = {} if index == -1 else {"messageId": self.messages[index]["id"]}
         del self.messages[index:]
-        await self._post(trigger="regenerate-message")
+        await self._post(trigger="regenerate-message", **named)
 
     async def click(self, approved, index=-1, **fields):
         message = self.messages[index]

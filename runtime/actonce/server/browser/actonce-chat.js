@@ -74,13 +74,15 @@ class Bot {
    *
    * - `watch()` loads the chat and resumes a running answer. While the tab is visible, it also shows reminders and what
    *   other tabs do. It returns a function that ends this.
+   * - When the watch ends or the tab is hidden, the answer's stream is closed once a replica has the message. The turn
+   *   goes on, and the answer is resumed when the user is back. `onFinish` gets `isAbort` for the closed stream.
    * - `stop()` cancels the turn on the replicas too. Closing the page cancels nothing, whatever `stop_on_close=` says.
    * - `addToolApprovalResponse()` sends the answers once all open approvals have one.
    * - `await loadEarlier()` adds the previous page of messages, if `hasEarlier` is true.
    * - `error.status` is the HTTP status of a refusal, or 0 if no replica could be reached. In that case, `regenerate()`
    *   sends the user's message again, without running it twice.
    * - After a refused edit or regeneration, the earlier messages come back. An edit removes the later messages, but
-   *   delivered reminders stay, above the edited message.
+   *   delivered reminders stay, above the edited message. Both get 412 if the chat has messages that this page lacks.
    */
   chat({ Chat, DefaultChatTransport }, options = {}) {
     if (!Chat || !DefaultChatTransport)
@@ -101,7 +103,7 @@ class Bot {
     });
     discardLostRuns(chat);
     const rewrite = trackRewrites(chat);
-    const mirror = new Mirror(this, chat, answers);
+    const mirror = new Mirror(this, chat, answers, (signal) => this.#changeEvents(chat.id, signal));
     Object.defineProperty(chat, "hasEarlier", { get: () => mirror.earlier !== null });
     return Object.assign(chat, { watch: mirror.watch, loadEarlier: mirror.loadEarlier, stop: mirror.stop });
   }
@@ -178,9 +180,14 @@ class Bot {
 
   /** Yields a chat's version on each connection and each change. It waits for a replica however long that takes. */
   async *changes(id, { signal } = {}) {
+    for await (const { version } of this.#changeEvents(id, signal)) yield version;
+  }
+
+  /** Yields `{ version, reminder }`. The latter is the id of the chat's newest message, if that is a reminder. */
+  async *#changeEvents(id, signal) {
     const path = `/chat-reminders/${this.#kind}/${segment(id)}?changes=true`;
     for await (const events of this.#replicas.streams(path, { signal, patienceMs: Infinity, waitsForQuota: true })) {
-      for await (const batch of events) yield batch.at(-1).version;
+      for await (const batch of events) yield batch.at(-1);
     }
   }
 }
@@ -213,6 +220,8 @@ class Answers {
   #replicas;
   /** How many requests are under way. */
   open = 0;
+  /** How many of them a replica has begun to answer. Nothing is lost if those are closed. */
+  started = 0;
   /** Resolves once a replica has the latest request, to its turn if that is known. */
   accepted = Promise.resolve();
   /** The ids of the approvals whose answers a replica has. */
@@ -264,6 +273,7 @@ class Answers {
             if (chunk.type === "start") {
               if (hasStarted) held = [restart];
               else if (!request.body) held = []; // a resumed answer replaces what the page has of it
+              if (!hasStarted) this.started++;
               hasStarted = true;
               for (const part of decided) this.sentApprovals.add(part.approval.id);
               accept(taskOf(chunk.messageId ?? decided[0]?.approval.id));
@@ -285,6 +295,7 @@ class Answers {
       }
     } finally {
       this.open--;
+      if (hasStarted) this.started--;
       accept();
     }
   }
@@ -300,7 +311,7 @@ function continuedParts(body) {
 
 /** Puts the messages back after a refused edit or regeneration. Returns what `repeatable` needs of the latest. */
 function trackRewrites(chat) {
-  const rewrite = { before: [], editedId: undefined };
+  const rewrite = { before: [], editedId: undefined, seen: {} };
   const regenerate = chat.regenerate.bind(chat);
   const sendMessage = chat.sendMessage.bind(chat);
   const undoIfRefused = async (send) => {
@@ -308,9 +319,18 @@ function trackRewrites(chat) {
     await send();
     if (chat.error?.status >= 400 && chat.error.status < 500) chat.messages = before;
   };
-  chat.regenerate = (request) => undoIfRefused(() => regenerate(request));
+  const noteSeen = () => {
+    // An edit that has found no replica has removed the later messages from the page, but the user has seen them.
+    const repeatsEdit = chat.error && chat.lastMessage?.id === rewrite.editedId;
+    if (!repeatsEdit) rewrite.seen = endOf(chat.messages);
+  };
+  chat.regenerate = (request) => {
+    noteSeen();
+    return undoIfRefused(() => regenerate(request));
+  };
   chat.sendMessage = (message, request) => {
     if (message?.messageId == null) return sendMessage(message, request);
+    noteSeen();
     rewrite.editedId = message.messageId;
     return undoIfRefused(() => {
       chat.messages = withRemindersBefore(message.messageId, chat.messages);
@@ -318,6 +338,14 @@ function trackRewrites(chat) {
     });
   };
   return rewrite;
+}
+
+/** Tells the replicas how far the page has the chat: its last answer's turn, and any message of the user after that. */
+function endOf(messages) {
+  const isAnswer = ({ id, role, metadata }) => role === "assistant" && !metadata?.reminder && taskOf(id);
+  const lastAnswer = messages.findLastIndex(isAnswer);
+  const unanswered = messages.slice(lastAnswer + 1).findLast(({ role }) => role === "user");
+  return { last_task: taskOf(messages[lastAnswer]?.id), last_message: unanswered?.id };
 }
 
 /** An edit removes what follows its message. Reminders stay, and move above it, as they do on the replicas. */
@@ -332,11 +360,11 @@ function withRemindersBefore(editedId, messages) {
  * A request to regenerate names the answer that it replaces, so that its copies replace no other.
  * Without an answer it repeats the message, and an edit stays an edit.
  */
-function repeatable({ api, id, messages, trigger, messageId, body }, unloaded, { before, editedId }) {
+function repeatable({ api, id, messages, trigger, messageId, body }, unloaded, { before, editedId, seen }) {
   const task = trigger === "regenerate-message" ? taskOf(before[messages.length]?.id) : undefined;
   const repeatsEdit = !task && messages.at(-1)?.id === editedId;
   return {
-    api: api + query({ task }),
+    api: api + query({ task, ...((task || repeatsEdit) && seen) }),
     body: {
       ...body,
       id,
@@ -385,10 +413,12 @@ class Mirror {
   #bot;
   #chat;
   #answers;
+  #changes;
   #disconnect;
   #stopping = 0;
+  #watches = 0;
   #wasWatched = false;
-  /** The chat was loaded in a hidden tab while its answer was being written. */
+  /** An answer was being written when its stream was closed, or when the chat was loaded in a hidden tab. */
   #mustResume = false;
   #version;
   /** The cursor of the page before the first message. */
@@ -396,10 +426,11 @@ class Mirror {
   /** Resolves once each stop so far has been confirmed, or has failed. */
   stopped = Promise.resolve();
 
-  constructor(bot, chat, answers) {
+  constructor(bot, chat, answers, changes) {
     this.#bot = bot;
     this.#chat = chat;
     this.#answers = answers;
+    this.#changes = changes;
     this.#disconnect = chat.stop.bind(chat);
     if (chat.dispose) chat.dispose = this.#disconnect; // or it would call our `stop`
   }
@@ -451,6 +482,7 @@ class Mirror {
     const page = globalThis.document;
     let watching;
     this.#wasWatched = true;
+    this.#watches++;
     this.#answers.endsAtDelays = true;
     const update = () => {
       watching?.abort();
@@ -458,14 +490,33 @@ class Mirror {
       const { signal } = (watching = new AbortController());
       this.#follow(signal).catch((error) => signal.aborted || this.#fail(error));
     };
-    page?.addEventListener("visibilitychange", update);
+    const onVisibilityChange = () => {
+      update();
+      this.#closeAnswerIf(isHidden);
+    };
+    let hasEnded = false;
+    page?.addEventListener("visibilitychange", onVisibilityChange);
     update();
     return () => {
+      if (hasEnded) return;
+      hasEnded = true;
+      this.#watches--;
       this.#answers.endsAtDelays = false;
-      page?.removeEventListener("visibilitychange", update);
+      page?.removeEventListener("visibilitychange", onVisibilityChange);
       watching?.abort();
+      this.#closeAnswerIf(() => this.#watches === 0);
     };
   };
+
+  /** Frees the connection of a running answer, which the next load resumes. A message is first delivered. */
+  async #closeAnswerIf(isWanted) {
+    const isReceiving = () => this.#answers.open > 0 && this.#answers.started === this.#answers.open;
+    do await sleep(50);
+    while (isWanted() && this.#isBusy && !isReceiving());
+    if (!isWanted() || !isReceiving()) return;
+    this.#mustResume = true;
+    await this.#disconnect();
+  }
 
   async #follow(signal) {
     let heard;
@@ -490,8 +541,12 @@ class Mirror {
     };
     load();
     if (isHidden()) return;
-    for await (heard of this.#bot.changes(this.#chat.id, { signal })) {
+    for await (const { version, reminder } of this.#changes(signal)) {
+      heard = version;
       if (!isLoading) load();
+      // Nothing is loaded during an answer, and a reminder must not wait for one whose model hangs.
+      const lacksReminder = () => !signal.aborted && !this.#chat.messages.some(({ id }) => id === reminder);
+      if (reminder && this.#answers.started > 0) this.#closeAnswerIf(lacksReminder);
     }
   }
 

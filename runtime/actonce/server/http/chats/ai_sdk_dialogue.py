@@ -6,13 +6,21 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
+from typing import NamedTuple
 
 from actonce.core.errors import KeyReused, WrongState
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.calls import held_signals
 from actonce.features.waits.questions import Reason, bounded, notes_in
 from actonce.server.http.chats.ai_sdk_files import with_sent_files
-from actonce.server.http.chats.ai_sdk_ids import ID_CHARS_MAX, keep_id, tasks_from, turn_with_id
+from actonce.server.http.chats.ai_sdk_ids import (
+    ID_CHARS_MAX,
+    keep_id,
+    newest_message,
+    sent_as,
+    tasks_from,
+    turn_with_id,
+)
 from actonce.server.http.chats.ai_sdk_requests import UiApproval, UiRequest, read_page_data
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.dialogue import receive, resolve
@@ -22,9 +30,21 @@ from actonce.server.http.chats.rewrites import answer_of_twins, refuse_if_acted
 from actonce.server.http.responses import Refused
 
 WAS_DELETED = "this chat was deleted, so the message was not stored: start a new chat"
+IS_OUTDATED = "this chat has newer messages, which would have been removed, so nothing was changed: read them first"
 
 
-async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | None = None) -> TurnFollower | str:
+class PageEnd(NamedTuple):
+    """How far a page had the chat before an edit or a regeneration. The stock client says neither."""
+
+    task: str | None
+    """The turn of its last answer."""
+    message: str | None
+    """The id of the user's last message after that answer."""
+
+
+async def send_last_message(
+    chat: Conversation, body: UiRequest, *, seen: str | None, page_end: PageEnd
+) -> TurnFollower | str:
     """Returns the turn that answers it, or a notice. The turn `seen` is regenerated only once."""
     *history, message = await chat.call.work_on_body(body.said)
     message_id = body.messages[-1].id
@@ -41,6 +61,8 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
         key = turns[-1].task.partition("/")[2]
     else:
         await _refuse_if_deleted(chat, body, turns)
+        if is_edit or regenerates:
+            await _refuse_if_outdated(chat, body, turns, key, page_end)
         await _take_unsent_answers(chat, body)
         replaces = await _replaced_turns(chat, message_id, turns, key) if is_edit or regenerates else []
         answer = await answer_of_twins(chat, turns[-1:])
@@ -77,6 +99,30 @@ async def _refuse_if_deleted(chat: Conversation, body: UiRequest, turns: Sequenc
         for task in (*islice(answers.values(), 1), *(turn.task for turn in turns[-1:])):
             if chat.find_turn(task) is not None and chat.call.queries.is_task_erased(task):
                 raise Refused(410, WAS_DELETED)
+
+
+async def _refuse_if_outdated(
+    chat: Conversation, body: UiRequest, turns: Sequence[ChatTurn], key: str, page_end: PageEnd
+) -> None:
+    """An edit or a regeneration removes all later messages, so the user must have seen the newest of them.
+
+    Raises:
+        Refused: 412 if the page lacks that message. With `history="agent"`, nothing is ever removed.
+    """
+    if chat.chat.history != "client":
+        return
+    newest = await newest_message(chat)
+    if newest is None or newest.task == chat.task_of(key):  # a copy of this request has come first
+        return
+    if page_end.task or page_end.message:
+        is_seen = page_end.task in (newest.task, newest.merged_into or newest.task)
+        is_seen |= sent_as(newest).id == page_end.message
+    else:
+        # Without a message's id, `regenerate()` means the last answer. With one, nothing tells what the page has.
+        means_last_answer = body.message_id is None and bool(turns)
+        is_seen = not means_last_answer or newest.task == turns[-1].task
+    if not is_seen:
+        raise Refused(412, IS_OUTDATED)
 
 
 async def _replaced_turns(chat: Conversation, message_id: str, turns: Sequence[ChatTurn], key: str) -> list[str]:

@@ -113,3 +113,12 @@ async def turn_with_id(chat: Conversation, message_id: str, below: Cursor | None
             if sent_as(turn).id == message_id:
                 return turn
     return None
+
+
+async def newest_message(chat: Conversation) -> ChatTurn | None:
+    """The turn of the last message of the user that the chat shows."""
+    async with aclosing(shown_turns(chat)) as turns:
+        async for turn in turns:
+            if turn.payload is not None:
+                return turn
+    return None

@@ -20,6 +20,7 @@ from actonce.engine.status.steps import paced
 from actonce.features.chats.passages import passage_notes
 from actonce.features.chats.service import conversation_topic
 from actonce.features.waits.questions import Reason, Sent, notes_in
+from actonce.server.http.chats.ai_sdk_ids import answer_id
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.following import KEEP_ALIVE, data_line
 from actonce.server.http.responses import Refused
@@ -55,7 +56,10 @@ class Version(NamedTuple):
 
 
 async def read_version(chat: Conversation) -> Version:
-    latest = await _turns(chat, None, WATCHED_TURNS + 1)
+    return await _version_of(chat, await _turns(chat, None, WATCHED_TURNS + 1))
+
+
+async def _version_of(chat: Conversation, latest: list[ChatTurn]) -> Version:
     unfinished = [turn for turn in latest if turn.done is None and turn.said is None]
     if (current := chat.call.queries.current_chat_turn(chat.id)) is not None:
         unfinished.append(current)
@@ -110,7 +114,7 @@ def _outline(turn: ChatTurn) -> object:
 
 
 async def versions(chat: Conversation) -> AsyncGenerator[bytes, None]:
-    """The chat's version, and then each new one."""
+    """The chat's version, and then each new one. If the newest message is a reminder, `reminder` has its id."""
     sent = None
     is_stale = False
     wakeup = Wakeup()
@@ -127,9 +131,13 @@ async def versions(chat: Conversation) -> AsyncGenerator[bytes, None]:
         keep_alive_at = wakeup.now()
         while True:
             is_stale = False
-            if (version := await read_version(chat)) != sent:
+            latest = await _turns(chat, None, WATCHED_TURNS + 1)
+            if (version := await _version_of(chat, latest)) != sent:
                 sent = version
-                yield data_line({"version": version.encode()})
+                event = {"version": version.encode()}
+                if latest and latest[0].said is not None:
+                    event["reminder"] = answer_id(latest[0].task, 0)
+                yield data_line(event)
             while True:
                 if wakeup.now() >= keep_alive_at:
                     yield KEEP_ALIVE

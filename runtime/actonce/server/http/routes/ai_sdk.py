@@ -11,7 +11,7 @@ from actonce.core.http_protocol import JSON
 from actonce.engine.status.chats import ChatTurn
 from actonce.server.http.call import Call
 from actonce.server.http.chats.ai_sdk_chunks import MessageWriter
-from actonce.server.http.chats.ai_sdk_dialogue import answer_approvals, send_last_message
+from actonce.server.http.chats.ai_sdk_dialogue import PageEnd, answer_approvals, send_last_message
 from actonce.server.http.chats.ai_sdk_messages import last_answer, latest_turn
 from actonce.server.http.chats.ai_sdk_requests import UiPart, UiRequest
 from actonce.server.http.chats.conversation import Conversation
@@ -47,6 +47,8 @@ DELAYS = Parameter(
 SEEN = Parameter(
     "task", "The turn that the user sees. A copy that arrives late then stops or regenerates no newer one."
 )
+LAST_TASK = Parameter("last_task", "For an edit or a regeneration: the turn of the last answer that the page has.")
+LAST_MESSAGE = Parameter("last_message", "With `last_task`: the id of the user's last message after that answer.")
 
 
 @Route(
@@ -56,8 +58,8 @@ SEEN = Parameter(
     place=by_handler,
     repeatable=lambda call, body: body.trigger != "regenerate-message",
     reach=lambda call, kind, body: named_chat(call, kind, body.id),
-    answer={200: STREAM},
-    parameters=(FAILOVER, DELAYS, SEEN),
+    answer={200: STREAM, 412: Answer("An edit or a regeneration would remove messages that the page lacks.", UiError)},
+    parameters=(FAILOVER, DELAYS, SEEN, LAST_TASK, LAST_MESSAGE),
     on_timeout="send it again with the same message id",
     body_types=(JSON,),
     large_body=True,
@@ -75,7 +77,8 @@ async def send_ui_message(call: Call, kind: ChatKind, body: UiRequest) -> HttpRe
         return _stream(chat, _writer(call, answering.parts).write(follower), follower)
     if last.role != "user":
         raise PayloadInvalid("the last message is not the user's, and answers no approval: use resumeStream()")
-    answer = await send_last_message(chat, body, seen=call.query.get(SEEN.name))
+    page_end = PageEnd(task=call.query.get(LAST_TASK.name), message=call.query.get(LAST_MESSAGE.name))
+    answer = await send_last_message(chat, body, seen=call.query.get(SEEN.name), page_end=page_end)
     if isinstance(answer, TurnFollower):
         return _stream(chat, _writer(call).write(answer), answer)
     current = call.queries.current_chat_turn(chat.id)
