@@ -8,7 +8,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 @dataclass
 class Stream:
-    """Without a finish reason the connection just closes. A delta with an "error" is sent as an error event."""
+    """Without a finish reason the connection just closes. A delta with an "error" is sent as an error event.
+
+    At a `threading.Event` among the deltas, the stream hangs until that is set.
+    """
 
     deltas: list
     finish_reason: str | None = "stop"
@@ -80,7 +83,11 @@ class _Handler(BaseHTTPRequestHandler):
             return
         self._begin(200, {"Content-Type": "text/event-stream"})
         for delta in reply.deltas:
-            self._send(delta if "error" in delta else {"choices": [{"index": 0, "delta": delta}]})
+            if isinstance(delta, threading.Event):
+                self.wfile.flush()
+                delta.wait()
+            else:
+                self._send(delta if "error" in delta else {"choices": [{"index": 0, "delta": delta}]})
         if reply.finish_reason:
             self._send({"choices": [{"index": 0, "finish_reason": reply.finish_reason}]})
             self._send({"choices": [], "usage": {"prompt_tokens": 1, "completion_tokens": 1, "total_tokens": 2}})

@@ -251,8 +251,12 @@ def test_edit_and_regenerate_never_repeat_a_purchase_and_lose_no_text(user, site
         if text in APPROVALS:
             user.use("Approve")
         expect(user.answers.last).to_contain_text(re.compile("is ordered|an action had already been started"))
-        user.use("Try again" if "failing" in text else "Regenerate")
-        expect(page.locator(".notice")).to_contain_text("This answer cannot be regenerated")
+        if "failing" in text:
+            expect(user.button("Send")).to_be_visible()
+            expect(page.get_by_role("button", name=re.compile("Try again|Regenerate"))).to_have_count(0)
+        else:
+            user.use("Regenerate")
+            expect(page.locator(".notice")).to_contain_text("This answer cannot be regenerated")
         expect(user.answers.last).to_contain_text(re.compile("is ordered|an action had already been started"))
         assert site.take_orders() == 1
 

@@ -1,24 +1,14 @@
 """The page of `actonce init --web` in Chromium, started by the project's own dev.py."""
 
 import json
-import os
-import re
-import runpy
 import signal
 import socket
-import sys
-from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 from tests.integrations.model_server import ModelServer, call_tools, say
-from tests.integrations.node_pages import find_node
-from tests.marks import require
-from tests.processes import Process
-from tests.release.program import CURRENT
 from tests.starter.provider import without_time
+from tests.ui.starter_dev import running_dev, write_project
 
-from actonce.cli.main import commands
 from actonce.lab.processes import free_port
 
 pytestmark = pytest.mark.slow
@@ -44,22 +34,6 @@ def script(request):
     return replies.get(last["content"], say("Once upon a time."))
 
 
-def write_project(folder):
-    """With the packages of the tests, marked as installed."""
-    assert CliRunner().invoke(commands, ["init", "--web", str(folder)]).exit_code == 0
-    python = folder / ".venv" / "bin" / "python"
-    python.parent.mkdir(parents=True)
-    python.write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
-    python.chmod(0o755)
-    modules = folder / "web" / "node_modules"
-    modules.mkdir()
-    for package in Path(os.environ["NODE_PATH"]).iterdir():
-        (modules / package.name).symlink_to(package)
-    installer = runpy.run_path(str(folder / "install.py"))
-    for target in installer["INPUTS"]:
-        (target / ".installed").write_text(installer["digest"](target))
-
-
 @pytest.fixture
 def context_options():
     return {"timezone_id": "Asia/Tokyo"}
@@ -73,20 +47,9 @@ def model():
 
 @pytest.fixture
 def dev(tmp_path, model):
-    require("openai")
-    find_node()
     write_project(tmp_path)
-    port = free_port(5)
-    options = (f"--port={port}", f"--replica-port={port + 2}")
-    environment = CURRENT.environment(**model.environment())
-    with Process(tmp_path, *options, command=(sys.executable, "dev.py"), environment=environment) as process:
-        process.ports = range(port, port + 5)
-        try:
-            process.url = re.search(r"http://\S+", process.line("Chat at"))[0]
-            yield process
-        finally:
-            process.process.terminate()  # a kill would leave its children behind
-            process.ended()
+    with running_dev(tmp_path, free_port(5), model.environment()) as process:
+        yield process
 
 
 def send(page, expect, text):
@@ -157,7 +120,7 @@ def test_a_chat_from_its_first_message_to_ctrl_c(dev, model, page, expect, tmp_p
     expect(page.locator(".reminder")).to_be_in_viewport()
     assert page.evaluate("document.documentElement.scrollWidth") == 360
     assert page.problems == []
-    assert page.request.get(f"{dev.url}/chat/reply/any").status == 404  # which has no token
+    assert page.request.get(f"{dev.url}/chat/reply/any").status == 401  # which has no token
 
     dev.process.send_signal(signal.SIGINT)
     assert dev.ended()[0] == 0

@@ -12,6 +12,14 @@ REFUSED = "*The model's provider has refused this message.*"
 TOO_LONG = "*This is too long for the model. Please send a shorter message.*"
 TOOLS_RAN = "*The tool calls above have already run.*"
 UNFINISHED = "*I could not finish that.*"
+_INVITATIONS = (" Please try again.", " Please send a shorter message.")
+
+
+def after_tools(notice: str) -> str:
+    """Return a notice without its request for another message, which would make the tools act a second time."""
+    for invitation in _INVITATIONS:
+        notice = notice.replace(invitation, "")
+    return notice
 
 
 def plain(notice: str) -> str:

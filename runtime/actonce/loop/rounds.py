@@ -240,6 +240,8 @@ class Rounds:
         if self._answer_type is not None:
             text = ""  # it may be a part of the answer's JSON
         has_called_tools = self._series.has_called_tools
+        if has_called_tools:
+            notice = notices.after_tools(notice)
         tells_of_tools = has_called_tools and not text
         if self._is_in_messenger:
             worded = notices.for_messenger(notice, has_called_tools=tells_of_tools)

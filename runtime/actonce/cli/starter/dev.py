@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import secrets
 import signal
 import socket
 import subprocess
@@ -16,6 +17,7 @@ from install import PYTHON, ROOT, WEB, install
 
 HOST = "127.0.0.1"
 STOP_SECONDS = 40
+SECRET_FILE = "actonce-data/dev.secret"
 
 
 def main() -> None:
@@ -29,9 +31,11 @@ def main() -> None:
     check_ports(replicas, "--replica-port")
     install()
     (ROOT / ".env").touch()  # git ignores it, so a fresh clone has none
+    create_secret()
 
     addresses = ",".join(f"{HOST}:{port}" for port in replicas)
     os.environ.update(ACTONCE_AT=addresses, BACKEND_AT=f"{HOST}:{backend}", PYTHONUNBUFFERED="1")
+    os.environ["ACTONCE_SECRET_FILE"] = SECRET_FILE
     bot = ["actonce", "dev", "app.bot:agent", "--env-file=.env", f"--port={replicas[0]}"]
     api = ["uvicorn", "app.backend:app", "--env-file=.env", f"--port={backend}", "--reload", "--reload-dir=app"]
     commands = {
@@ -51,6 +55,15 @@ def check_ports(ports: Iterable[int], option: str) -> None:
             sys.exit(f"Port {port} is not free. Stop what uses it, or choose another with {option}.")
 
 
+def create_secret() -> None:
+    """Without a secret, the replicas could check no token, and would take each visitor for the developer."""
+    file = ROOT / SECRET_FILE
+    file.parent.mkdir(exist_ok=True)
+    file.touch(mode=0o600)
+    if not file.read_text():
+        file.write_text(secrets.token_hex(32))
+
+
 def announce(page: int, replica: int) -> None:
     """Name the page once all its parts answer."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -59,7 +72,8 @@ def announce(page: int, replica: int) -> None:
             with suppress(OSError), opener.open(url, timeout=5):
                 break
             time.sleep(0.2)
-    print(f"\n    Chat at http://{HOST}:{page}    (Ctrl-C stops everything)\n", flush=True)
+    print(f"\n    Chat at http://{HOST}:{page}    (Ctrl-C stops everything)")
+    print(f"    For `actonce` commands, first run: export ACTONCE_SECRET_FILE={SECRET_FILE}\n", flush=True)
 
 
 def run(commands: dict[str, list[str]]) -> None:

@@ -8,8 +8,6 @@ const replicas = (process.env.ACTONCE_AT ?? "127.0.0.1:7420").split(",").map((ad
 
 const toReplicas = {
   target: replicas[0],
-  // Without a secret, a replica would take a request without a token for the developer's own.
-  bypass: (request) => (/^Bearer \S/.test(request.headers.authorization ?? "") ? undefined : false),
   configure(proxy, options) {
     function chooseNext() {
       options.target = replicas[(replicas.indexOf(options.target) + 1) % replicas.length];

@@ -49,11 +49,12 @@ export function ToolCall({ part, isRunning }) {
 }
 
 /** The question comes from the bot's code, and the arguments from the model. Both are shown as plain text. */
-export function Approval({ part, isRunning, onDecide }) {
+export function Approval({ part, isRunning, showsResult, onDecide }) {
   const { id } = part.approval ?? {};
   const name = getToolName(part);
   const isOpen = part.state === "approval-requested";
   const { text, icon, mayHaveRun } = outcomeOf(part);
+  const result = showsResult && part.state === "output-available" && typeof part.output === "string" && part.output;
   return (
     <>
       <section className={isOpen ? "approval open" : "approval"} aria-label="Approval">
@@ -80,6 +81,7 @@ export function Approval({ part, isRunning, onDecide }) {
             {text}
           </div>
         )}
+        {result && <Value value={result} />}
       </section>
       {mayHaveRun && <ToolCall part={part} isRunning={isRunning} />}
     </>

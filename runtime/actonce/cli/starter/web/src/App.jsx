@@ -2,9 +2,9 @@ import { generateId } from "ai";
 import { useEffect, useRef, useState } from "react";
 import { DeleteDialog, RenameDialog } from "./ChatDialog.jsx";
 import { ChatList } from "./ChatList.jsx";
-import { drafts } from "./Composer.jsx";
 import { Conversation } from "./Conversation.jsx";
 import { IconButton } from "./IconButton.jsx";
+import { drafts, outbox } from "./unsent.js";
 import { useChats } from "./useChats.js";
 
 const deletedIds = new Set(); // the Back button must not bring one into use again
@@ -50,10 +50,13 @@ export function App() {
   function leave(deleted) {
     const isOpen = chatInAddress().id === deleted;
     deletedIds.add(deleted);
+    outbox.delete(deleted);
+    const draft = drafts.get(deleted);
+    drafts.delete(deleted);
     list.refresh();
     if (!isOpen) return;
     const chat = newChatInAddress();
-    drafts.set(chat.id, drafts.get(deleted));
+    if (draft) drafts.set(chat.id, draft);
     setChat({ ...chat, notice: "The chat was deleted." });
   }
 

@@ -1,11 +1,9 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import { IconButton } from "./IconButton.jsx";
 import { readPhoto } from "./photos.js";
+import { drafts } from "./unsent.js";
 
 const isTouch = () => matchMedia("(pointer: coarse)").matches;
-
-/** What the user has written in each chat, and not sent yet. */
-export const drafts = new Map();
 
 /** On a phone, Enter begins a new line. */
 export function isSendKey(event) {
@@ -27,7 +25,10 @@ export function Composer({ chatId, isBusy, isLoading, onSend, onStop }) {
   const canSend = !isBusy && !isLoading && reading === 0 && (text.trim() !== "" || photos.length > 0);
 
   useEffect(focusComposer, []);
-  useEffect(() => void drafts.set(chatId, { text, photos }), [chatId, text, photos]);
+  useEffect(() => {
+    if (text || photos.length > 0) drafts.set(chatId, { text, photos });
+    else drafts.delete(chatId);
+  }, [chatId, text, photos]);
   useLayoutEffect(() => {
     field.current.style.height = "auto";
     field.current.style.height = `${field.current.scrollHeight}px`;

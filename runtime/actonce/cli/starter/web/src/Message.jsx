@@ -3,6 +3,7 @@ import { memo, useState } from "react";
 import { Approval, isApproval, questionOf, Reasoning, ToolCall } from "./Activity.jsx";
 import { CopyButton } from "./CopyButton.jsx";
 import { Editor } from "./Editor.jsx";
+import { hasEndedAfterAction, withOneNotice } from "./endings.js";
 import { Icon, IconButton } from "./IconButton.jsx";
 import { Markdown } from "./Markdown.jsx";
 
@@ -67,8 +68,10 @@ export const UserMessage = memo(function UserMessage({ message, isLatest, isBusy
 
 export const Answer = memo(function Answer({ message, isLast, isRunning, onDecide, onRegenerate }) {
   const { metadata } = message;
-  const parts = withoutQuestions(message.parts);
+  const { parts, notice } = withOneNotice(withoutQuestions(message.parts));
+  const canRegenerate = isLast && !metadata?.error && !notice && !hasEndedAfterAction(message);
   const text = textOf(parts);
+  const isIncomplete = Boolean(notice || metadata?.error || metadata?.stopped || metadata?.delayed);
   const isAsking = parts.some((part) => part.state === "approval-requested");
 
   function show(part, index) {
@@ -76,7 +79,12 @@ export const Answer = memo(function Answer({ message, isLast, isRunning, onDecid
     if (part.type === "text") return <Markdown key={index} text={part.text} isGrowing={isGrowing} />;
     if (part.type === "reasoning") return <Reasoning key={index} text={part.text} isGrowing={isGrowing} />;
     if (part.type === "file") return <Attachment key={index} file={part} />;
-    if (isApproval(part)) return <Approval key={index} part={part} isRunning={isRunning} onDecide={onDecide} />;
+    if (isApproval(part)) {
+      // The tool's own words say that an order is placed, as long as the model has not.
+      const awaitsModel = isRunning && !textOf(parts.slice(index));
+      const showsResult = isIncomplete || awaitsModel;
+      return <Approval key={index} part={part} isRunning={isRunning} showsResult={showsResult} onDecide={onDecide} />;
+    }
     if (isToolUIPart(part)) return <ToolCall key={index} part={part} isRunning={isRunning} />;
     return null;
   }
@@ -92,14 +100,13 @@ export const Answer = memo(function Answer({ message, isLast, isRunning, onDecid
   return (
     <article className="assistant" aria-label="Assistant">
       {parts.map(show)}
-      {metadata?.stopped && <p className="note">Stopped</p>}
-      {metadata?.error && !isLast && <p className="note">This answer has failed.</p>}
+      {notice && <p className="notice">{notice}</p>}
+      {metadata?.stopped && !notice && <p className="note">Stopped</p>}
+      {metadata?.error && !isLast && !notice && <p className="note">This answer has failed.</p>}
       {!isRunning && !isAsking && (
         <div className="actions">
           {text && <CopyButton text={text} label="Copy answer" />}
-          {isLast && !metadata?.error && (
-            <IconButton className="small" icon="again" label="Regenerate" onClick={onRegenerate} />
-          )}
+          {canRegenerate && <IconButton className="small" icon="again" label="Regenerate" onClick={onRegenerate} />}
         </div>
       )}
     </article>

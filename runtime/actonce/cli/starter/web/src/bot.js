@@ -1,6 +1,8 @@
 import { connect } from "./actonce-chat.js";
+import { confirmAuthor } from "./unsent.js";
 
-let shownUser;
+/** The user's id, once a request has been answered. */
+export let user;
 
 /** Called at first, and whenever the token has ended. The backend decides who the user is. */
 async function token() {
@@ -8,9 +10,10 @@ async function token() {
   if (response.status === 401) return leaveFor("/api/login"); // yours to write: see `current_user` in app/backend.py
   if (!response.ok) throw new Error(`the backend answered ${response.status}`);
   const minted = await response.json();
-  shownUser ??= minted.user;
-  if (minted.user === shownUser) return minted.token;
-  return leaveFor("/"); // after a logout, the next person must neither read this chat nor send it as their own
+  // After a logout, the next person must neither read this chat nor send it as their own.
+  if (!confirmAuthor(minted.user)) return leaveFor("/");
+  user = minted.user;
+  return minted.token;
 }
 
 /** Never resolves, because a repeat of the request would begin the navigation again. */

@@ -1,5 +1,6 @@
 import { useCallback, useEffect, useState } from "react";
 import { bot } from "./bot.js";
+import { unreadAmong } from "./unread.js";
 
 const REFRESH_MS = 5000;
 
@@ -15,7 +16,7 @@ export function useChats(current) {
     async function load() {
       try {
         const { chats, hasMore } = await fetchChats(pages);
-        if (!isOutdated) setList((old) => ({ chats, hasMore, unread: unreadAmong(chats, old, current) }));
+        if (!isOutdated) setList({ chats, hasMore, unread: unreadAmong(chats, current) });
       } catch (error) {
         console.error(error); // the open chat tells the user
       }
@@ -44,10 +45,4 @@ async function fetchChats(pages) {
     cursor = page.earlier;
   }
   return { chats: [...chats.values()], hasMore: cursor !== null };
-}
-
-function unreadAmong(chats, old, current) {
-  const updated = new Map(old.chats.map((chat) => [chat.id, chat.updated]));
-  const isUnread = (chat) => old.unread.has(chat.id) || chat.updated > updated.get(chat.id);
-  return new Set(chats.filter((chat) => chat.id !== current && isUnread(chat)).map((chat) => chat.id));
 }
