@@ -116,9 +116,10 @@ class Asking:
                 self._passage.disclose_arguments(announced["id"])
             self._keep(self._passage.before_question())
             self._count += 1
-            self.numbers[spec.name] = self._count
+            signal = spec.name if spec.source == SIGNAL else ""
+            self.numbers[signal] = self._count
             question = msgspec.structs.replace(
-                _question(announced, self._passage.draft.text), number=self._count, signal=spec.name
+                _question(announced, self._passage.draft.text), number=self._count, signal=signal
             )
             self._passage = Recording()
             self._emit(wait_marker(self._count))

@@ -170,12 +170,12 @@ class Answers:
         void = void_among(self._view, self._signals)
         return [signal for signal in self.counting_for(since_ms, self.terms_of(since_ms)) if signal.id not in void]
 
-    def _is_answered(self, since_ms: int) -> bool:
-        """Whether a standing wait has an answer, which its handler has yet to take."""
+    def _count_untaken(self, since_ms: int) -> int:
+        """Return how many answers a standing wait could take, which its handler has not taken yet."""
         results = {step.result for step in self._steps}
         answers = self._valid_answers(since_ms)
         consumed = {signal.id for signal in answers if pack_value([signal.key]) in results}
-        return any(signal.id not in consumed for signal in answers)
+        return len({signal.id for signal in answers} - consumed)
 
     # When a signal arrives
 
@@ -204,7 +204,7 @@ class Answers:
         """
         if question is None and not self.has_question:
             return None
-        open_since = [wait.since_ms for wait in standing if not self._is_answered(wait.since_ms)]
+        open_since = [wait.since_ms for wait in standing if not self._count_untaken(wait.since_ms)]
 
         if question is not None:
             for since_ms in open_since:
@@ -218,8 +218,9 @@ class Answers:
             text = f"{why}. This answer does not say which one it is for, so it has changed nothing"
             return Refusal(WrongState(f"{text}. {self._advice(open_since)}"))
         latest = self._begun[-1]
+        has_room = len(standing) > self._count_untaken(latest.since_ms)  # parallel waits may collect several answers
         # Between two waits for an unanswered question, as in a loop with a timeout, the answer is kept as an early one.
-        if not open_since and (self._valid_answers(latest.since_ms) or self._has_acted_since(latest)):
+        if not has_room and (self._valid_answers(latest.since_ms) or self._has_acted_since(latest)):
             return self.closed_without_id()
         return self._refusal_of_value(latest.terms, value)
 
