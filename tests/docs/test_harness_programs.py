@@ -34,7 +34,7 @@ def test_an_approved_refund_is_announced(run_agent):
     bot = run_agent(agent)
     task = bot.submit("refund", 7)
     assert bot.posts("room") == [{"text": "Refund order 7?"}]
-    task.signal("approval")
+    task.signal("approval", True)
     assert task.result() == "refunded"
     assert bot.memory("refunds") == 1
 
@@ -50,7 +50,7 @@ def test_a_refund_expires(run_agent):
 def test_no_fault_loses_or_repeats_a_post():
     def scenario(bot):
         task = bot.submit("refund", 7, key=7)
-        task.signal("approval")
+        task.signal("approval", True)
         assert task.result() == "refunded"
         assert bot.posts() == [{"text": "Refund order 7?"}, {"text": "Refunded"}]
 
@@ -60,7 +60,7 @@ def test_no_fault_loses_or_repeats_a_post():
 def test_a_refund_survives_a_rerun(run_agent):
     bot = run_agent(agent, strict=True)
     task = bot.submit("refund", 7)
-    task.signal("approval")
+    task.signal("approval", True)
     assert task.result() == "refunded"
 
 
@@ -90,7 +90,7 @@ def test_a_deploy_keeps_the_question_that_was_asked(run_agent):
     async def refund(ctx, order):
         question = await ctx.step("draft", lambda order: "Another question?", order)
         await ctx.post("room", {"text": question})
-        return await ctx.wait_for("approval", timeout="2d")
+        return await ctx.wait_for("approval", timeout="2d", returns=object)
 
     bot = run_agent(agent)
     bot.deploy(new, at="after step draft")
@@ -103,7 +103,7 @@ def test_a_deploy_keeps_the_question_that_was_asked(run_agent):
 def test_no_crash_loses_or_repeats_a_post(run_agent):
     def approve(bot):
         task = bot.submit("refund", 7)
-        task.signal("approval")
+        task.signal("approval", True)
         return task.result(), bot.posts(), bot.memory("refunds")
 
     calm = run_agent(agent)
@@ -132,7 +132,7 @@ def test_a_lost_answer_charges_once(run_agent):
 
 def test_an_early_approval_counts(run_agent):
     bot = run_agent(agent)
-    bot.at("during step draft", lambda: bot.task("refund/7").signal("approval"))
+    bot.at("during step draft", lambda: bot.task("refund/7").signal("approval", True))
     assert bot.submit("refund", 7, key=7).result() == "refunded"
 
 

@@ -98,7 +98,7 @@ def test_a_digest_of_the_store_keeps_what_a_calm_run_keeps(run_agent, layout, re
         if fault == "wait":
             bot.submit("note", newer)
             bot.skip(0 if is_calm else "1m")
-        task.signal("approval")
+        task.signal("approval", True)
         return {*task.result(), *bot.submit("note", {}).result().values()} - {""}
 
     calm = kept(is_calm=True)

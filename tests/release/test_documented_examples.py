@@ -140,7 +140,7 @@ def test_waits_refund(load, run_agent):
     yes, no, silence = (bot.submit("refund", 40, key=key) for key in ("order-7", "order-8", "order-9"))
     assert bot.posts("desk")[0] == {"text": "Refund 40 euros?", "task": "refund/order-7"}
     yes.signal("approval", True)
-    no.signal("approval", "no")
+    no.signal("approval", False)
     assert [yes.result(), no.result(), silence.result(within="3d")] == ["refunded", "declined", "expired"]
     assert bot.posts("bank") == [{"euros": 40}]
 

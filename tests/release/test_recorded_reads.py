@@ -76,7 +76,7 @@ def across_a_restart(folder, kind, payloads, **first_start):
         replicas.run(["run", "bot.py:agent", "--name", "a", "--listen", "127.0.0.1:0"])
         with SyncClient(replicas.addresses["a"]) as client:
             for task in tasks:
-                client.signal(task, "approval")
+                client.signal(task, "approval", True)
             results = [client.result(task, WAIT_S) for task in tasks]
             return results, [client.recall(name)["value"] for name in ("notes", "file")]
 

@@ -31,7 +31,7 @@ def test_a_click_a_signal_and_a_timeout_each_end_one_question():
     with Harness(make_bot()[0], strict=True) as bot:
         turn = say(bot, "refund refund refund refund")
         click(bot, turn, "Deny")
-        turn.signal("approval", True)
+        turn.signal("approval", True, question=turn.question())
         click(bot, turn, "Approve")
         bot.skip("11m")
         assert texts(bot) == ["Refund 40?"] * 4 + ["Declined. Refunded. Refunded. Nobody approved this call in time."]

@@ -4,6 +4,7 @@ import pytest
 from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
 from tests.runtime.channels.test_agent_loop import say, texts
 
+from actonce import PayloadInvalid, WrongState
 from actonce.testing import Harness, explore
 
 pytestmark = pytest.mark.slow
@@ -37,8 +38,11 @@ def test_an_answer_reaches_no_later_question():
         turn = say(bot, "refund refund refund refund")
         first = open_signal(turn)
         turn.signal(first, False)
-        turn.signal(first, True)
-        turn.signal(open_signal(turn), "true")
+        with pytest.raises(WrongState, match="is not open"):
+            turn.signal(first, True)
+        with pytest.raises(PayloadInvalid, match="send true or false"):
+            turn.signal(open_signal(turn), "true")
+        turn.signal(open_signal(turn), False)
         assert bot.posts("bank") == []
         turn.signal(open_signal(turn), True)
         bot.skip("11m")
@@ -52,7 +56,8 @@ def test_a_yes_does_not_count_for_a_question_that_a_deploy_has_changed():
         first = open_signal(turn)
         bot.deploy(make_bot(by="operator", euros=50)[0])
         turn.signal(first, True)
-        turn.signal(first, True, key="again")
+        with pytest.raises(WrongState, match="is not open"):
+            turn.signal(first, True, key="again")
         assert bot.posts("bank") == []
         turn.signal(open_signal(turn), True)
         assert (bot.posts("bank"), texts(bot)) == ([50], [STAFF_ASKED, "Refunded."])

@@ -32,7 +32,7 @@ def agent(tmp_path, monkeypatch):
 
     @agent.task("ask")
     async def ask(ctx, patience):
-        return await ctx.wait_for("approval", timeout=patience)
+        return await ctx.wait_for("approval", timeout=patience, returns=object)
 
     @agent.task("work")
     async def work(ctx, text):

@@ -45,7 +45,7 @@ async def think(ctx, payload):
 @agent.task("ask", retries=0)
 async def ask(ctx, payload):
     print("it waits")
-    return [await ctx.wait_for("approval"), words.WORD]
+    return [await ctx.wait_for("approval", returns=object), words.WORD]
 
 async def charge():
     print("the bank charges")

@@ -19,7 +19,7 @@ def agent():
     async def chat(ctx, text):
         await ctx.step("think", asyncio.sleep, 5)
         if text == "wait":
-            return await ctx.wait_for("approval")
+            return await ctx.wait_for("approval", returns=object)
         texts = [text, *await ctx.take_messages()]
         await ctx.post("room", texts)
         ctx.conversation.list("said").append(text)
@@ -31,7 +31,7 @@ def agent():
 
     @agent.task("job")
     async def job(ctx, payload):
-        await ctx.wait_for("approval")
+        await ctx.wait_for("approval", returns=object)
 
     async def hook(ctx, failure):
         await ctx.post("room", failure.cause)
@@ -145,7 +145,7 @@ def test_tasks_rest_behind_a_concurrency_limit(run_agent, agent, sleeps):
     bot = run_agent(agent)
     reports = [bot.submit("report"), bot.submit("report")]
     for index in (0, 1):
-        bot.tasks("job")[index].signal("approval")
+        bot.tasks("job")[index].signal("approval", True)
     assert [one.state for one in reports] == ["done", "done"]
 
 

@@ -20,5 +20,5 @@ def test_a_question_is_not_taken_for_a_replayed_one_of_the_same_millisecond():
     with Harness(agent, strict=True) as bot:
         turn = bot.submit("reply", {"chat": "ada", "text": "all three"})
         for answer in (True, False, True):
-            turn.signal("approval", answer)
+            turn.signal("approval", answer, question=turn.question())
         assert turn.result() == [True, False, True]

@@ -68,7 +68,7 @@ def shop(calls, style="async", *, version=1, can_lookup=True, **options):
 
 def order(bot):
     task = bot.submit("order")
-    task.signal("approval")
+    task.signal("approval", True)
     return task.result(within="2d")
 
 

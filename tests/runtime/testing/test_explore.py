@@ -40,7 +40,7 @@ class Shop:
     def approve(self, bot):
         self.bank.clear()
         order = bot.submit("order", key=7)
-        order.signal("approval")
+        order.signal("approval", True)
         assert order.result() == "shipped"
         assert self.bank == [40]
         assert bot.posts() == ["Pay?", "payment-1"]
@@ -165,7 +165,7 @@ def test_a_doubt_that_the_scenario_makes_is_left_to_it():
     def scenario(bot):
         bot.lose_answer("effect charge")
         order = bot.submit("order")
-        order.signal("approval")
+        order.signal("approval", True)
         order.resolve("posted", result="by hand")
         assert bot.posts() == ["Pay?", "by hand"]
 

@@ -37,7 +37,7 @@ def sync_handler(agent):
 
     def scenario(bot):
         task = bot.submit("job", 20)
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.result(), paid()) == (1, [40])
 
     return scenario
@@ -187,7 +187,7 @@ def own_crash_and_action(agent):
     @agent.task("job")
     async def job(ctx, _):
         await ctx.step("draft", asyncio.sleep, 0)
-        await ctx.post("room", await ctx.wait_for("approval"))
+        await ctx.post("room", await ctx.wait_for("approval", returns=object))
 
     def scenario(bot):
         bot.at("during step draft", lambda: bot.task("job/7").signal("approval", "yes"))

@@ -63,14 +63,14 @@ def refunds(request, agent):
     async def in_loop(ctx, order):
         await ctx.post("room", f"Refund {await ctx.step('amount', lambda: order * 2)}?")
         try:
-            return await ctx.wait_for("approval", timeout="2d")
+            return await ctx.wait_for("approval", timeout="2d", returns=object)
         except WaitTimeout:
             await ctx.post("room", "Expired")
 
     def in_thread(ctx, order):
         ctx.post("room", f"Refund {ctx.step('amount', lambda: order * 2)}?")
         try:
-            return ctx.wait_for("approval", timeout="2d")
+            return ctx.wait_for("approval", timeout="2d", returns=object)
         except WaitTimeout:
             ctx.post("room", "Expired")
 

@@ -25,14 +25,14 @@ def agent_of(handler, runs):
 def test_each_wait_ends_a_run_of_the_same_attempt(strict, expected):
     async def handler(ctx):
         await ctx.sleep(0.5)
-        await ctx.wait_for("approval")
-        return await ctx.wait_for("approval")
+        await ctx.wait_for("approval", returns=object)
+        return await ctx.wait_for("approval", returns=object)
 
     runs = []
     with Harness(agent_of(handler, runs), strict=strict) as bot:
         task = bot.submit("job")
         bot.skip(1)
-        task.signal("approval")
+        task.signal("approval", True)
         task.signal("approval", "yes")
         assert (task.result(), runs) == ("yes", expected)
 
@@ -45,7 +45,7 @@ def test_a_wait_in_a_branch_ends_the_run_once_the_other_branches_have_finished()
         return await asyncio.sleep(5, "done")
 
     async def handler(ctx):
-        return await asyncio.gather(ctx.wait_for("approval"), ctx.step("slow", slow))
+        return await asyncio.gather(ctx.wait_for("approval", returns=object), ctx.step("slow", slow))
 
     runs = []
     with Harness(agent_of(handler, runs), strict=True) as bot:
@@ -59,10 +59,10 @@ def test_a_handler_that_takes_another_path_fails_without_a_skip():
 
     async def handler(ctx):
         await ctx.effect(f"charge {next(numbers)}", str)
-        await ctx.wait_for("approval")
+        await ctx.wait_for("approval", returns=object)
 
     with Harness(agent_of(handler, []), strict=True) as bot:
         task = bot.submit("job")
-        task.signal("approval")
+        task.signal("approval", True)
         with pytest.raises(TaskFailed, match="charge"):
             task.result()

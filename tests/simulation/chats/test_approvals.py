@@ -7,7 +7,7 @@ from tests.runtime.harness import run
 from tests.simulation.chats.chatting import content, start
 
 from actonce.core.app import VERSION_VARIABLE
-from actonce.server.http.routes import tasks
+from actonce.features.waits.answers import Answers
 
 
 async def open_approval(user):
@@ -52,7 +52,7 @@ def test_questions_with_one_signal_get_their_own_answers():
 @pytest.mark.parametrize("is_lagging", [False, True])
 def test_a_late_answer_does_not_approve_the_next_question(is_lagging, monkeypatch):
     if is_lagging:  # as at a replica that has not heard of the second question
-        monkeypatch.setattr(tasks, "_refuse_late_answer", lambda *args: None)
+        monkeypatch.setattr(Answers, "refusal", lambda *args: None)
 
     async def handler(ctx, message):
         try:

@@ -177,7 +177,7 @@ def test_functions_map_payloads_results_and_events():
         task = await user.send("hi")
         events = await user.follow(task, "approval")
         assert (text_of(events), events[-1]["question"]) == ("A", "Sure?")
-        await user.ask("POST /signal", {"task": task, "name": "go"})
+        await user.ask("POST /signal", {"task": task, "name": "go", "value": True})
         await user.follow(task)
         assert await user.turns("text", "answer") == [("ada:hi", "ADA:HI")]
 

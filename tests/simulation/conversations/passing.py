@@ -47,7 +47,7 @@ class Waiting(Reminders):
             answer = None
             try:
                 if "approval" in do:
-                    wait = ctx.wait_for("approval", timeout=2 if "briefly" in do else None)
+                    wait = ctx.wait_for("approval", timeout=2 if "briefly" in do else None, returns=object)
                     answer = await (asyncio.gather(wait) if self.seed % 4 == 3 else wait)
                 if "message" in do:
                     answer = (await ctx.next_message())["text"]
@@ -155,7 +155,7 @@ async def under_faults(seed):
         await lab.come_back(victim)
     await lab.sure(lambda: all(f"r{number}" in lab.began for number in range(6)))
     for number in range(3):
-        lab.signal("a", f"chat/turn{number}", "approval", key="once")
+        lab.signal("a", f"chat/turn{number}", "approval", True, key="once")
     await lab.quiet()
     for task in lab.turns.conversations[ADA].written:
         if (done := lab.engine("a").ledger.task(task).done) and done.how == "aside":  # three kills have hit it

@@ -37,7 +37,7 @@ def test_a_dormant_turn_is_passed():
             await put_to_disk(lab, "chat/buy")
             await lab.remind(text)
             await lab.has_posted(text, 4)
-        lab.signal("b", "chat/buy", "approval")
+        lab.signal("b", "chat/buy", "approval", True)
         assert (await lab.violations(), lab.items()) == ([], ["1", "tea", "milk", "buy"])
 
     run(scenario)
@@ -62,7 +62,7 @@ def test_a_reminder_passes_a_turn_that_release_0_3_0_has_left_waiting(monkeypatc
         await lab.remind("tea")
         await lab.has_posted("tea")
         await lab.lapse(1)
-        lab.signal("b", "chat/buy", "approval")
+        lab.signal("b", "chat/buy", "approval", True)
         assert (await lab.violations(), lab.items()) == ([], ["buy", "tea"])
 
     run(scenario)

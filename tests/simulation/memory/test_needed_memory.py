@@ -136,7 +136,7 @@ def test_what_is_read_anew_after_an_approval_stays_so(desk, step):
     task = bot.submit("job", "ann")
     bot.skip("1h")
     bot.submit("do", "m.set('guests').add('bob')")
-    task.signal("approval")
+    task.signal("approval", True)
     assert (task.result(within="2h"), bot.posts()) == (False, [False])
 
 
@@ -168,7 +168,7 @@ def test_a_register_that_a_step_has_had_before_a_wait_stays(desk):
     task = bot.submit("job", "ann")
     bot.skip("1h")
     bot.submit("do", "m['price'] = 45; m.set('guests').add('bob')")
-    task.signal("approval")
+    task.signal("approval", True)
     assert task.result() == [40, 0]
 
 
@@ -373,7 +373,7 @@ def test_a_handler_that_fails_subtracts_only_what_its_step_has_handled(desk):
     task = bot.submit("job")
     bot.skip("1h")
     bot.submit("do", "m.counter('euros').add(5)")
-    task.signal("approval")
+    task.signal("approval", True)
     assert (task.result(within="1h"), bot.memory("euros")) == (3, 5)
 
 
@@ -410,7 +410,7 @@ def test_many_changed_lists_cost_few_runs(desk, work):
     task = bot.submit("job")
     bot.skip("1h")
     bot.submit("do", fill % "new")
-    task.signal("approval")
+    task.signal("approval", True)
     task.result(within="1h")
     assert all(bot.memory(f"inbox{user}") == [f"new {user}"] for user in range(30))
     assert len(runs) <= 6

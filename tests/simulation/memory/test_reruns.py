@@ -389,7 +389,7 @@ def test_a_note_that_arrives_during_a_digest_stays(start, delay):
     bot.skip("2m")
     bot.submit("do", "l.append(3)")
     outage.clear()
-    task.signal("approval")
+    task.signal("approval", True)
     task.result(within="1h")
     assert (bot.posts(), bot.memory("l")) == ([[1, 2]], [3])
 

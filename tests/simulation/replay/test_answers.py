@@ -237,7 +237,7 @@ async def by_wait_for(wait):
 def limited(limit):
     async def job(ctx, payload):
         try:
-            verdict = await limit(ctx.wait_for("approval"))
+            verdict = await limit(ctx.wait_for("approval", returns=str))
         except TimeoutError:
             verdict = "expired"
         await ctx.post("out", verdict)
@@ -253,7 +253,8 @@ def test_a_timer_around_a_wait_fires_and_a_late_answer_changes_nothing(limit):
         task = bot.submit("job")
         bot.skip("61m")
         assert bot.posts() == ["expired"]
-        task.signal("approval", "late")
+        with pytest.raises(WrongState, match="is not open"):
+            task.signal("approval", "late")
         bot.crash()
         task.signal("end")
         assert (task.result(within="2h"), bot.posts()) == ("expired", ["expired"])
@@ -273,7 +274,7 @@ def test_a_restart_does_not_extend_such_a_timer(limit):
 
 def test_each_attempt_gets_the_whole_timer():
     async def job(ctx, payload):
-        return await by_asyncio(ctx.wait_for("approval"))
+        return await by_asyncio(ctx.wait_for("approval", returns=str))
 
     with Harness(release(job, retries=1)) as bot:
         task = bot.submit("job")

@@ -42,7 +42,7 @@ def test_a_post_before_a_recorded_one_stops_the_task_and_a_retry_sends_only_that
         task.retry()
         assert (task.state, bot.posts()) == ("failed", ["pay 40"])
         task.retry(unrelated="job/1/#1")
-        task.signal("approval")
+        task.signal("approval", True)
         assert [(post.body, post.key) for post in bot.sent] == [
             ("pay 40", "shop/job/1/#1"),
             ("about to pay", "shop/job/1/#2"),
@@ -56,7 +56,7 @@ def test_a_post_that_may_be_the_last_one_in_other_words_stops_the_task():
         with pytest.raises(TaskFailed, match="job/1/#1"):
             task.result()
         task.retry(repeat=["job/1/#1"])
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts()) == ("done", ["about to pay", "pay 40", "done"])
 
 
@@ -64,7 +64,7 @@ def test_a_post_that_may_be_the_last_one_in_other_words_stops_the_task():
 def test_a_removed_post_takes_no_other_ones_place(at):
     bot, task = deployed(announces_and_pays, pays, at)
     with bot:
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts()) == ("failed", ["about to pay", "pay 40"])
         task.retry(unrelated="out")
         assert (task.state, bot.posts()) == ("done", ["about to pay", "pay 40", "done"])
@@ -122,16 +122,16 @@ def pays_in_a_thread(ctx, payload):
 def test_a_refactored_post_is_found(new):
     bot, task = deployed(pays, new)
     with bot:
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts()) == ("done", ["pay 40", "done"])
 
 
 def test_a_question_that_a_deploy_moves_to_another_sink_is_asked_again_there():
     bot, task = deployed(pays, pays_elsewhere)
     with bot:
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts("other")) == ("held", ["pay 40"])
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts("out")) == ("done", ["pay 40", "done"])
 
 
@@ -259,7 +259,7 @@ def test_a_new_child_of_another_kind_doubles_no_child():
     with bot:
         assert (task.state, bot.posts()) == ("failed", ["ship 7"])
         task.retry(unrelated="ship")
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts()) == ("done", ["ship 7", "audit 7"])
 
 
@@ -310,7 +310,7 @@ def test_a_patch_applies_to_the_tasks_that_have_not_passed_it(is_sync):
         late.signal("start")
         bot.crash()
         for task in (early, late):
-            task.signal("approval")
+            task.signal("approval", True)
         assert (early.result(), late.result()) == (False, True)
         assert bot.posts() == ["pay 40", "about to pay", "pay 40", "done", "done"]
 
@@ -327,7 +327,7 @@ def test_a_patch_inside_a_step_is_refused():
 def test_a_held_task_is_listed_and_a_rollback_heals_it():
     bot, task = deployed(pays, announces_and_pays, on_changed="hold")
     with bot:
-        task.signal("approval")
+        task.signal("approval", True)
         bot.skip("2d")
         assert "because a new post to 'out' comes before" in explain(bot, task)["held"]
         assert any("1 task is held" in line for line in Queries(bot._replica.engine).warnings())
@@ -344,7 +344,7 @@ def test_an_operator_releases_or_cancels_a_held_task():
         task.retry()
         assert task.state == "held"
         task.retry(unrelated="job/1/#1")
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts()) == ("done", ["pay 40", "about to pay", "done"])
     bot, task = deployed(pays, announces_and_pays, on_changed="hold")
     with bot:
@@ -418,7 +418,7 @@ def test_records_of_earlier_releases_are_found_by_their_keys(old, new, state, wo
             task = bot.submit("job")
             bot.skip("1m")
         bot.deploy(release(new))
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, sorted(post.split()[0] for post in bot.posts())) == (state, words)
 
 
@@ -520,7 +520,7 @@ def test_an_equal_call_may_be_added_after_a_wait():
 
     bot, task = deployed(once, twice)
     with bot:
-        task.signal("approval")
+        task.signal("approval", True)
         assert task.result() == "about about None"
 
 
@@ -542,5 +542,5 @@ def test_a_retry_does_not_swap_the_approved_draft_for_the_result_of_a_removed_st
     with bot:
         assert task.state == "failed"
         task.retry()
-        task.signal("approval")
+        task.signal("approval", True)
         assert bot.posts("other") == ["about draft"]

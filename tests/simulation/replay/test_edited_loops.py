@@ -251,7 +251,7 @@ def test_an_answer_counts_after_an_edit_only_if_the_question_is_the_same(fee, st
         task = bot.submit("job")
         bot.deploy(agent_of(body.replace("FEE", f"{fee}  # edited")))
         if task.state != "failed":
-            task.signal("approval")
+            task.signal("approval", True)
         assert task.state == state
 
 

@@ -47,7 +47,7 @@ def test_a_comment_is_no_edit(load, text, state):
         task = bot.submit("job", ["tea", "milk"])
         bot.skip("1m")
         bot.deploy(load(text))
-        task.signal("approval")
+        task.signal("approval", True)
         assert task.state == state
 
 
@@ -61,7 +61,7 @@ def test_a_record_of_release_0_4_0_is_compared_by_its_own_digest(load, monkeypat
             task = bot.submit("job", ["tea", "milk"])
             bot.skip("1m")
         bot.deploy(load(STAMPED))
-        task.signal("approval")
+        task.signal("approval", True)
         assert task.state == "done"
 
 

@@ -197,7 +197,7 @@ def test_the_approved_price_is_the_one_that_was_read_and_overwrites_no_newer_one
         task = bot.submit("job")
         bot.submit("set", {"price": 400})
         bot.skip("1h")
-        task.signal("approval")
+        task.signal("approval", True)
         assert (task.state, bot.posts("other")) == (("failed", []) if writes else ("done", [[40, 400]]))
         assert bot.memory("price") == 400
 
@@ -242,7 +242,7 @@ def test_an_added_id_shifts_no_recorded_one_into_an_action():
     with bot:
         assert task.state == "failed"
         task.retry()
-        task.signal("approval")
+        task.signal("approval", True)
         assert bot.posts("other") == bot.posts("out")
 
 

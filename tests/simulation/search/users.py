@@ -52,7 +52,7 @@ class Users:
     async def send_signal(self, task, name, delay_s=0.0):
         """Send a signal until a member acknowledges it. If that one loses it, the task never ends."""
         await asyncio.sleep(delay_s)
-        body = {"task": task, "name": name, "value": name, "key": name}
+        body = {"task": task, "name": name, "value": True if name == "approval" else name, "key": name}
         while task.partition("/")[2] not in self.closed:
             if await self.mesh.post(self.mesh.rng.choice(self.mesh.names), "/signal", body):
                 return

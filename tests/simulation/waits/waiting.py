@@ -32,7 +32,7 @@ def agent_maker(declare=None, *, guard=None, can_lookup=True):
         async def approve(ctx, terms):
             await ctx.post("room", "may I?")
             try:
-                answer = await ctx.wait_for("approval", timeout="2d")
+                answer = await ctx.wait_for("approval", timeout="2d", returns=object)
             except WaitTimeout:
                 answer = "nobody"
             await ctx.post("room", answer)
@@ -42,7 +42,7 @@ def agent_maker(declare=None, *, guard=None, can_lookup=True):
         def sync_approve(ctx, terms):
             ctx.post("room", "may I?")
             try:
-                answer = ctx.wait_for("approval", timeout="2d")
+                answer = ctx.wait_for("approval", timeout="2d", returns=object)
             except WaitTimeout:
                 answer = "nobody"
             ctx.post("room", answer)
@@ -50,10 +50,10 @@ def agent_maker(declare=None, *, guard=None, can_lookup=True):
 
         @agent.task("twice", guard=guard)
         async def twice(ctx, work_s):
-            first = await ctx.wait_for("approval")
+            first = await ctx.wait_for("answer")
             await ctx.step("work", asyncio.sleep, work_s)
             await ctx.post("room", "again?")
-            return [first, await ctx.wait_for("approval")]
+            return [first, await ctx.wait_for("answer")]
 
         @agent.task("nap", guard=guard)
         async def nap(ctx, duration):
@@ -110,7 +110,8 @@ class Desk(Lab):
 
         await self.sure(lambda: all(map(is_asleep, self.live())))
 
-    async def send(self, task, value, *, key=None, at="a", name="approval"):
+    async def send(self, task, value, *, key=None, at="a", name=None):
+        name = name or ("answer" if task.startswith("twice/") else "approval")
         replies = self.signal(at, task, name, value, key=key)
         await self.sure(lambda: replies)
         return replies[0]
@@ -160,5 +161,5 @@ MIXED = Scenario(
         Work("twice", lambda number: 0.2),
         Work("nap", lambda number: 1.0 if number % 8 == 3 else "2h"),
     ),
-    signals={"appr*": "yes"},
+    signals={"appr*": "yes", "answer": "yes"},
 )

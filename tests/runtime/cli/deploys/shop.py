@@ -91,7 +91,7 @@ class Shop(Rig):
 
         self.until(f"{task} to wait for {wanted}", waits)
 
-    def signal(self, task, name="approval", value="approved"):
+    def signal(self, task, name="approval", value=True):
         self.post("a", "/signal", {"task": task, "name": name, "value": value})
 
     def actions(self):

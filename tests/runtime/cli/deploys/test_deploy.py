@@ -76,5 +76,5 @@ def test_a_held_task_heals_and_a_failed_one_runs_again_from_a_step(tmp_path):
         "effect pay 4000": 1,
         "post heavy/1 is confirmed": 1,
         **{f"step price of {task}": 2 for task in TASKS},
-        **{f"post {task} {text}": 1 for task in TASKS for text in ("for 4000?", "for 40?", "is approved")},
+        **{f"post {task} {text}": 1 for task in TASKS for text in ("for 4000?", "for 40?", "is True")},
     }

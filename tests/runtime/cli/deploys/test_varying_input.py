@@ -74,7 +74,7 @@ def test_check_names_the_task_whose_step_gets_other_input_and_a_restart_stops_it
         shop.deploy(names=["a"])
         for task in tasks:
             shop.signal(task)
-        assert shop.outcome("quote/equal")["result"] == "approved"
+        assert shop.outcome("quote/equal")["result"] is True
         assert "the step 'price' has finished with other input" in shop.outcome("quote/other")["result"]
 
 
@@ -98,7 +98,7 @@ def test_check_predicts_which_tasks_stop_and_the_flag_lets_them_go_on(tmp_path, 
         shop.deploy("reword", names=["a"])
         for task in tasks:
             shop.signal(task)
-        assert shop.outcome("ticket/log")["result"] == "approved"
+        assert shop.outcome("ticket/log")["result"] is True
         for task in ("ticket/1", "ticket/2"):
             assert "was made with other input" in shop.outcome(task)["result"]
         shop.until("the new question", lambda: "ticket/question/#1+" in str(shop.get("a", "/explain/ticket/question")))
@@ -108,4 +108,4 @@ def test_check_predicts_which_tasks_stop_and_the_flag_lets_them_go_on(tmp_path, 
         with SyncClient(f"127.0.0.1:{shop.ports['a']}") as client:
             assert client.handle("ticket/2").retry(accept_differences=True) == "retried"
         for task in ("ticket/1", "ticket/2"):
-            shop.until("its success", lambda task=task: shop.outcome(task)["result"] == "approved")
+            shop.until("its success", lambda task=task: shop.outcome(task)["result"] is True)

@@ -151,6 +151,20 @@ def test_two_people_can_approve_one_post():
         assert task.result() == [True, False]
 
 
+def test_parallel_waits_after_one_post_collect_the_answers_to_one_question():
+    async def refunds(ctx, _):
+        await ctx.post("desk", "Refund 5 euros?")
+        return sorted(await asyncio.gather(*(ctx.wait_for("approval") for _ in range(3))))
+
+    with shop(refunds) as bot:
+        task = bot.submit("refunds", None)
+        task.signal("approval", True, key="ann")
+        bot.crash()
+        task.signal("approval", False, key="bob")
+        task.signal("approval", True, question=task.question())
+        assert task.result(within="1m") == [False, True, True]
+
+
 def test_parallel_questions_of_one_name_each_get_their_own_answer():
     async def refunds(ctx, _):
         async def ask(euros):

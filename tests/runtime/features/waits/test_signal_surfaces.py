@@ -33,7 +33,7 @@ async def replica(tmp_path, unloaded):
     def approve(ctx, payload):
         while True:
             try:
-                return ctx.wait_for("approval", timeout="2d")
+                return ctx.wait_for("approval", timeout="2d", returns=object)
             except Exception:
                 continue
             except BaseException:
@@ -114,7 +114,7 @@ async def test_a_token_that_may_not_read_still_sends_a_signal(tmp_path):
 
     @agent.task("approve")
     async def approve(ctx, payload):
-        return await ctx.wait_for("approval")
+        return await ctx.wait_for("approval", returns=object)
 
     secret = b"the secret of this test, which is long enough"
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True, secret=secret) as replica:
