@@ -4,6 +4,7 @@ import re
 
 import httpx
 import pytest
+from tests.processes import await_voters
 from tests.ui.processes import WAIT_S, DashboardReplicas
 from tests.ui.test_dashboard import FITS, HTML, SECRET, assert_only_text, button, open_section, sign_in
 
@@ -186,8 +187,10 @@ def test_an_empty_or_mistyped_filter_offers_no_action(page, expect, replicas):
 
 
 def test_a_bulk_action_goes_on_after_a_lost_answer_and_a_lost_replica(page, expect, replicas):
-    for name in "ab":
+    for name in "abc":
         replicas.start(name)
+    # With three voters, a majority outlives the first.
+    await_voters(3, {replicas.processes[name]: address for name, address in replicas.addresses.items()})
     with httpx.Client(base_url=f"http://{replicas.addresses['a']}", timeout=WAIT_S, trust_env=False) as client:
         for key in range(205):
             client.post("/submit", json={"kind": "summarize", "key": key, "payload": "x"}).raise_for_status()

@@ -46,6 +46,8 @@ def test_a_chat_outlasts_a_reload_and_a_kill_and_shows_the_prompt_of_a_failure(p
         replicas.start(name, "--secret-file=secret", "--record-inputs", *(["--witness"] if name == "c" else []))
     admin = http_token(SECRET.encode())
     replicas.use_token(admin)
+    while not page.request.get(f"http://{replicas.addresses['c']}/readyz").ok:  # until the witness has its vote
+        page.wait_for_timeout(50)
     page.goto(f"{replicas.dashboards['c']}#/chat")
     sign_in(page, admin)
     expect(page.get_by_role("log")).to_contain_text("No messages yet")
