@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import pytest
 from tests.runtime.harness import run
-from tests.simulation.effects.test_bulk_answers import start
+from tests.simulation.effects.doubting import start
 
 from actonce.client.router import GaveUp
 from actonce.client.session import RouteCall
