@@ -10,7 +10,7 @@ from typing import Any
 from anthropic import APIError, AsyncAnthropic
 from anthropic.lib.tools import ToolError
 
-from actonce import Agent, Context, NonRetryable
+from actonce import Agent, Context, NonRetryable, PayloadInvalid
 from app.limit import QUOTA, declare_limit
 from app.mine import PROMPT, find_order, refund
 
@@ -53,7 +53,10 @@ async def use_tool(ctx: Context, call: dict[str, Any]) -> dict[str, Any]:
         if await ctx.wait_for("approval") is not True:
             return {"content": "The user has declined.", "is_error": True}
         result = await ctx.effect(call["name"], call_tool, call["name"], call["input"])
-        result = result or {"content": "Done."}  # An operator may confirm it without a result.
+        try:
+            result = dict(result)
+        except PayloadInvalid:  # An operator has confirmed it without a result.
+            result = {"content": "Done."}
     else:
         result = await ctx.step("tool", call_tool, call["name"], call["input"])
     ctx.emit({"type": "tool_result", **shown, "failed": "is_error" in result})
