@@ -68,10 +68,10 @@ def show(kind: str, key: str, at: str, secret_file: Path | None, as_json: bool) 
 @click.argument("key")
 @client_options
 def delete(kind: str, key: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Delete a conversation with its messages and its memory, and revoke its tokens.
+    """Delete a conversation with its messages and memory.
 
-    It cancels the unfinished turns and waits for their failure hooks. Then it begins an erasure, as `erase` does. The
-    next turn starts with empty memory.
+    It cancels the unfinished turns and waits for their failure hooks. Then it begins an erasure, as `erase` does,
+    which revokes its tokens. The next turn starts with empty memory.
     """
     client = Client(at, secret_file)
     client.delete_conversation(kind, key)

@@ -50,7 +50,7 @@ class Rounds:
         is_native: bool,
         is_aside: bool,
         is_in_messenger: bool,
-        has_tool_details: bool,
+        shown_tools: frozenset[str],
     ) -> None:
         self._ctx = ctx
         self._streaming = _without_stream(ctx) if is_aside else ctx
@@ -64,7 +64,7 @@ class Rounds:
         self._raises = raises
         self._is_native = is_native
         self._is_in_messenger = is_in_messenger
-        self._has_tool_details = has_tool_details
+        self._shown_tools = shown_tools
         self._messages: list[Message] = []
         self._window = Window(history, self._messages, chars=chars)
         self._history = history
@@ -155,7 +155,7 @@ class Rounds:
                 self._calls,
                 shown_id=shown_id,
                 emit=self._emit,
-                has_details=self._has_tool_details,
+                has_details=call["function"]["name"] in self._shown_tools,
             )
             self._running_call = None
             self._add_result(call, result.text)

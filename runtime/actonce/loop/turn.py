@@ -10,11 +10,11 @@ from actonce import ConfigError, Context
 from actonce.core.durations import Duration
 from actonce.core.naming import parse_duration_s
 from actonce.engine.handler import adapter_api
-from actonce.integrations.events import check_tool_details
 from actonce.loop import compatible
 from actonce.loop.answers import AnswerType
 from actonce.loop.history import Exchange, History, without_photos
 from actonce.loop.model import Request, Send
+from actonce.loop.names import accepted_names
 from actonce.loop.refusals import Refused, notice_for
 from actonce.loop.rounds import Rounds
 from actonce.loop.series import Purpose, series_of
@@ -40,7 +40,7 @@ class _Options(TypedDict, total=False):
 
     client: AsyncOpenAI | StandIn | None
     tools: Sequence[Tool]
-    tool_details: bool
+    tool_details: bool | Sequence[Tool]
     quota: str | None
     context_chars: int
     max_rounds: int
@@ -93,7 +93,7 @@ async def run_turn(
     model: str | PydanticModel,
     prompt: str,
     tools: Sequence[Tool] = (),
-    tool_details: bool = False,
+    tool_details: bool | Sequence[Tool] = False,
     quota: str | None = None,
     context_chars: int = 200_000,
     max_rounds: int = 10,
@@ -117,8 +117,8 @@ async def run_turn(
         tools: async functions that take the context, and then annotated arguments. The model reads their docstrings. A
             tool returns text, or data that becomes JSON, of which the model gets 20,000 characters. A wrong or unknown
             argument goes back to the model, and the tool does not run.
-        tool_details: whether a chat shows its user the tools' arguments, results and error texts. By default it shows
-            only their names, and the arguments of a call that the user is asked to approve.
+        tool_details: the tools whose arguments, results and error texts a chat shows its user, or True for all. By
+            default it shows only their names, and the arguments of a call that the user is asked to approve.
         quota: the name of a quota that counts the model's requests, including the client's own retries, and the tokens
             that the provider reports.
         context_chars: the most characters that the model gets of the message and the earlier turns. Old tool results
@@ -170,7 +170,7 @@ async def run_turn(
             raise ConfigError(f"{name} must be a whole number from 1, not {number!r}")
     if on_incomplete not in (None, "notice", "raise"):
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
-    check_tool_details(tool_details, stream=True)
+    shown_tools = _names_of_shown(tool_details, tools)
     send = _sender(client, model, {} if extra_body is None else extra_body, max_silence)
     described = describe_all(tools)
     tool_names = [tool["function"]["name"] for tool in described]
@@ -201,7 +201,7 @@ async def run_turn(
                 is_native=client is None,
                 is_aside=aside,
                 is_in_messenger=sender is not None,
-                has_tool_details=tool_details,
+                shown_tools=shown_tools,
             )
             request = Request(prompt=prompt, tools=described, quota=quota, zone=history.zone)
             try:
@@ -222,6 +222,16 @@ def _answer_type(returns: Any, tool_names: list[str], on_incomplete: str | None)
     if on_incomplete == "notice":
         raise ConfigError('a notice cannot stand for a typed answer: leave out on_incomplete="notice"')
     return AnswerType(returns, tool_names)
+
+
+def _names_of_shown(tool_details: bool | Sequence[Tool], tools: Sequence[Tool]) -> frozenset[str]:
+    if isinstance(tool_details, bool):
+        tool_details = tools if tool_details else ()
+    if not isinstance(tool_details, Sequence) or not all(map(callable, tool_details)):
+        raise ConfigError(f"tool_details must be True, False or a list of tools, not {tool_details!r:.80}")
+    shown = {tool.__name__ for tool in tool_details}
+    known_to_model = accepted_names([tool.__name__ for tool in tools])
+    return frozenset(shown | {known_to_model.get(name, name) for name in shown})
 
 
 def _sender(

@@ -15,7 +15,7 @@ DETAILS = ("segment-D", "a difficult customer", "ledger-7", "blocked for fraud",
 CALLS = [("find", {"segment": "segment-D"}), ("check", {"ledger": "ledger-7"}), ("refund", {"euros": 4000})]
 
 
-async def open_desk(*, asks="by approve", **options):
+async def open_desk(*, asks="by approve", shows_find=False, **options):
     """Of the three tools one succeeds, one fails, and one needs approval."""
     require("openai")
     from actonce.loop import ToolError, approve, run_turn
@@ -45,6 +45,8 @@ async def open_desk(*, asks="by approve", **options):
 
     async def reply(ctx, message):
         tools = [find, check, refund]
+        if shows_find:
+            options["tool_details"] = [find]
         return await run_turn(ctx, message, client=model, model="m", prompt="Help.", tools=tools, **options)
 
     user = await start(reply)
@@ -134,5 +136,14 @@ def test_an_unanswered_card_is_still_marked_as_expired():
         await user.lab.lapse(601)
         [card] = [part for part in (await reopen(user)).messages[-1]["parts"] if part["type"] == "tool-refund"]
         assert (card["input"], card["callProviderMetadata"]) == ({"euros": 4000}, {"actonce": {"expired": True}})
+
+    run(scenario)
+
+
+def test_a_list_shows_the_details_of_its_tools_alone():
+    async def scenario():
+        seen = details_in(await with_chat_stream(await open_desk(shows_find=True)))
+        assert "a difficult customer" in seen
+        assert not {"ledger-7", "blocked for fraud", "receipt-9"}.intersection(seen)
 
     run(scenario)
