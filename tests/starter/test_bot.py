@@ -65,8 +65,8 @@ def test_the_answer_is_streamed_under_the_bots_own_prompt(bot, model):
 def test_each_of_two_calls_needs_its_own_approval(bot, model):
     model.script = after_calls(("buy", {"item": "tea"}), ("buy", {"item": "coffee"}))
     turn = send(bot, "both")
-    turn.signal("approval", False)
-    turn.signal("approval", True)
+    turn.signal("approval", False, question=turn.question())
+    turn.signal("approval", True, question=turn.question())
     turn.result()
     assert bot.posts() == [{"user": None, "item": "coffee", "euros": 3.5}]
     assert model.counts() == {"model 1": 1, "model 2": 1}
@@ -78,9 +78,9 @@ def test_a_new_prompt_and_price_ask_again(bot, model, load):
     file = Path("app/bot.py")
     file.write_text(file.read_text().replace("3.50", "4.20").replace("Answer briefly.", "Be kind."))
     bot.deploy(load("app.bot").agent)
-    turn.signal("approval", True)
+    turn.signal("approval", True, question=turn.question())
     assert (bot.posts(), questions(turn)[-1]) == ([], "Buy one coffee for €4.20?")
-    turn.signal("approval", True)
+    turn.signal("approval", True, question=turn.question())
     turn.result()
     assert [order["euros"] for order in bot.posts()] == [4.2]
     assert model.counts()["model 1"] == 1
@@ -93,7 +93,7 @@ def test_a_new_prompt_does_not_stop_a_turn_whose_model_has_just_answered(bot, mo
     file.write_text(file.read_text().replace("Answer briefly.", "Be kind."))
     bot.deploy(load("app.bot").agent, at=point)
     turn = send(bot, "one coffee")
-    turn.signal("approval", True)
+    turn.signal("approval", True, question=turn.question())
     assert turn.result().startswith("One coffee is ordered")
     assert (len(bot.posts()), model.counts()) == (1, {"model 1": 1, "model 2": 1})
 
@@ -106,7 +106,7 @@ def test_an_order_without_a_receipt_waits_for_an_operator(load, model, answer, t
     model.script = after_calls(("buy", {"item": "coffee"}))
     with Harness(load("app.bot").agent, sinks={"orders": CallableSink(lose)}) as bot:
         turn = send(bot, "one coffee")
-        turn.signal("approval", True)
+        turn.signal("approval", True, question=turn.question())
         turn.resolve(answer)
         assert told in turn.result()
 

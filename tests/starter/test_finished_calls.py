@@ -53,7 +53,7 @@ def answer(bot, text):
     turn = bot.submit("reply", text)
     for _ in range(text.count("ask")):
         bot.skip("10s")
-        turn.signal("approval", True)
+        turn.signal("approval", True, question=turn.question())
     return turn.result(within="5m")
 
 
@@ -188,7 +188,7 @@ def test_a_deploy_may_remove_the_tool_of_a_finished_call():
         turn = bot.submit("reply", "pay ask")
         bot.skip("2m")
         bot.deploy(make_agent())
-        turn.signal("approval", True)
+        turn.signal("approval", True, question=turn.question())
         assert (turn.result(), bot.posts()) == ("Paid.|true", ["paid"])
 
 
@@ -217,14 +217,14 @@ def test_new_prices_leave_a_bought_coffee_alone_and_ask_again_for_the_tea(load, 
     provider.replies = [call("buy", item="coffee"), call("buy", item="tea")]
     with Harness(load("app.bot").agent, strict=is_asleep) as bot:
         turn = Chat(bot).send("Both")
-        turn.signal("approval", True)
+        turn.signal("approval", True, question=turn.question())
         edit_bot("3.50", "3.90")
         edit_bot("2.80", "3.10")
         bot.deploy(load("app.bot").agent)
         if is_asleep:  # it still shows the old price
-            turn.signal("approval", True)
+            turn.signal("approval", True, question=turn.question())
         assert (len(bot.posts()), events_of(turn, "approval")[-1]["question"]) == (1, "Buy one tea for €3.10?")
-        turn.signal("approval", True)
+        turn.signal("approval", True, question=turn.question())
         turn.result()
         assert [order["euros"] for order in bot.posts()] == [3.5, 3.1]
     assert "for €3.50" in str(provider.messages)
@@ -248,7 +248,9 @@ async def test_the_check_passes_a_new_price_of_what_is_bought(load, provider, op
             checked = await check_mesh(agent, at=replica.address, secret=None, tls=None, limit_s=20)
         assert [one.finding.verdict for one in checked] == [Verdict.FITS], checked
         async with Replica(agent, **options) as replica:
-            await replica.handle(turn.id).signal("approval", True)
+            while not (waits := (await replica.explain(turn.id))["waiting_for"]):
+                await asyncio.sleep(0.05)
+            await replica.handle(turn.id).signal("approval", True, question=waits[0]["id"])
             await replica.handle(turn.id).result()
     assert [one["content"][-5:] for one in provider.messages if one["role"] == "tool"] == ["3.50.", "2.80."]
 

@@ -1,8 +1,9 @@
 """A replay that misses an item of memory, which a finished step was given, says how to avoid that."""
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, CallableSink, NonRetryable, TaskFailed
+from actonce import CallableSink, NonRetryable, TaskFailed
 from actonce.testing import Harness
 
 
@@ -11,7 +12,7 @@ async def shout(text):
 
 
 def test_an_item_that_another_task_has_trimmed_names_the_cure():
-    agent = Agent("notes")
+    agent = new_agent("notes")
     agent.sink("desk", CallableSink(lambda body, key: None))
 
     is_repaired = False

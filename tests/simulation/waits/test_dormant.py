@@ -320,7 +320,7 @@ async def gathered_child_outlives_its_retention():
         @agent.task("parent")
         async def parent(ctx, payload):
             results = await ctx.gather(await ctx.spawn("nap", "1h"))
-            return [*results, await ctx.wait_for("approval")]
+            return [*results, await ctx.wait_for("approval", returns=str)]
 
     desk = await Desk(declare, names="ab", guard="available", settings=FORGETFUL).form("a")
     task = desk.put("parent")

@@ -267,7 +267,7 @@ def test_voided_answers_include_an_unread_yes():
             raise NonRetryable("broken")
 
     with Harness(shop(refund)) as bot:
-        task = bot.submit("order")
+        task = bot.submit("order", delay="1m")  # so both answers come early, and are kept
         for manager in ("ann", "bob"):
             task.signal("approval", True, key=manager)
         bot.skip("2h")

@@ -5,13 +5,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
+from tests.agents import new_agent
 
-from actonce import Agent, CallableSink, NonRetryable, PayloadInvalid, WaitTimeout, WrongState
+from actonce import CallableSink, NonRetryable, PayloadInvalid, WaitTimeout, WrongState
 from actonce.testing import Harness
 
 
 def shop(handler):
-    agent = Agent("shop")
+    agent = new_agent("shop")
     agent.sink("desk", CallableSink(lambda body, key: None))
     agent.sink("bank", CallableSink(lambda body, key: None))
     agent.task("refunds")(handler)
