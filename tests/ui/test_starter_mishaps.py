@@ -2,10 +2,12 @@
 
 import json
 import re
+import subprocess
 import threading
 
 import pytest
 from tests.processes import WAIT_S
+from tests.release.program import CURRENT
 from tests.starter.provider import Provider, Refusal, Stream, call, text, without_time
 from tests.ui.starter_dev import running_dev, write_project
 
@@ -204,6 +206,21 @@ def test_a_made_up_token_opens_no_chat(tab, expect):
             assert tab.page.evaluate(STATUS_OF, [method, f"{path}?user={user}", token]) == 401
     tab.page.reload()
     expect(tab.answers).to_have_text("You said mine.")
+
+
+def test_the_readmes_commands_reach_the_bot_and_the_dashboard(dev, model, folder, page, expect):
+    replica = f"127.0.0.1:{dev.ports[2]}"
+    environment = CURRENT.environment(ACTONCE_SECRET_FILE="actonce-data/dev.secret", ACTONCE_AT=replica)
+
+    def actonce(*arguments, typed=""):
+        command = [*CURRENT.command, *arguments]
+        return subprocess.check_output(command, input=typed, cwd=folder, env=environment, text=True, timeout=WAIT_S)
+
+    assert "You said hello." in actonce("chat", typed="hello\n")
+    page.goto(f"http://{replica}/ui")
+    page.get_by_label("Token").fill(actonce("token", "create", "--scope", "admin"))
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("link", name="Tasks").first).to_be_visible()
 
 
 @pytest.mark.parametrize("action", ["regenerate", "edit"])

@@ -12,9 +12,8 @@ agent.chat("reply", manage=True, history="client")
 
 async def stumble(ctx):
     """The model's first call writes something, and fails."""
-    texts = ["Lost words.", "Kept."]
 
-    async def model():
+    async def model(texts):
         text = texts.pop(0)
         ctx.emit(text)
         await asyncio.sleep(0.3)
@@ -22,7 +21,7 @@ async def stumble(ctx):
             raise ConnectionError("the model has hung up")
         return text
 
-    return await ctx.step(Step("model", retries=1), model)
+    return await ctx.step(Step("model", retries=1), model, ["Lost words.", "Kept."])
 
 
 @agent.task("reply", conversation=lambda message: message["chat"], retries=0)

@@ -41,13 +41,15 @@ function write(content) {
   }
 }
 
+/** Returns false if something that is unsent could not be stored. */
 function save() {
-  return write({ author, drafts: [...drafts], outbox: [...outbox] });
+  const hasUnsent = drafts.size > 0 || outbox.size > 0;
+  const isWritten = write(hasUnsent ? { author, drafts: [...drafts], outbox: [...outbox] } : {});
+  return isWritten || !hasUnsent;
 }
 
 function saveOrAsk(event) {
-  const hasUnsent = drafts.size > 0 || outbox.size > 0;
-  if (!save() && hasUnsent) event.preventDefault();
+  if (!save()) event.preventDefault();
 }
 
 addEventListener("beforeunload", saveOrAsk);
