@@ -248,8 +248,11 @@ async def test_the_check_passes_a_new_price_of_what_is_bought(load, provider, op
             checked = await check_mesh(agent, at=replica.address, secret=None, tls=None, limit_s=20)
         assert [one.finding.verdict for one in checked] == [Verdict.FITS], checked
         async with Replica(agent, **options) as replica:
-            while not (waits := (await replica.explain(turn.id))["waiting_for"]):
+            await replica.settled()
+            waits = []
+            while not waits:
                 await asyncio.sleep(0.05)
+                waits = (await replica.explain(turn.id))["waiting_for"]
             await replica.handle(turn.id).signal("approval", True, question=waits[0]["id"])
             await replica.handle(turn.id).result()
     assert [one["content"][-5:] for one in provider.messages if one["role"] == "tool"] == ["3.50.", "2.80."]

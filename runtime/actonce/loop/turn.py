@@ -224,7 +224,7 @@ def _answer_type(returns: Any, tool_names: list[str], on_incomplete: str | None)
     return AnswerType(returns, tool_names)
 
 
-def _names_of_shown(tool_details: bool | Sequence[Tool], tools: Sequence[Tool]) -> frozenset[str]:
+def _names_of_shown(tool_details: object, tools: Sequence[Tool]) -> frozenset[str]:
     if isinstance(tool_details, bool):
         tool_details = tools if tool_details else ()
     if not isinstance(tool_details, Sequence) or not all(map(callable, tool_details)):
