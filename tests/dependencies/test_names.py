@@ -5,7 +5,7 @@ from tests.marks import require
 
 from actonce.core import outage_errors
 from actonce.core.values import restoring
-from actonce.features.changes import objects, tables
+from actonce.features.changes import closures, objects, tables
 from actonce.features.detector import uses
 from actonce.integrations import effects
 
@@ -36,5 +36,6 @@ def test_each_class_that_is_recognised_by_name_is_in_its_package():
 
 
 def test_each_module_that_is_recognised_by_name_exists():
-    for name in {*uses._THIN, *uses._SILENT, *uses._SCHEDULERS, *objects._TEXT_MODULES} - NOT_INSTALLED:
+    running = {name for name in closures._RUNNING if name.startswith("_")}
+    for name in {*uses._THIN, *uses._SILENT, *uses._SCHEDULERS, *objects._TEXT_MODULES, *running} - NOT_INSTALLED:
         require(name)

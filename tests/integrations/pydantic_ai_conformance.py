@@ -75,7 +75,7 @@ class Engine:
             await asyncio.Event().wait()
 
     def durability(self):
-        return ActonceDurability()
+        return ActonceDurability(reads=["extra_tool", "first", "second"])
 
     async def run(self, agent, prompt):
         return await self.submit(Job(assistant=agent, prompt=prompt))

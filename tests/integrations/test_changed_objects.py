@@ -11,6 +11,7 @@ from tests.marks import require
 from tests.release.program import CURRENT
 from tests.simulation.replay.deploying import release
 
+from actonce import TaskFailed
 from actonce.features.steps.errors import pack_error
 from actonce.testing import Harness
 
@@ -104,6 +105,41 @@ def test_sqlalchemy_commits_a_row_and_runs_a_statement():
             return order.cents, log  # replay: ok
 
     assert seen_by_each_run(work) == [(400, [400])] * 2
+    engine.dispose()
+
+
+def test_a_row_of_sqlalchemy_is_known_by_its_primary_key():
+    sql = require("sqlalchemy")
+    orm = require("sqlalchemy.orm")
+
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Order(Base):
+        __tablename__ = "orders"
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+    engine = sql.create_engine("sqlite://", poolclass=sql.StaticPool, connect_args={"check_same_thread": False})
+    Base.metadata.create_all(engine)
+    with orm.Session(engine) as session, session.begin():
+        session.add_all([Order(id=1), Order(id=2)])
+    wanted = [1]
+
+    async def read_id(order):
+        return order.id
+
+    async def job(ctx, _):
+        with orm.Session(engine) as session:
+            number = await ctx.step("read", read_id, session.get(Order, wanted[0]))
+        await ctx.sleep("1h")
+        return number
+
+    with Harness(release(job)) as bot:
+        assert bot.submit("job").result(within="2h") == 1
+        task = bot.submit("job")
+        wanted[0] = 2
+        with pytest.raises(TaskFailed, match="StepsChanged"):
+            task.result(within="2h")
     engine.dispose()
 
 

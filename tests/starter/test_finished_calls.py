@@ -12,7 +12,7 @@ from tests.marks import require
 from tests.starter.chatting import Chat, events_of
 from tests.starter.provider import call
 
-from actonce import Effect, FileSink, Replica, Step, TaskFailed, WrongState
+from actonce import Effect, FileSink, Replica, Step, TaskFailed
 from actonce.engine.dry_run.findings import Verdict
 from actonce.features.memory.transaction import Transaction
 from actonce.features.steps.attempt import Replay
@@ -97,7 +97,7 @@ def test_that_holds_with_a_crash_around_each_step():
 
 def test_a_replay_that_keeps_the_records_of_a_skipped_call_is_caught(bug_patch):
     bug_patch.setattr(Replay, "skip", lambda *_: None)
-    with pytest.raises(WrongState, match="failed"):
+    with pytest.raises(AssertionError, match="failed"):
         check_equal_calls()
 
 
@@ -251,7 +251,7 @@ async def test_the_check_passes_a_new_price_of_what_is_bought(load, provider, op
             await replica.settled()
             waits = []
             while not waits:
-                await asyncio.sleep(0.05)
+                await asyncio.sleep(0)
                 waits = (await replica.explain(turn.id))["waiting_for"]
             await replica.handle(turn.id).signal("approval", True, question=waits[0]["id"])
             await replica.handle(turn.id).result()

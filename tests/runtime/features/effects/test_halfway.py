@@ -93,9 +93,10 @@ in_worker = new_agent("shop")
 
 @in_worker.task("refund", executor="process")
 async def refund_in_worker(ctx, _):
-    return await ctx.effect(
-        Effect("refund", atomic=False, returns=Refund), failing([], ConnectionRefusedError("no log"))
-    )
+    async def refund():
+        raise ConnectionRefusedError("no log")
+
+    return await ctx.effect(Effect("refund", atomic=False, returns=Refund), refund)
 
 
 @pytest.mark.slow
