@@ -288,7 +288,7 @@ def test_a_purchase_is_confirmed_although_the_model_fails_after_it(tab, model, f
         tab.button("Stop").click()
 
     for _ in ("as streamed", "as stored"):
-        notices = tab.page.locator(".messages :is(.notice, .note, .failure, em)")
+        notices = tab.page.locator(".messages :is(.notice, .note, .failure, em)", has_not_text="Stopped")
         expect(notices).to_contain_text(["You need not ask for it again"])
         expect(notices).to_have_count(1)
         expect(confirmation).to_be_visible()

@@ -101,7 +101,7 @@ export const Answer = memo(function Answer({ message, isLast, isRunning, onDecid
     <article className="assistant" aria-label="Assistant">
       {parts.map(show)}
       {notice && <p className="notice">{notice}</p>}
-      {metadata?.stopped && !notice && <p className="note">Stopped</p>}
+      {metadata?.stopped && <p className="note">Stopped</p>}
       {metadata?.error && !isLast && !notice && <p className="note">This answer has failed.</p>}
       {!isRunning && !isAsking && (
         <div className="actions">
