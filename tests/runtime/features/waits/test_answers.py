@@ -8,6 +8,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import CallableSink, NonRetryable, PayloadInvalid, WaitTimeout, WrongState
+from actonce.features.waits.answers import Answers
 from actonce.testing import Harness
 
 
@@ -85,6 +86,25 @@ def test_a_yes_to_a_question_that_has_timed_out_is_refused(ask):
             with pytest.raises(WrongState):
                 task.signal("approval", True, question=question)
         assert bot.posts("bank") == []
+
+
+def check_with_a_lagging_replica(monkeypatch):
+    """A replica that has not heard of the second question accepts the second yes."""
+    monkeypatch.setattr(Answers, "refusal", lambda *_: None)
+    with two_refunds(by_post) as bot:
+        task = bot.submit("refunds", None)
+        assert [task.signal("approval", True) for _ in range(2)] == [True, True]
+        assert bot.posts("bank") == [5]
+
+
+def test_the_wait_ignores_a_wrong_answer_that_was_accepted(monkeypatch):
+    check_with_a_lagging_replica(monkeypatch)
+
+
+def test_a_wait_that_takes_any_accepted_answer_is_caught(monkeypatch, bug_patch):
+    bug_patch.setattr(Answers, "counting_for", lambda answers, *_: answers._signals)
+    with pytest.raises(AssertionError, match="9000"):
+        check_with_a_lagging_replica(monkeypatch)
 
 
 def test_an_id_takes_one_answer():
