@@ -341,8 +341,13 @@ def doubt_not_asked(patch: Patch) -> None:
     async def resend(self: Post, doubt: Settle) -> bool:
         return False
 
+    # Under "pause", the gate turns away a resend whose doubt is still open, so `resend` would be tried without end.
+    async def take_for_absent(self: PausingEffect, doubt: Settle, settle=PausingEffect._is_settled) -> bool:
+        self._progress.is_absent = True
+        return await settle(self, doubt)
+
     patch.setattr(Post, "_is_settled", resend)
-    patch.setattr(PausingEffect, "_is_settled", resend)
+    patch.setattr(PausingEffect, "_is_settled", take_for_absent)
 
 
 # Wake-ups and order

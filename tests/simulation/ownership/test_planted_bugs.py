@@ -108,10 +108,10 @@ FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     ("reunion_adopts_itself", 3, POWER_CUTS, ANY_DOUBLE),
     ("sleep_not_noticed", 3, SLEEPER, ANY_DOUBLE),
     ("gate_open", 1, PAUSES, "had taken it over"),
-    ("intent_not_acknowledged", 2, FAR_CRASHES, "posted by"),
+    ("intent_not_acknowledged", 1, FAR_CRASHES, "posted by"),
     ("absent_counts_at_once", 2, QUICK_CRASHES, "posted by"),
     ("doubt_not_asked", 2, CRASHES, "posted by"),
-    ("wakeup_lost", 2, CRASHES, "without an outcome|not converged|not everything was done"),
+    ("wakeup_lost", 1, CRASHES, "without an outcome|not converged|not everything was done"),
 )
 
 
