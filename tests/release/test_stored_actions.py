@@ -122,7 +122,9 @@ def test_a_new_mesh_continues_from_the_export_a_year_later(rig, telegram):
     def resend_until_done():
         """Settle the next action of each open task, which is in doubt because it may have followed the export."""
         for row in rig.get("a", "/doubts") or ():
-            if not row["effect"].startswith(("trip/", "settled/", "resultless/")):  # these were in doubt before
+            was_in_doubt_before = row["effect"].startswith(("trip/", "settled/", "resultless/"))
+            is_resent_without_operator = row["sink"] == "telegram"
+            if not was_in_doubt_before and not is_resent_without_operator:
                 rig.call("a", f"/doubts/{quote(row['effect'])}", {"answer": "resend"})
         return work.done()
 
@@ -133,4 +135,6 @@ def test_a_new_mesh_continues_from_the_export_a_year_later(rig, telegram):
     with ThreadPoolExecutor() as pool:
         work = pool.submit(continue_work, rig, telegram, is_same_day=False)
         rig.until("the work", resend_until_done)
-    assert work.result() == EXPECTED["export"]
+    # The turn was open at the export, so its reply may have been sent since. The reminder's task is new.
+    [reply] = EXPECTED["export"]["clicked"]
+    assert work.result() == EXPECTED["export"] | {"clicked": [f"(This may be a repeat.)\n\n{reply}"]}
