@@ -11,7 +11,7 @@ import anyio
 import anyio.to_thread
 
 from actonce import Context, SyncContext, WaitTimeout, current_context
-from actonce.features.waits.terms import read_by_adapter
+from actonce.engine.handler import adapter_api
 from actonce.integrations.handler_loop import run_async
 
 
@@ -38,7 +38,7 @@ Approver = Callable[[ApprovalRequest], Any]
 async def ask(approve: Approver, request: ApprovalRequest) -> Any:
     """The approver's answer. Only True approves, and text is the reason for a denial."""
     try:
-        with read_by_adapter(request.signal):
+        with adapter_api.reading_answer(request.signal):
             if await _may_block(approve):
                 own_limiter = anyio.CapacityLimiter(1)  # a wait of days must not use up the shared threads
                 answer = await anyio.to_thread.run_sync(approve, request, abandon_on_cancel=True, limiter=own_limiter)

@@ -16,10 +16,8 @@ from typing import Annotated, Any, Literal
 
 import anyio
 
-from actonce import ActonceError, Client, ConfigError, NoSuchTask, __version__, to_json
-from actonce.core.errors import WrongState
-from actonce.features.chats.operator_approvals import is_operator_approval
-from actonce.features.replay.recorded import is_approval
+from actonce import ActonceError, Client, ConfigError, NoSuchTask, WrongState, __version__, to_json
+from actonce.engine.handler import adapter_api
 from actonce.integrations.extras import needs_extra
 
 with needs_extra("mcp"):
@@ -298,7 +296,7 @@ class _Tools:
         is held here. If the same name is later used for a question, that takes only an answer with its own id.
         """
         # The name tells before the wait begins, and also where a replica of 0.9.0 lists no `is_question`.
-        is_for_person = is_approval(name) or is_operator_approval(name) or name.startswith(BUTTONS)
+        is_for_person = adapter_api.is_named_as_approval(name) or name.startswith(BUTTONS)
         if is_for_person or any(wait.get("is_question") for wait in await self._open_waits(task, name)):
             raise ToolError(
                 f"{name!r} is an approval, which a person must answer. Nothing was sent. Tell the user to answer it in "

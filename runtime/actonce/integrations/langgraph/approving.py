@@ -12,7 +12,7 @@ from langgraph.constants import END
 from langgraph.types import Command, Interrupt, StateSnapshot
 
 from actonce import ConfigError, WaitTimeout, current_context
-from actonce.features.waits.terms import read_by_adapter
+from actonce.engine.handler import adapter_api
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.events import approval_event, bounded, emit
 from actonce.integrations.handler_loop import run_blocking
@@ -170,7 +170,7 @@ def is_question(chunk: Any) -> bool:
 
 def _ask_blocking(approve: Approver, request: ApprovalRequest) -> Any:
     try:
-        with read_by_adapter(request.signal):
+        with adapter_api.reading_answer(request.signal):
             answer = approve(request)
     except WaitTimeout:
         return "Nobody approved this call in time."
