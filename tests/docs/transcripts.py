@@ -26,6 +26,7 @@ from pathlib import Path
 from tests.docs.pages import blocks
 
 import actonce
+from actonce.core.errors import WrongState
 from actonce.testing import Harness
 
 PRELUDE = """\
@@ -122,8 +123,11 @@ class Session:
             case ["submit", kind, *rest]:
                 self.submit(kind, *" ".join(rest).split(" --"))
             case ["signal", name, *value]:
-                if not self.tasks[0].signal(name, json.loads(" ".join(value))):
-                    self.write("ignored as a repeat")
+                try:
+                    if not self.tasks[0].signal(name, json.loads(" ".join(value))):
+                        self.write("ignored as a repeat")
+                except WrongState:
+                    self.write("refused")
             case [duration, "later"]:
                 bot.skip(duration)
             case ["crash"]:

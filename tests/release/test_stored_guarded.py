@@ -28,6 +28,13 @@ def fixtures():
     return RELEASE_0_6
 
 
+@pytest.fixture(autouse=True)
+def shows_reminders(rig):
+    """The changelog's step for a reminder that posts: without it, the chat withholds the text."""
+    file = rig.folder / "agent.py"
+    file.write_text(file.read_text().replace('"reminder", **KEPT', '"reminder", send_result="always", **KEPT'))
+
+
 def expected(source):
     """The handler uses the receipt of a post that an operator confirms, so the operator must give it."""
     return EXPECTED[source] | {"doubt/arrived": ["receipt", "by hand"]}

@@ -11,6 +11,7 @@ from actonce.core.app import VERSION_VARIABLE
 from actonce.engine.queries import Queries
 from actonce.features.replay.matching import Matcher
 from actonce.features.waits import signals
+from actonce.features.waits.answers import Answers
 from actonce.testing import Harness
 
 
@@ -115,7 +116,7 @@ def test_a_fixed_key_answers_again_and_explain_says_why(shop):
             shop.deploy(bot, price)
             task.signal("approval", True, key="order-1")
         story = str(Queries(bot._replica.engine).explain(task.id))
-        assert "a deploy has changed the question: send 'approval' again" in story
+        assert "a deploy has changed the question: answer the new question for 'approval'" in story
         assert task.signal("approval", True, key="order-1")
         assert not task.signal("approval", True, key="order-1")
         assert (len(bot.posts()), shop.charged) == (3, [605])
@@ -124,12 +125,15 @@ def test_a_fixed_key_answers_again_and_explain_says_why(shop):
 
 
 def send_twice(bot, task):
-    for key in ("click", "second click"):  # both are stored before the handler wakes
-        bot._replica.command(
-            lambda commands, reply, key=key: commands.signal(
-                reply, task=task.id, name="approval", value=b"\xc3", key=key
+    """Both are stored before the handler wakes, as when two replicas each accept one."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Answers, "refusal", lambda *_: None)
+        for key in ("click", "second click"):
+            bot._replica.command(
+                lambda commands, reply, key=key: commands.signal(
+                    reply, task=task.id, name="approval", value=b"\xc3", key=key
+                )
             )
-        )
     bot.skip("1m")
 
 

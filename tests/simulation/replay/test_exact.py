@@ -517,7 +517,10 @@ def test_no_new_action_follows_a_changed_approval_that_cannot_be_asked_again(wor
         task = bot.submit("job")
         bot.skip("2h") if between == "a reminder" else say_yes(bot, task)
         world.deploy(bot, text="Pay each month?")
-        say_yes(bot, task)
+        if between == "a reminder":
+            task.signal("approval", True, question=task.question())
+        else:
+            say_yes(bot, task)
         assert "what nobody has approved" in failure_of(task)
     assert "charge" not in world.done
 
@@ -537,9 +540,11 @@ def test_a_loop_of_approvals_asks_again_for_a_new_price(world, how, first):
         task = bot.submit("job", ["tea", "milk"])
         bot.skip("61m") if first == "timeout" else task.signal("approval", first == "yes")
         world.deploy(bot, price=595)
-        say_yes(bot, task)
+        bot.skip("1m")
+        task.signal("approval", True, question=task.question())
         assert "milk" not in world.done
-        say_yes(bot, task)
+        bot.skip("1m")
+        task.signal("approval", True, question=task.question())
         assert (task.state, world.done[-1]) == ("done", "milk")
 
 
