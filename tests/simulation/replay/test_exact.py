@@ -517,10 +517,7 @@ def test_no_new_action_follows_a_changed_approval_that_cannot_be_asked_again(wor
         task = bot.submit("job")
         bot.skip("2h") if between == "a reminder" else say_yes(bot, task)
         world.deploy(bot, text="Pay each month?")
-        if between == "a reminder":
-            task.signal("approval", True, question=task.question())
-        else:
-            say_yes(bot, task)
+        say_yes(bot, task)
         assert "what nobody has approved" in failure_of(task)
     assert "charge" not in world.done
 
@@ -540,11 +537,9 @@ def test_a_loop_of_approvals_asks_again_for_a_new_price(world, how, first):
         task = bot.submit("job", ["tea", "milk"])
         bot.skip("61m") if first == "timeout" else task.signal("approval", first == "yes")
         world.deploy(bot, price=595)
-        bot.skip("1m")
-        task.signal("approval", True, question=task.question())
+        say_yes(bot, task)
         assert "milk" not in world.done
-        bot.skip("1m")
-        task.signal("approval", True, question=task.question())
+        say_yes(bot, task)
         assert (task.state, world.done[-1]) == ("done", "milk")
 
 
