@@ -60,7 +60,7 @@ def build(node):
     builder.add_edge(START, "model")
     builder.add_conditional_edges("model", tools_condition)
     builder.add_edge("tools", "model")
-    return durable(builder.compile(), quota="llm")
+    return durable(builder.compile(), reads=["read_report", "draw"], quota="llm")
 
 
 async def ask(state):

@@ -21,18 +21,22 @@ READS = [
     "connect",
     "early",
     "edit",
+    "fail",
     "flaky",
     "late",
     "login",
     "note",
+    "order",
+    "picky",
     "put",
     "report",
     "reprice",
     "search",
+    "slow",
     "stamp",
     "stock",
 ]
-"""The names of the tests' tools, which change only their run's state."""
+"""The names of the tests' tools, which change only their run's state, or act only through an effect."""
 
 
 class Pydantic:

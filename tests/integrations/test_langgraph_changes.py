@@ -113,7 +113,7 @@ def report(state):
 
 
 def handler_of(builder, *, is_sync=False):
-    graph = durable(chain(builder.compile(), report).compile())
+    graph = durable(chain(builder.compile(), report).compile(), reads=["change"])
 
     def run(method, ctx, audit):
         return method({"files": []}, {"configurable": {"audit": audit}}, context={}, approve=approver(ctx))

@@ -34,7 +34,7 @@ def langgraph():
         return {"messages": [AIMessage("", tool_calls=[call])]}
 
     builder = StateGraph(MessagesState).add_sequence([model, ("tools", ToolNode([pay]))]).add_edge(START, "model")
-    graph = adapter.durable(builder.compile(interrupt_before=["tools"]))
+    graph = adapter.durable(builder.compile(interrupt_before=["tools"]), reads=["pay"])
     return lambda number: graph.ainvoke({"messages": [str(number)]}, approve=ask)
 
 
@@ -51,7 +51,7 @@ def openai_agents():
     model = testing.ScriptedModel([testing.ModelStep.respond(respond)] * 1_000)
     desk = agents.Agent("desk", model=model, tools=[agents.function_tool(pay, needs_approval=True)])
     config = agents.RunConfig(tracing_disabled=True)
-    return lambda number: adapter.run(desk, str(number), approve=ask, run_config=config)
+    return lambda number: adapter.run(desk, str(number), reads=["pay"], approve=ask, run_config=config)
 
 
 def pydantic_ai():

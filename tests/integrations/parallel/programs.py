@@ -11,6 +11,8 @@ from tests.integrations.parallel.services import LATE, latency
 
 TWO = ("ann", "bob")
 THREE = ("ann", "bob", "cy")
+READS = ["delegate", "judge", "notify", "pay", "pay_family"]
+"""The tools that are safe to repeat, also those of other tests that use these loops. They act only through effects."""
 
 
 async def joined(calls):

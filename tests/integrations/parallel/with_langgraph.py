@@ -13,7 +13,7 @@ from langgraph.func import task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
 from langgraph.types import Command, RetryPolicy, Send
-from tests.integrations.parallel.programs import TWO, delegating, joined
+from tests.integrations.parallel.programs import READS, TWO, delegating, joined
 from tests.integrations.parallel.services import latency, prompt, refund, request_id, think
 
 from actonce.integrations.langgraph import durable, effect
@@ -56,7 +56,7 @@ async def ask(graph, text, config=None):
 
 
 def on_new_threads(graph):
-    graph = durable(graph, reads=["pay"])
+    graph = durable(graph, reads=READS)
     return lambda text: ask(graph, text, {"configurable": {"thread_id": request_id(text)}})
 
 

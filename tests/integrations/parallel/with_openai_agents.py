@@ -5,7 +5,7 @@ from uuid import uuid4
 
 import agents as sdk
 from agents.testing import assistant_message, function_call
-from tests.integrations.parallel.programs import TWO, delegating, joined
+from tests.integrations.parallel.programs import READS, TWO, delegating, joined
 from tests.integrations.parallel.services import instructions, prompt, refund, request_id, think
 
 from actonce import Effect, current_context
@@ -47,7 +47,7 @@ def define(name, tool=None, **options):
 async def ask(agent, text):
     config = sdk.RunConfig(tracing_disabled=True)
     return (
-        await run(agent, prompt(text), reads=["pay"], context={"request": request_id(text)}, run_config=config)
+        await run(agent, prompt(text), reads=READS, context={"request": request_id(text)}, run_config=config)
     ).final_output
 
 

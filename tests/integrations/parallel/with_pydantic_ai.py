@@ -5,7 +5,7 @@ from functools import partial
 from pydantic_ai import Agent, ModelRetry, RunContext
 from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
-from tests.integrations.parallel.programs import TWO, delegating, joined
+from tests.integrations.parallel.programs import READS, TWO, delegating, joined
 from tests.integrations.parallel.services import instructions, prompt, refund, request_id, think
 
 from actonce import Effect, current_context
@@ -35,7 +35,7 @@ def define(name, **options):
         FunctionModel(model),
         name=name,
         instructions=instruct,
-        capabilities=[ActonceDurability(reads=["judge", "notify", "pay"])],
+        capabilities=[ActonceDurability(reads=READS)],
         **options,
     )
 
