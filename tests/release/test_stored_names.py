@@ -17,7 +17,7 @@ from tests.marks import require
 
 import actonce.errors
 from actonce import CallableSink, Child, Context, Step
-from actonce.core.stored_names import first_defined_in
+from actonce.core.stored_names import digested_parameters, first_defined_in
 from actonce.engine.handler import adapter_api
 from actonce.errors import TaskFailed
 from actonce.features.changes.arguments import Arguments
@@ -73,7 +73,8 @@ CHILD_IN_A_GRAPH = ("msgpack", b"\xc7/\x02\x93\xbcactonce.engine.context_calls\x
 def describe_and_close(coroutine):
     code = coroutine.cr_code
     arguments = inspect.getargs(code)
-    names = [*arguments.args, *filter(None, [arguments.varargs]), *code.co_freevars]
+    digested = digested_parameters(coroutine.cr_frame.f_globals["__name__"], code)
+    names = [*digested, *filter(None, [arguments.varargs]), *code.co_freevars]
     coroutine.close()
     return f"{code.co_qualname}({', '.join(names)})"
 

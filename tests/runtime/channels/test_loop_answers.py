@@ -9,6 +9,7 @@ from actonce.testing import Harness
 pytestmark = pytest.mark.slow
 
 NO_ANSWER = "The model gave no answer. Please try again."
+NO_ANSWER_AFTER_TOOLS = "The model gave no answer. A part of what you asked for may have been done."
 
 
 def say(bot, text, sender="8"):
@@ -20,8 +21,8 @@ def say(bot, text, sender="8"):
     ("text", "tool", "expected"),
     [
         ("I will remind you.", "remind", "I will remind you."),
-        ("I have booked it.", "missing", f"{NO_ANSWER} A part of what you asked for may have been done."),
-        ("", "remind", f"{NO_ANSWER} A part of what you asked for may have been done."),
+        ("I have booked it.", "missing", NO_ANSWER_AFTER_TOOLS),
+        ("", "remind", NO_ANSWER_AFTER_TOOLS),
     ],
 )
 def test_an_empty_last_message_gives_the_text_before_it_unless_a_call_has_failed(text, tool, expected):

@@ -3,6 +3,7 @@
 import itertools
 
 from actonce.core.app import VERSION_VARIABLE
+from actonce.testing.progress import wait_reason
 
 
 class World:
@@ -28,5 +29,7 @@ class World:
 
 
 def say_yes(bot, task, signal="approval"):
+    """Answer as a person does who has read the listing, which names the question's id where that is needed."""
     bot.skip("1m")
-    task.signal(signal, True)
+    needs_id = "(question " in wait_reason(bot._replica.engine, task.id)
+    task.signal(signal, True, question=task.question(signal) if needs_id else None)

@@ -216,7 +216,7 @@ def test_a_handler_that_is_unloaded_in_a_wait_continues_its_stream():
         try:
             ctx.emit("begin")
             await ctx.step("model", lambda: ctx.emit("may I?") and None)
-            ctx.emit(await ctx.wait_for("approval"))
+            ctx.emit(await ctx.wait_for("approval", returns=str))
         finally:
             ctx.emit("finally")
 
