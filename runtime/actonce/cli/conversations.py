@@ -71,7 +71,8 @@ def delete(kind: str, key: str, at: str, secret_file: Path | None, as_json: bool
     """Delete a conversation with its messages and memory.
 
     It cancels the unfinished turns and waits for their failure hooks. Then it begins an erasure, as `erase` does,
-    which revokes its tokens. The next turn starts with empty memory.
+    which revokes its tokens. It refuses that last step while a turn's child is unfinished or a side effect is in doubt.
+    The next turn starts with empty memory.
     """
     client = Client(at, secret_file)
     client.delete_conversation(kind, key)

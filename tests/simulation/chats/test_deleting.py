@@ -5,8 +5,8 @@ import json
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.harness import run
-from tests.simulation.chats.chatting import answer, chats, person, read_events
+from tests.runtime.harness import Lab, run
+from tests.simulation.chats.chatting import SETTINGS, User, answer, chats, person, read_events
 from tests.simulation.chats.keeping import PHOTO, SECRET_WORD, holders, start
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
@@ -375,5 +375,72 @@ def test_a_user_token_finds_nothing_of_a_conversation_that_an_operator_has_delet
         await operator.ask(f"DELETE /conversations/reply/{chat_key('reply', user_prefix('ada'), 'gone')}")
         assert (await chats(ada), (await reopen(ada, "gone")).messages) == ([], [])
         assert SECRET_WORD not in json.dumps(await ada.follow(task))
+
+    run(scenario)
+
+
+async def start_shop():
+    """A chat whose turns hand an order to a child, or charge a bank that never answers."""
+    agent, shipped = new_agent("diary"), []
+    agent.chat("reply")
+
+    @agent.task("ship")
+    async def ship(ctx, order):
+        await ctx.sleep(60)
+        shipped.append(order)
+
+    async def charge():
+        await asyncio.sleep(500)
+
+    @agent.task("reply")
+    async def reply(ctx, message):
+        text = message["text"]
+        if text == "pay":
+            await ctx.effect("charge", charge)
+        await ctx.spawn("ship", text, cancel_with_parent=text == "browse")
+        await asyncio.sleep(500)
+
+    lab = Lab(lambda world, feed: agent, "ab", SETTINGS)
+    await lab.form()
+    return User(lab), shipped
+
+
+async def delete_during(operator, text):
+    await operator.send(text)
+    await asyncio.sleep(1)
+    return await operator.request("DELETE /conversations/reply/ada")
+
+
+def test_a_deletion_does_not_drop_an_order_that_a_child_still_has_to_ship():
+    async def scenario():
+        operator, shipped = await start_shop()
+        refusal = await delete_during(operator, "tea")
+        assert (refusal.status, b"has not finished" in refusal.body) == (409, True)
+        await asyncio.sleep(70)
+        assert shipped == ["tea"]
+        assert await status_of(operator, "DELETE /conversations/reply/ada") == 200
+        assert await operator.turns() == []
+
+    run(scenario)
+
+
+def test_a_child_that_is_cancelled_with_its_turn_does_not_hold_up_a_deletion():
+    async def scenario():
+        operator, shipped = await start_shop()
+        assert (await delete_during(operator, "browse")).status == 200
+        await asyncio.sleep(70)
+        assert (shipped, await operator.turns()) == ([], [])
+
+    run(scenario)
+
+
+def test_a_deletion_does_not_forget_a_payment_that_its_cancellation_has_put_in_doubt():
+    async def scenario():
+        operator, _ = await start_shop()
+        refusal = await delete_during(operator, "pay")
+        assert (refusal.status, b"is in doubt" in refusal.body) == (409, True)
+        assert len(await operator.ask("GET /doubts")) == 1
+        assert await status_of(operator, "POST /erasures/reply/ada", {}) == 200
+        assert await operator.turns() == []
 
     run(scenario)

@@ -83,6 +83,21 @@ def status(engine: Engine, conversation: str) -> ErasureStatus | None:
     )
 
 
+def unfinished_work(engine: Engine, conversation: str) -> Steps[str | None]:
+    """Describe a side effect in doubt, or an unfinished descendant of a turn, which an erasure would drop."""
+    ledger = engine.ledger
+    doubts = {doubt.effect.intent.task: doubt.key for doubt in engine.doubts.open() if doubt.effect.intent is not None}
+    resident = yield from resident_links(ledger.state)
+    for task in family(ledger.archive, resident, conversation):
+        yield
+        known = ledger.task(task)
+        if task in doubts:
+            return f"its side effect {doubts[task]!r} is in doubt"
+        if known.task is not None and known.turn is None and known.done is None:
+            return f"its task {task!r} has not finished"
+    return None
+
+
 def export(engine: Engine, conversation: str) -> Steps[ConversationExport | None]:
     """Return all that is stored of the conversation here, or None if there is nothing. Large values are placeholders.
 

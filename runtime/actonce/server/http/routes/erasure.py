@@ -4,9 +4,11 @@ import sys
 from functools import partial
 from typing import TypedDict
 
+import anyio
 import anyio.lowlevel
 
 from actonce.core.auth.tokens import Scope
+from actonce.core.errors import WrongState
 from actonce.core.settings import MIB
 from actonce.engine.status.erasure import ConversationExport, ErasureStatus
 from actonce.engine.status.steps import paced
@@ -20,6 +22,9 @@ from actonce_transports import HttpResponse
 
 HISTORIES_BYTES_MAX = 256 * MIB
 """Every turn repeats the client's history, so those of a chat with photos would fill any memory."""
+CHILDREN_END_S = 3.0
+"""How long a deletion waits for children. Those that are cancelled with their turn end a moment after it."""
+CHILDREN_POLL_S = 0.25
 
 
 class ConversationDeleted(TypedDict):
@@ -45,9 +50,22 @@ async def delete_conversation(call: Call, conversation: ConversationPath) -> Con
         deleted = await call.command(partial(call.commands.delete_conversation, conversation))
     if not deleted.found and not await paced(call.queries.chat_has_content(conversation)):
         raise Refused(404, f"no conversation {conversation!r} is known here")
-    # The erasure comes second, because it would end the unfinished turns without their failure hooks.
+    # The erasure comes last, because it would end the unfinished turns without their failure hooks.
+    await _check_nothing_is_unfinished(call, conversation)
     await begin_erasure(call, conversation)
     return ConversationDeleted(conversation=conversation, cancelled=deleted.cancelled)
+
+
+async def _check_nothing_is_unfinished(call: Call, conversation: str) -> None:
+    """An order that a turn has handed to a child, or a payment in doubt, must not vanish with the messages."""
+    deadline = anyio.current_time() + CHILDREN_END_S
+    while (work := await paced(call.queries.unfinished_work(conversation))) is not None:
+        if anyio.current_time() >= deadline:
+            raise WrongState(
+                f"the turns of {conversation!r} are cancelled and its memory is deleted, but its messages and tokens "
+                f"remain, because {work}. Repeat the deletion once that has ended, or erase the conversation to drop it"
+            )
+        await anyio.sleep(CHILDREN_POLL_S)
 
 
 class ErasureStarted(ErasureStatus):
