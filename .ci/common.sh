@@ -37,7 +37,6 @@ take_copy() {
     cd "$copy"
 }
 
-# The pip that comes with Python 3.11 takes three times as long, here and in the tests that install a project.
 integration_libraries() {
     "$bin/pip" install --quiet --constraint constraints.txt --upgrade pip
     "$bin/pip" install --quiet --constraint constraints.txt --editable '.[dev,docs,integration-tests]'

@@ -52,7 +52,7 @@ get_chromium() {
 
 # Node.js and the official clients of AG-UI and Vercel, for the tests of their protocols.
 get_node_clients() {
-    get_conda "npm node" nodejs=22 || return
+    get_conda "npm node" nodejs=26 || return
     cp -r tests/integrations/node_clients "$scratch"
     (cd "$scratch/node_clients" && timeout 600 npm ci --ignore-scripts --no-audit) >"$scratch/npm.txt" 2>&1 || return
     echo "NODE_PATH=$scratch/node_clients/node_modules" >>"$scratch/variables"

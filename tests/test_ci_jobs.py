@@ -122,7 +122,6 @@ def test_a_failed_release_check_hides_no_later_job(run, tmp_path):
         checkout='{tmp_path}' bin=$tools
         ln -s /bin/true "$bin/python"
         take_copy() {{ cd "$checkout"; }}
-        on_newest_python() {{ :; }}
         project_trial() {{ :; }}
         llama() {{ :; }}
         matrix() {{ false; }}

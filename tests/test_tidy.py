@@ -410,7 +410,7 @@ def undeclared(root: Path) -> Iterator[str]:
     needed = [*project["dependencies"], *(one for extra in project["optional-dependencies"].values() for one in extra)]
     declared = {re.split(r"[^\w-]", one)[0].removesuffix("-py") for one in needed}
     declared = {IMPORT_NAMES.get(one, one.replace("-", "_")) for one in declared}
-    known = {*PACKAGES, *sys.stdlib_module_names, "annotationlib", *declared}  # standard from Python 3.14 on
+    known = {*PACKAGES, *sys.stdlib_module_names, *declared}
     known.add("app")  # the project of `init --web`, into which the files of examples/integrations/web_app are copied
     for name, source in modules(root, SOURCE_ROOTS):
         for line, imported in imports(name, source):

@@ -24,7 +24,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 35
     container: &container
-      image: python:3.11-bookworm # the scripts take programs from Debian's packages, as root
+      image: python:3.15-bookworm # the scripts take programs from Debian's packages, as root
       options: --init --shm-size=1g
     steps: &steps
       - uses: actions/checkout@v5
@@ -48,7 +48,7 @@ jobs:
       matrix:
         command:
           - release llama matrix upgrades frameworks projects processes
-          - release newest web_trial simulations without_bugs
+          - release web_trial simulations without_bugs
           - release cold_starts seeds large_seeds
           - search 120
           - latest

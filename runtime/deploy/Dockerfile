@@ -1,5 +1,5 @@
 # Build from the root of the checkout: docker build -f runtime/deploy/Dockerfile -t actonce-bot:0.1 .
-FROM python:3.11-slim
+FROM python:3.15-slim
 
 RUN --mount=type=bind,target=/source \
     pip install --no-cache-dir --constraint /source/constraints.txt /source

@@ -3,7 +3,7 @@
 import pytest
 
 BUDGETS = {
-    # An agent turn, summed over three replicas. Python 3.12 and later count fewer calls: comprehensions make none.
+    # An agent turn, summed over three replicas.
     "turn: Python calls": 5_850,
     "turn: bytes of journal rows": 35_500,
     "turn: bytes of archive rows": 21_000,

@@ -40,7 +40,7 @@ async def address(tmp_path):
         yield replica.address
 
 
-@pytest.fixture(params=["@ai-sdk/react", "ai-sdk-react-4"], ids=["6", "7"])
+@pytest.fixture(params=["ai-sdk-react-3", "@ai-sdk/react"], ids=["6", "7"])
 def library(request):
     """The path of `ai` in the version that this binding for React uses."""
     path = f"require.resolve('ai', {{paths: [require.resolve('{request.param}')]}})"

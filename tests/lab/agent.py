@@ -3,7 +3,6 @@ their own, so that no process table proves a death; and with bugs that can be pl
 
 Environment, beside that of `actonce.lab.bench.agent`: ACTONCE_LAB_HOST, the name of the host; ACTONCE_LAB_PLANT, one of
 PLANTS; ACTONCE_LAB_BLOCK_S, how long the blocking handlers block; ACTONCE_LAB_AHEAD_S, how far the wall clock is ahead.
-(libfaketime would skew it for the whole process, but its version 0.9.10 makes `time.sleep` of Python 3.11 fail.)
 """
 
 import os

@@ -174,7 +174,6 @@ def unpack(*, repository, commit, target):
     with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
         unpacked = Path(scratch) / "source"
         with tarfile.open(fileobj=io.BytesIO(archived.stdout)) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
             archive.extractall(unpacked)
         try:
             unpacked.rename(target)

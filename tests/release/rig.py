@@ -105,7 +105,6 @@ class Rig:
     def unpack_data(self, name="data"):
         [file] = self.fixtures.glob(f"{name}.tar.*")
         with tarfile.open(file) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
             archive.extractall(self.folder)
 
     def kill(self):

@@ -67,7 +67,6 @@ def name_of(fixtures):
 def unpack(fixtures, folder):
     [file] = fixtures.glob("data.tar.*")
     with tarfile.open(file) as packed:
-        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         packed.extractall(folder)
     return folder / "a"
 

@@ -46,7 +46,7 @@ class Authority:
         )
         for extension in extensions:
             builder = builder.add_extension(extension, critical=not isinstance(extension, x509.SubjectAlternativeName))
-        # From Python 3.13, the default TLS context demands both key identifiers.
+        # The default TLS context demands both key identifiers.
         builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
         builder = builder.add_extension(issuer, critical=False)

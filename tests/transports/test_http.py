@@ -403,7 +403,7 @@ async def test_who_has_gone_keeps_no_place() -> None:
             await ended.wait()
 
 
-@pytest.mark.filterwarnings("ignore:.*use of fork")  # of Python 3.12 on: beside threads
+@pytest.mark.filterwarnings("ignore:.*use of fork")  # beside threads
 async def test_a_forked_child_does_not_keep_a_closed_connection_open() -> None:
     """As of a process pool. Else a client sends his next request on it, and waits for ever."""
     async with serving() as transport:

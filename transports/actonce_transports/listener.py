@@ -96,7 +96,7 @@ class Listener:
     def serve(self, listening: socket.socket) -> None:
         """Accept connections on one more `listening_socket`, and close it in the end.
 
-        Not asyncio's own server: on 3.11 it loses sight of connections that are accepted while it closes.
+        Not asyncio's own server, which has been seen to lose sight of connections that are accepted while it closes.
         """
         self._sockets.append(listening)
         self._accept_on(listening)

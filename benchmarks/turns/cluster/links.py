@@ -46,7 +46,7 @@ class Links:
         """Yield a port that leads to `port`, with the delay of the link between these two nodes."""
 
         async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with closing(writer), suppress(OSError, asyncio.CancelledError):  # Python 3.11 would log a cancellation
+            with closing(writer), suppress(OSError, asyncio.CancelledError):
                 far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
                 await asyncio.gather(self._carry(ends, reader, far_writer), self._carry(ends, far_reader, writer))
 

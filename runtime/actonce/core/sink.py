@@ -206,5 +206,5 @@ class Stamping(Protocol):
 
 
 def is_stamping(sink: object) -> TypeGuard[Stamping]:
-    """As `isinstance(sink, Stamping)`, which inspects the protocol anew at each call before Python 3.12."""
+    """As `isinstance(sink, Stamping)`, but faster, and it also sees through a wrapper's `__getattr__`."""
     return getattr(sink, "stamped", None) is not None

@@ -22,7 +22,7 @@ _UNIX = re.compile(r"\d{10,}(?:\.\d+)?")
 _OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?", re.IGNORECASE)
 _WITH_ZONE = re.compile(r"(\d{4}\S+(?: \d\S*)?)(?: +([^\d\s].*)|\[(.+)\])")
 _WITHOUT_SECONDS = re.compile(r"(?<=\d[T ])(\d\d)(?::?(\d\d))?(?=[.,]\d)")
-"""A fraction after the hour or the minute. Python 3.11 takes it for that of a second, and 3.15 refuses it."""
+"""A fraction after the hour or the minute, which `datetime.fromisoformat` refuses."""
 _MAIL_DATE = re.compile(r"(?:[A-Za-z]{3}, )?\d\d? [A-Za-z]{3} \d{4} [\d:]+ (?:GMT|UTC?|[+-]\d{4})")
 _REGIONS = {
     "America/New_York": ("ET", "EST", "EDT"),

@@ -257,10 +257,7 @@ def _inherited_run(frame: types.FrameType | None) -> Run | None:
         match frame.f_globals.get("__name__"), frame.f_code.co_qualname:
             case "asyncio.events", "Handle._run":
                 context = getattr(frame.f_locals.get("self"), "_context", None)
-            case "concurrent.futures.thread", "_WorkItem.run":
-                call = getattr(frame.f_locals.get("self"), "fn", None)
-                context = getattr(getattr(call, "func", None), "__self__", None)
-            case "concurrent.futures.thread", "WorkerContext.run":  # from Python 3.14 on
+            case "concurrent.futures.thread", "WorkerContext.run":
                 context = getattr(getattr(frame.f_locals.get("fn"), "func", None), "__self__", None)
             case str(module), _ if module.partition(".")[0] == "anyio":
                 # Python cannot tell another thread's context. To enter one, a worker must hold it, under whatever name.

@@ -12,7 +12,6 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -60,7 +59,7 @@ class NostrSink:
     which only the content is needed. Each publish takes a connection of its own. The sink answers a NIP-42
     challenge with its key. A relay may reject a delayed event as too old.
 
-    It needs the extra `nostr`, which works up to Python 3.13, because coincurve 21 does not install on later versions.
+    It needs the extra `nostr`.
     """
 
     dedupe_window_s = float("inf")
@@ -71,9 +70,9 @@ class NostrSink:
         self, relay: str, secret_key: str, *, kind: int = 1, timeout_s: Duration = 10.0, proxy: str | None = None
     ) -> None:
         try:
-            from coincurve import PrivateKey, PublicKeyXOnly
+            from nostr_sdk import Keys, NostrSdkError
         except ImportError:
-            raise ConfigError(f"NostrSink needs secp256k1: {_how_to_install()}") from None
+            raise ConfigError("NostrSink needs nostr-sdk: run `actonce install nostr`") from None
         try:
             self._uses_tls = parse_uri(relay).secure
         except InvalidURI as error:
@@ -85,10 +84,10 @@ class NostrSink:
         self._kind = kind
         self._proxy = choose_proxy(proxy, relay)
         try:
-            self._secret = PrivateKey(bytes.fromhex(secret_key))
-        except ValueError:
+            self._keys = Keys.parse(secret_key)
+        except NostrSdkError:
             raise ConfigError("the secret key of a NostrSink is no key of secp256k1") from None
-        self.public_key = PublicKeyXOnly.from_secret(self._secret.secret).format().hex()
+        self.public_key: str = self._keys.public_key().to_hex()
 
     def stamped(self, body: Json, wall_s: float) -> Json:
         """The body with the time of its first post. See `Stamping`."""
@@ -173,7 +172,7 @@ class NostrSink:
             "kind": kind,
             "tags": tags,
             "content": content,
-            "sig": self._secret.sign_schnorr(name).hex(),
+            "sig": self._keys.sign_schnorr(name),
         }
 
     def _parts(self, body: Json) -> tuple[str, int, list[Any], int]:
@@ -267,12 +266,3 @@ async def _close(socket: ClientConnection) -> None:
 def _has_control(content: str, tags: list[Any]) -> bool:
     """NIP-01 names the escapes of seven characters; of other control characters two programs make two hashes."""
     return any(_CONTROL.search(text) for text in [content, *(part for tag in tags for part in tag)])
-
-
-def _how_to_install() -> str:
-    if sys.version_info < (3, 14):
-        return "run `actonce install nostr`"
-    return (
-        "the extra 'nostr' leaves coincurve out from Python 3.14 on, where its version 21 does not build; "
-        "use Python 3.11 to 3.13, or install a later coincurve"
-    )

@@ -181,8 +181,6 @@ async def test_results_and_changes_of_the_context_keep_their_types(sdk, durable,
 
 @pytest.mark.parametrize("written", ["'Undefined'", "Undefined"])
 async def test_a_field_of_an_undefined_type_spoils_no_other_of_the_context(sdk, durable, server, tmp_path, written):
-    if written == "Undefined" and sys.version_info < (3, 14):
-        pytest.skip("annotations are lazy from Python 3.14 on")
     names = {"Booking": Booking, "__name__": __name__}
     exec(f"class Trip(Booking):\n    client: {written} = None", names)
 

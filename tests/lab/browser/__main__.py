@@ -48,7 +48,7 @@ def print_pauses(answers: list[Answer]) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--answers", type=int, default=100)
-    parser.add_argument("--sdk", type=int, choices=(6, 7), default=6, help="the version of the AI SDK")
+    parser.add_argument("--sdk", type=int, choices=(6, 7), default=7, help="the version of the AI SDK")
     parser.add_argument("--seed", type=int, default=1, help="chooses the moments of the faults")
     parser.add_argument("--plant", choices=trial.PLANTS, help="a bug in the module, which the trial must find")
     parser.add_argument("--folder", type=Path, help="a new folder, which keeps the logs")

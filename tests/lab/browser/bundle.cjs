@@ -2,7 +2,7 @@
 const { join } = require("node:path");
 
 const [sdk, outfile] = process.argv.slice(2);
-const react = require.resolve({ 6: "@ai-sdk/react", 7: "ai-sdk-react-4" }[sdk]);
+const react = require.resolve({ 6: "ai-sdk-react-3", 7: "@ai-sdk/react" }[sdk]);
 require("esbuild").buildSync({
   entryPoints: [join(__dirname, "page.jsx")],
   outfile,

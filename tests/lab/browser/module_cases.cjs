@@ -14,7 +14,7 @@ let connect, sdk, moduleUrl;
 const asModule = (source) => `data:text/javascript,${encodeURIComponent(source).replaceAll("'", "%27")}`;
 
 before(async () => {
-  const react = require.resolve({ 6: "@ai-sdk/react", 7: "ai-sdk-react-4" }[SDK]);
+  const react = require.resolve({ 6: "ai-sdk-react-3", 7: "@ai-sdk/react" }[SDK]);
   const ai = await import(require.resolve("ai", { paths: [react] }));
   sdk = { Chat: (await import(react)).Chat, DefaultChatTransport: ai.DefaultChatTransport };
   moduleUrl = asModule(await (await fetch(`${REPLICA}/actonce-chat.js`)).text());

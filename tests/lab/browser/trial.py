@@ -224,7 +224,7 @@ def find_chromium() -> str | None:
 
 def missing_programs() -> dict[str, str]:
     """What this machine lacks, by the variable that excuses it in CI."""
-    check = ["node", "-e", "require.resolve('esbuild'), require.resolve('ai-sdk-react-4')"]
+    check = ["node", "-e", "require.resolve('esbuild'), require.resolve('ai-sdk-react-3')"]
     has_packages = shutil.which("node") and subprocess.run(check, check=False, capture_output=True).returncode == 0
     needs = {
         "ACTONCE_WITHOUT_CHROMIUM": ("Chromium with Playwright", find_chromium() and find_spec("playwright")),

@@ -44,8 +44,7 @@ def test_the_libraries_go_to_the_pip_of_this_python(installer, monkeypatch):
     [command] = installer
     assert command[:5] == [sys.executable, "-P", "-m", "pip", "install"]
     libraries = {re.match(r"[\w.-]+", requirement)[0]: requirement for requirement in command[5:]}
-    assert {"python-telegram-bot", "httpx"} <= set(libraries)
-    assert libraries["coincurve"].endswith("; (python_version < '3.14')")
+    assert {"python-telegram-bot", "httpx", "nostr-sdk"} <= set(libraries)
     assert "slack_sdk" not in libraries
 
 

@@ -56,7 +56,7 @@ agent = Agent("kevin")
 
 @agent.task("fork")
 async def fork(ctx, payload):
-    warnings.simplefilter("ignore")  # of Python 3.12 on: a fork beside threads
+    warnings.simplefilter("ignore")  # of a fork beside threads
     child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(3600,))
     child.start()
     return child.pid

@@ -1,4 +1,4 @@
-"""Annotations may name what only type checkers import: as text, and from Python 3.14 on without quotes."""
+"""Annotations may name what only type checkers import: as text, or without quotes."""
 
 import sys
 from datetime import date
@@ -101,10 +101,9 @@ class Later:
 DAY = date(2030, 1, 7)
 PLAIN = {"day": "2030-01-07", "notes": ["ring"]}
 WAIT_S = 90
-is_lazy = pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy from Python 3.14 on")
 
 
-@pytest.fixture(params=["text", pytest.param("lazy", marks=is_lazy)])
+@pytest.fixture(params=["text", "lazy"])
 def shop(request, tmp_path, monkeypatch):
     name = f"shop_with_{request.param}_annotations"
     first_line = "from __future__ import annotations" if request.param == "text" else ""

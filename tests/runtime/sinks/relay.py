@@ -4,20 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
-import sys
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from importlib.util import find_spec
 from typing import Any
 
-import pytest
+from nostr_sdk import Event
 from websockets.asyncio.server import Server, ServerConnection, serve
-
-CAN_SIGN = sys.version_info < (3, 14) or find_spec("coincurve") is not None
-"""Before Python 3.14 the extra `dev` installs coincurve, so there a test fails without it."""
-needs_coincurve = pytest.mark.skipif(not CAN_SIGN, reason="coincurve does not install on this Python")
 
 
 @dataclass
@@ -74,13 +68,11 @@ class Relay:
         return is_signed and is_answer and is_fresh and event["pubkey"] in self.members
 
     def take(self, event: dict[str, Any]) -> tuple[bool, str]:
-        from coincurve import PublicKeyXOnly
-
         row = [0, *(event[name] for name in ("pubkey", "created_at", "kind", "tags", "content"))]
         name = hashlib.sha256(json.dumps(row, separators=(",", ":"), ensure_ascii=False).encode()).digest()
         if name.hex() != event["id"]:
             return False, "invalid: the id is not the hash"
-        if not PublicKeyXOnly(bytes.fromhex(event["pubkey"])).verify(bytes.fromhex(event["sig"]), name):
+        if not Event.from_json(json.dumps(event)).verify_signature():
             return False, "invalid: the signature is wrong"
         if event["id"] in self.events:
             return True, "duplicate: already have this event"

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from tests.runtime.sinks.relay import Relay, needs_coincurve, relaying
+from tests.runtime.sinks.relay import Relay, relaying
 from tests.runtime.sinks.test_http_sink import closed, opened
 from tests.runtime.sinks.test_http_stream import begin_with_a_silent_address
 
@@ -14,7 +14,7 @@ from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused,
 from actonce.sinks.nostr import NostrSink
 from actonce_crdt import Json
 
-pytestmark = [pytest.mark.anyio, needs_coincurve]
+pytestmark = pytest.mark.anyio
 SECRET = "1" * 64
 AT = 1_700_000_000.0
 SHORT_S = 0.3
@@ -116,7 +116,7 @@ async def test_a_relay_that_hangs_is_unknown() -> None:
 
 async def test_nobody_there_and_a_closed_gate() -> None:
     sink = NostrSink("ws://127.0.0.1:9", SECRET, timeout_s=SHORT_S)
-    with pytest.raises(SinkRefused, match="UnicodeError"):
+    with pytest.raises(SinkRefused, match="UnicodeEncodeError"):
         await NostrSink("ws://relay..svc", SECRET).publish(sink.stamped("hello", AT), "k", 1, opened)
     with pytest.raises(SinkRefused) as caught:
         await sink.publish(sink.stamped("hello", AT), "k", 1, opened)
@@ -160,3 +160,8 @@ async def test_the_gate_is_asked_again_after_authentication() -> None:
         with pytest.raises(GateClosed):
             await sink.publish(sink.stamped("hello", AT), "k", 1, lambda: next(gates)())
     assert relay.arrivals == []
+
+
+def test_the_public_key_is_that_of_the_first_test_vector_of_bip_340():
+    sink = NostrSink("ws://127.0.0.1:9", f"{3:064x}")
+    assert sink.public_key == "f9308a019258c31049344f85f89d5229b531c845836f99b08601f113bce036f9"

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import httpcore
 import pytest
-from tests.runtime.sinks.relay import Relay, needs_coincurve, relaying
+from tests.runtime.sinks.relay import Relay, relaying
 from tests.runtime.sinks.test_http_sink import BODY, WAIT_S, closed, http, opened, serving, using
 from tests.runtime.sinks.test_nostr_sink import AT, SECRET
 
@@ -191,7 +191,6 @@ async def test_matrix_uses_the_proxy():
     assert [head.split()[0] for head in heads] == ["GET"]  # the PUT follows on that connection
 
 
-@needs_coincurve
 async def test_nostr_uses_the_proxy():
     async with relaying(Relay()) as relay, proxying() as (proxy, heads):
         nostr = NostrSink(relay.url, SECRET, proxy=proxy)
@@ -200,11 +199,7 @@ async def test_nostr_uses_the_proxy():
     assert len(relay.arrivals) == 1
 
 
-@pytest.mark.parametrize(
-    ("version", "advice"), [((3, 13), "run `actonce install nostr`"), ((3, 14), "use Python 3.11 to 3.13")]
-)
-def test_a_nostr_sink_without_coincurve_says_what_to_do(monkeypatch, version, advice):
-    with monkeypatch.context() as patch, pytest.raises(ConfigError, match=advice):  # noqa: PT012
-        patch.setitem(sys.modules, "coincurve", None)
-        patch.setattr(sys, "version_info", version)
+def test_a_nostr_sink_without_its_library_says_what_to_do(monkeypatch):
+    monkeypatch.setitem(sys.modules, "nostr_sdk", None)
+    with pytest.raises(ConfigError, match="run `actonce install nostr`"):
         NostrSink("ws://127.0.0.1:9", SECRET)

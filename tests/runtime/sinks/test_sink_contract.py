@@ -13,7 +13,7 @@ from typing import Any
 import anyio
 import h11
 import pytest
-from tests.runtime.sinks.relay import Relay, needs_coincurve, relaying
+from tests.runtime.sinks.relay import Relay, relaying
 
 from actonce.core.errors import SinkError, SinkRefused, SinkUnknown
 from actonce.core.sink import Gate, Sink
@@ -242,7 +242,6 @@ class TestFailover(SinkContract):
         return FailoverBench()
 
 
-@needs_coincurve
 class TestNostr(SinkContract):
     @pytest.fixture
     def bench(self) -> SinkBench:

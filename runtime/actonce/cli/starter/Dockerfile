@@ -1,13 +1,13 @@
 # One image for the replicas, the backend and the shop, with the built page in it.
 
-FROM node:22-slim AS page
+FROM node:26-slim AS page
 WORKDIR /web
 COPY web/package.json web/package-lock.json ./
 RUN npm ci --no-audit --no-fund
 COPY web ./
 RUN npm run build
 
-FROM python:3.13-slim
+FROM python:3.15-slim
 # A new volume takes its owner from the folder that it covers.
 RUN useradd --uid 10001 --user-group --home-dir /var/lib/actonce --create-home app \
     && install -d -o app -g app /var/lib/orders /var/lib/replicas/a /var/lib/replicas/b /var/lib/replicas/c

@@ -46,7 +46,7 @@ def upgrade_actonce(source: str) -> None:
 
 def install() -> None:
     if shutil.which("npm") is None:
-        sys.exit("The page needs Node.js 20.19 or later, with npm: https://nodejs.org")
+        sys.exit("The page needs Node.js 26 or later, with npm: https://nodejs.org")
     with ThreadPoolExecutor() as pool:
         page = pool.submit(install_if_changed, WEB / "node_modules", install_with_npm)
         install_if_changed(VENV, install_with_uv if (ROOT / "uv.lock").exists() else install_with_pip)

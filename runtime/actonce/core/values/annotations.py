@@ -1,4 +1,4 @@
-"""Reads the annotations of users' functions and classes, whether they are text or, from Python 3.14 on, lazy.
+"""Reads the annotations of users' functions and classes, whether they are text or lazy.
 
 Each annotation is resolved alone, so a name that only type checkers import spoils no other. Pydantic is recognised by
 its attributes and never imported.
@@ -6,6 +6,7 @@ its attributes and never imported.
 
 from __future__ import annotations
 
+import annotationlib
 import dataclasses
 import inspect
 import sys
@@ -13,23 +14,15 @@ import typing
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from types import ModuleType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin
 
 import msgspec
 
-if sys.version_info >= (3, 14):
-    import annotationlib
-
-    # A name that is not defined becomes a `ForwardRef`, which `resolve` treats as it treats text.
-    _get_annotations = partial(annotationlib.get_annotations, format=annotationlib.Format.FORWARDREF)
-    _signature = partial(inspect.signature, annotation_format=annotationlib.Format.FORWARDREF)
-else:
-    _get_annotations = inspect.get_annotations
-    _signature = inspect.signature
-
 Scope = Mapping[str, Any]
+_FORMAT = annotationlib.Format.FORWARDREF
+"""A name that is not defined becomes a `ForwardRef`, which `resolve` treats as it treats text."""
 _SCOPE = "__actonce_scope__"
 """On a class that was defined in a function: the types of that function, which its annotations may name."""
 _FALLBACK: Scope = {"Json": Any}
@@ -42,13 +35,13 @@ class Unresolved(Exception):
 
 def signature(function: Callable[..., Any]) -> inspect.Signature:
     """As `inspect.signature`, but an annotation may name what is not defined. Pass annotations to `resolve`."""
-    return _signature(function)
+    return inspect.signature(function, annotation_format=_FORMAT)
 
 
 def written_annotations(owner: Any) -> Mapping[str, Any]:
     """The annotations of a function, or of a class without its bases. Pass each to `resolve`."""
     try:
-        return _get_annotations(owner)
+        return annotationlib.get_annotations(owner, format=_FORMAT)
     except (TypeError, ValueError):  # it is neither
         return {}
 

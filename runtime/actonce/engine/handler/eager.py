@@ -21,7 +21,7 @@ _Method = TypeVar("_Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def eager(method: _Method) -> _Method:
-    """Mark a plain method as a coroutine function, as `inspect.markcoroutinefunction` does from Python 3.12 on.
+    """Make a plain method look like a coroutine function.
 
     Frameworks and mocks ask that, to decide whether a function is awaited or runs in a thread.
     """

@@ -5,23 +5,15 @@ Later releases record that with `Context.run_state`. While one of those two was 
 
 from __future__ import annotations
 
-import inspect
 import json
 import sys
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass
-from functools import lru_cache, partial
+from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
-from actonce.core.values.annotations import is_pydantic_model
-
-if sys.version_info >= (3, 14):
-    import annotationlib
-
-    _written_annotations = partial(annotationlib.get_annotations, format=annotationlib.Format.FORWARDREF)
-else:
-    _written_annotations = inspect.get_annotations
+from actonce.core.values.annotations import is_pydantic_model, written_annotations
 
 LoadTyped = Callable[[str, Any], Any]
 """Makes a value from its JSON and its annotation. The adapter passes it in, since it needs pydantic."""
@@ -67,7 +59,7 @@ def _class_annotations(owner: type) -> dict[str, Any]:
     for cls in reversed(owner.__mro__):
         names = {**vars(cls), **getattr(sys.modules.get(cls.__module__), "__dict__", {})}
         names |= {one.__name__: one for one in vars(cls).get("__type_params__", ())}
-        for name, written in _written_annotations(cls).items():
+        for name, written in written_annotations(cls).items():
             try:
                 found |= get_type_hints(SimpleNamespace(__annotations__={name: written}), {}, names)
             except (NameError, AttributeError, TypeError):  # as for a name that is imported only for type checkers

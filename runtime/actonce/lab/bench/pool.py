@@ -52,7 +52,7 @@ class WorkerProcess:
             WorkerFailed: it ended, or takes too long.
         """
         try:
-            async with asyncio.timeout(timeout_s):  # `wait_for` can swallow a cancellation before Python 3.12
+            async with asyncio.timeout(timeout_s):
                 return json.loads(await self._reader.readuntil())
         except TimeoutError:
             why = f"does not answer within {timeout_s:g} s"

@@ -22,7 +22,7 @@ IDLE_S = 600.0
 
 def workers_max(settings: Settings) -> int:
     """`Settings.process_workers`, with its default filled in."""
-    cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    cpus = os.process_cpu_count() or 1
     return settings.process_workers or min(max(WORKERS_MIN, cpus), max(1, fixed_slots(settings)))
 
 

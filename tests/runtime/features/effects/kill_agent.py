@@ -8,7 +8,6 @@ import json
 import math
 import os
 from collections.abc import Callable
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -68,9 +67,8 @@ SINKS: dict[str, Sink] = {
     "http-once": HttpSink(ONCE_URL, dedupe_window_s=math.inf, timeout_s=1.0),
     "file": FileSink("effects.jsonl"),
     "callable": CallableSink(append, publish_timeout_s=1.0),
+    "nostr": NostrSink(RELAY_URL, "3" * 64, timeout_s=1.0),
 }
-if find_spec("coincurve") is not None:
-    SINKS["nostr"] = NostrSink(RELAY_URL, "3" * 64, timeout_s=1.0)
 
 agent = Agent("kevin")
 for name, sink in SINKS.items():

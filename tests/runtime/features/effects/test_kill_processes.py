@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 from tests.processes import Process, replica_of
 from tests.runtime.features.effects.room import effect_of
-from tests.runtime.sinks.relay import CAN_SIGN, Relay, relaying
+from tests.runtime.sinks.relay import Relay, relaying
 from tests.runtime.sinks.test_sink_contract import HttpService
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
@@ -127,7 +127,6 @@ def keys_in(folder: Path) -> list[str]:
 @pytest.mark.promise("A replica crashes during a task")
 @pytest.mark.parametrize("pairs", CASES, ids=lambda pairs: "+".join(f"{sink}:{rule}" for sink, rule in pairs))
 def test_what_happens_to_real_processes_is_what_is_documented(tmp_path: Path, pairs: list[tuple[str, OnDoubt]]) -> None:
-    pairs = [(sink, rule) for sink, rule in pairs if CAN_SIGN or sink != "nostr"]
     happened = asyncio.run(killed(tmp_path, pairs))
     table = documented()
     assert happened == {cell: table[SORTS[cell[0]], cell[1], cell[2]] for cell in happened}

@@ -208,7 +208,7 @@ def _held_by(coroutine: object) -> Iterator[Timer]:
 def _open_managers(held: list[object]) -> Iterator[object]:
     """Yield what may be the context managers of a coroutine's open `with` blocks, given all that it refers to.
 
-    A `with` block holds its exit as a bound method, or from Python 3.14 as a function that its object follows.
+    A `with` block holds its exit as a function that its object follows, or else as a bound method.
     """
     for referent, following in zip_longest(held, held[1:]):
         if isinstance(referent, MethodType):
