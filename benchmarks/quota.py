@@ -65,7 +65,7 @@ class Limited:
                 head = b"200 OK" if self._take() else b"429 Too Many Requests"
                 writer.write(b"HTTP/1.1 " + head + b"\r\nContent-Length: 0\r\n\r\n")
                 await writer.drain()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

@@ -79,7 +79,7 @@ def commit() -> str:
     try:
         is_changed = git("status", "--porcelain", "--", ".", ":!*.md", ":!*.png")
         name = git("rev-parse", "--short=8", "HEAD").strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "Commit unknown."
     return f"Commit {name}, with uncommitted changes." if is_changed else f"Commit {name}."
 

@@ -132,7 +132,7 @@ def imported_bot(folder: Path, model: Model, shop: Shop) -> Iterator[Agent]:
             del sys.modules[name]
 
 
-async def request(api: HttpApi, token: str, method: str, target: str, body: object) -> AsyncGenerator[bytes, None]:
+async def request(api: HttpApi, token: str, method: str, target: str, body: object) -> AsyncGenerator[bytes]:
     path, _, query = target.partition("?")
     headers = {"content-type": "application/json", "authorization": f"Bearer {token}"}
     data = b"" if body is None else json.dumps(body).encode()

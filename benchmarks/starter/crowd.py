@@ -59,7 +59,7 @@ class Browser:
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
         self.headers = [("Host", address), ("Content-Type", "application/json")]
 
-    async def request(self, method: str, target: str, body: object) -> AsyncGenerator[bytes, None]:
+    async def request(self, method: str, target: str, body: object) -> AsyncGenerator[bytes]:
         """A `Request`. Like the browser module, it asks again while the replica is overloaded."""
         content = b"" if body is None else json.dumps(body).encode()
         head = h11.Request(method=method, target=target, headers=[*self.headers, ("Content-Length", str(len(content)))])

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 from benchmarks.starter.workload import APPROVAL_QUESTION, answer_pieces, expect, is_purchase, question, tool_result
 
-Request = Callable[[str, str, object], AsyncGenerator[bytes, None]]
+Request = Callable[[str, str, object], AsyncGenerator[bytes]]
 """Takes a method, a target and a JSON body or None. Yields the response's body, and raises if that is a refusal."""
 
 LIST_REFRESH_S = 5.0
@@ -21,7 +21,7 @@ async def read_json(request: Request, method: str, target: str, body: object = N
     return json.loads(b"".join([part async for part in request(method, target, body)]))
 
 
-async def read_events(parts: AsyncGenerator[bytes, None]) -> AsyncIterator[Any]:
+async def read_events(parts: AsyncGenerator[bytes]) -> AsyncIterator[Any]:
     rest = b""
     async with aclosing(parts):
         async for part in parts:

@@ -47,7 +47,7 @@ def lengthen(append: bytes, client: int) -> bytes:
     cursor = Cursor(append)
     try:
         clock = cursor.varint(CLOCK_MAX)
-    except (IndexError, Malformed):
+    except IndexError, Malformed:
         clock = 0
     if not clock:
         raise UpdateInvalid("append: it does not begin with a clock above 0")

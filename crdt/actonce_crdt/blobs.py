@@ -65,7 +65,7 @@ class BlobRef(NamedTuple):
     """If there are any, the value is their concatenation."""
 
     @classmethod
-    def of(cls, packed: bytes) -> "BlobRef":
+    def of(cls, packed: bytes) -> BlobRef:
         """The reference to this packed value. Hashes all of it."""
         digest, in_order = sha256(packed).digest(), sorted_digest(packed)
         return cls(digest, len(packed), b"" if in_order == digest else in_order)

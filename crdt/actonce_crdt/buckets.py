@@ -143,7 +143,7 @@ class Standing:
 
 def differing(ours: Sequence[int], theirs: Sequence[int]) -> frozenset[int]:
     """The buckets whose fingerprints differ. Both are at one width."""
-    return frozenset(compress(range(len(ours)), map(ne, ours, theirs)))
+    return frozenset(compress(range(len(ours)), map(ne, ours, theirs, strict=False)))
 
 
 def encode_sums(sums: Sequence[int]) -> bytes:

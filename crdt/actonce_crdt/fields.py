@@ -236,7 +236,7 @@ def marks(field: str, value: object) -> None:
     if len(value) % MARK_BYTES:
         raise EntryInvalid(f"{field} must be marks of {MARK_BYTES} bytes each")
     parts = split_marks(value)
-    if any(map(operator.ge, parts, parts[1:])):
+    if any(map(operator.ge, parts, parts[1:], strict=False)):
         raise EntryInvalid(f"{field} must be sorted, and name nothing twice")
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 from functools import reduce
 from types import MappingProxyType
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from .entries import Record
 from .memory import state as memory
@@ -17,11 +17,8 @@ EntryId: TypeAlias = tuple[int, int]
 FEW_ENTRIES = 8
 """Among so few entries, looking for a copy costs less than asking what the state is made of."""
 
-S = TypeVar("S")
-N = TypeVar("N")
 
-
-class Index(Generic[S]):
+class Index[S]:
     """Entries and joined state by key, for one lattice.
 
     `add` costs one join. `remove` costs a few, or one for each remaining entry of the key if the removed one
@@ -123,7 +120,7 @@ class QuotaIndex(Index[QuotaState]):
     of_entries = True
 
 
-class PartIndex(Index[S]):
+class PartIndex[S](Index[S]):
     """An index that also maps each task to its keys."""
 
     __slots__ = ("_task_of", "of_task")
@@ -147,7 +144,7 @@ class PartIndex(Index[S]):
             _move(self.of_task, key, old, new)
 
 
-class PlaceIndex(Index[S]):
+class PlaceIndex[S](Index[S]):
     """An index that also maps each memory name to its keys."""
 
     __slots__ = ("of_name",)
@@ -188,7 +185,7 @@ class CellIndex(PlaceIndex[CellState]):
         return memory.lift_cells([record for record in records if isinstance(record, Cell | Lost)])
 
 
-def _move(groups: dict[N, set[str]], key: str, old: N | None, new: N | None) -> None:
+def _move[N](groups: dict[N, set[str]], key: str, old: N | None, new: N | None) -> None:
     """`key` is now found under `new` instead of `old`."""
     if old == new:
         return

@@ -6,15 +6,11 @@ a join-semilattice with None as bottom (Shapiro, Preguica, Baquero, Zawirski: "C
 """
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from .entries import Record, encode
 
-K = TypeVar("K")
-R = TypeVar("R", bound=Record)
 
-
-def greatest(a: R | None, b: R | None, order: Callable[[R], tuple[int | str, ...]]) -> R | None:
+def greatest[R: Record](a: R | None, b: R | None, order: Callable[[R], tuple[int | str, ...]]) -> R | None:
     """The larger of two records by (`order`, bytes)."""
     if a is None or b is None:
         return b if a is None else a
@@ -27,14 +23,16 @@ def greatest(a: R | None, b: R | None, order: Callable[[R], tuple[int | str, ...
     return a if left > right else b
 
 
-def least(a: R | None, b: R | None, order: Callable[[R], tuple[int | str, ...]]) -> R | None:
+def least[R: Record](a: R | None, b: R | None, order: Callable[[R], tuple[int | str, ...]]) -> R | None:
     """The smaller of two records by (`order`, bytes)."""
     if a is None or b is None or a == b:
         return b if a is None else a
     return b if greatest(a, b, order) is a else a
 
 
-def greatest_by_key(a: Mapping[K, R], b: Mapping[K, R], order: Callable[[R], tuple[int | str, ...]]) -> dict[K, R]:
+def greatest_by_key[K, R: Record](
+    a: Mapping[K, R], b: Mapping[K, R], order: Callable[[R], tuple[int | str, ...]]
+) -> dict[K, R]:
     """The larger record under each key."""
     joined = dict(a)
     for key, record in b.items():
@@ -44,7 +42,7 @@ def greatest_by_key(a: Mapping[K, R], b: Mapping[K, R], order: Callable[[R], tup
     return joined
 
 
-def each_greatest(
+def each_greatest[R: Record](
     a: tuple[R, ...],
     b: tuple[R, ...],
     name: Callable[[R], tuple[str, ...]],

@@ -5,7 +5,7 @@ length, floats always 64 bits. So "re-encodes to the same bytes" is the test for
 """
 
 from collections.abc import Callable, Collection
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 
@@ -14,7 +14,6 @@ _BIG_INT = 1
 _BUFFER_BYTES_MAX = 1 << 20
 _packer = [msgpack.Packer(autoreset=True, use_bin_type=True)]
 """A packer keeps its largest buffer, so it is replaced after a large value."""
-_Result = TypeVar("_Result")
 _unpackb = msgpack.unpackb
 _MALFORMED = (ValueError, TypeError, OverflowError, RecursionError)
 
@@ -31,12 +30,12 @@ def pack_extended(value: object) -> bytes:
     """Like `pack`, for users' values: integers may have any size, and text may have lone surrogates."""
     try:
         return pack(value)
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         data: bytes = msgpack.packb(value, default=_pack_big_int, unicode_errors="surrogatepass")
         return data
 
 
-def read_packed(value: object, read: Callable[[memoryview], _Result]) -> _Result:
+def read_packed[Result](value: object, read: Callable[[memoryview], Result]) -> Result:
     """Call `read` with what `pack_extended` would return. That spares a large value one copy."""
     packer = msgpack.Packer(autoreset=False, default=_pack_big_int, unicode_errors="surrogatepass")
     packer.pack(value)

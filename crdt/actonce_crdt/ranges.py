@@ -12,7 +12,7 @@ class Ranges:
     spans: tuple[tuple[int, int], ...] = ()
 
     @classmethod
-    def of(cls, spans: Iterable[tuple[int, int]]) -> "Ranges":
+    def of(cls, spans: Iterable[tuple[int, int]]) -> Ranges:
         """Any spans, which may overlap."""
         made: list[tuple[int, int]] = []
         for start, end in sorted(spans):
@@ -30,10 +30,10 @@ class Ranges:
     def __iter__(self) -> Iterator[tuple[int, int]]:
         return iter(self.spans)
 
-    def __or__(self, other: "Ranges") -> "Ranges":
+    def __or__(self, other: Ranges) -> Ranges:
         return Ranges.of((*self.spans, *other.spans)) if other.spans else self
 
-    def __sub__(self, other: "Ranges") -> "Ranges":
+    def __sub__(self, other: Ranges) -> Ranges:
         left: list[tuple[int, int]] = []
         for start, end in self.spans:
             at = max(0, bisect_right(other.spans, (start, 1 << 62)) - 1)

@@ -88,7 +88,7 @@ async def plan(ctx: SourceContext, entry: dict[str, Any]) -> None:
         return
     try:
         wait = datetime.fromisoformat(entry["at"].strip().upper()) - datetime.now(UTC)  # a TypeError without a zone
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         log.warning('%s: entry %r needs an "at" with its zone, such as 2026-11-21T08:00:00Z', CALENDAR, entry["id"])
         return
     if wait > -LATE:

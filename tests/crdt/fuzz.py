@@ -135,7 +135,7 @@ def main(seed: int, inputs: int) -> None:
             try:
                 if attack(document, data, counts):
                     document = rebuild(journal)
-            except (AssertionError, CrdtError):
+            except AssertionError, CrdtError:
                 print(f"seed {seed}: update {data.hex()} on journal {[one.hex() for one in journal]}", file=sys.stderr)
                 raise
         attack_vector(random, document, counts)

@@ -287,7 +287,7 @@ def test_removals_must_also_come_without_entries(catch, bug_patch):
         try:
             history.run(STEPS)
             history.settle()
-        except (AssertionError, CrdtError):
+        except AssertionError, CrdtError:
             return True
         return False
 

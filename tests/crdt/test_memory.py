@@ -61,7 +61,7 @@ class Writer:
         self.state = memory.join_cells(self.state, memory.lift_cell(cell))
         return cell
 
-    def hear(self, other: "Writer") -> None:
+    def hear(self, other: Writer) -> None:
         self.state = memory.join_cells(self.state, other.state)
 
     def values(self, now_ms: int = 0) -> list[object]:

@@ -88,7 +88,7 @@ def _structured(load, dump):
         try:
             value = load(data)
             return dump(mutate_value(random, value, load(other) if random.random() < 0.2 else value))
-        except (ValueError, TypeError, OverflowError, RecursionError):  # not in this format, or no longer
+        except ValueError, TypeError, OverflowError, RecursionError:  # not in this format, or no longer
             return mutate_bytes(random, data, other)
 
     return mutate

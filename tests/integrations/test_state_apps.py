@@ -354,7 +354,7 @@ def test_parallel_runs_with_equal_call_ids_do_not_swap_approvals(kit):
             await kit.run(ctx, desks[item], basket, lambda request: ctx.wait_for(request.signal))
             return item, basket.count
 
-        return dict(await asyncio.gather(*map(buy, next(orders), (0, 5))))
+        return dict(await asyncio.gather(*map(buy, next(orders), (0, 5), strict=False)))
 
     with Harness(agent_of(handler)) as bot:
         task = bot.submit("turn", None)

@@ -28,7 +28,7 @@ class Loaded:
     diary: Reader
     relay: Relay
     messages: Endless
-    load: "asyncio.Task[None]"
+    load: asyncio.Task[None]
 
     async def end(self) -> None:
         """Send nothing more, and wait until all was taken in."""

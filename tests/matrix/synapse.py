@@ -72,7 +72,7 @@ def interpreter() -> str:
     python = os.environ.get(INTERPRETER, sys.executable)
     try:
         subprocess.run([python, "-c", "import synapse.app.homeserver"], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         raise Unavailable(
             f"{python} cannot import synapse: make an environment with `pip install matrix-synapse`, "
             f"and name its interpreter in {INTERPRETER}"

@@ -148,7 +148,7 @@ def test_a_forked_replica_is_a_child_like_any_other(tmp_path):
 def state_of(pid):
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
 
 

@@ -43,7 +43,7 @@ def without_additions(found, recorded):
     if isinstance(found, dict) and isinstance(recorded, dict):
         return {key: without_additions(found[key], value) for key, value in recorded.items() if key in found}
     if isinstance(found, list) and isinstance(recorded, list) and len(found) == len(recorded):
-        return list(map(without_additions, found, recorded))
+        return list(map(without_additions, found, recorded, strict=False))
     return found
 
 

@@ -180,7 +180,7 @@ class Rig:
         try:
             with self.request(name, "GET" if body is None else "POST", path, body, token=token) as response:
                 text = response.read().decode()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return 0, None
         return response.status, json.loads(text) if "json" in response.getheader("Content-Type", "") else text
 

@@ -5,7 +5,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.agents import current_modes
 
@@ -22,7 +22,6 @@ from actonce.model.agent import Agent
 from actonce.tasks.intake.inbox import Submitted
 from actonce_crdt import VERSION, VOTERS_MAX, Done, Json, TaskState, unpack_value
 
-Result = TypeVar("Result")
 WAIT_S = 60.0
 WHOLE_S = 30.0
 SETTLE_S = 5.0
@@ -212,7 +211,7 @@ class Later:
         return getattr(self._lab.world(self._name), what)
 
 
-def run(scenario: Callable[..., Coroutine[Any, Any, Result]], *args: Any) -> Result:
+def run[Result](scenario: Callable[..., Coroutine[Any, Any, Result]], *args: Any) -> Result:
     """Run a scenario in virtual time."""
     return simulate(lambda: scenario(*args))
 

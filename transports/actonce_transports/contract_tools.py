@@ -81,7 +81,7 @@ class Recorder:
         with self._callback("failed", address, reach, reason):
             pass
 
-    def _callback(self, *event: object) -> "Callback":
+    def _callback(self, *event: object) -> Callback:
         if event:
             self.events.append(event)
         return Callback(self)
@@ -163,7 +163,7 @@ class Stage:
         a.transport.dial(b.transport.address)
         return a, b, await a.receiver.link("b"), await b.receiver.link("a")
 
-    async def __aenter__(self) -> "Stage":
+    async def __aenter__(self) -> Stage:
         self._tasks = {task.id for task in anyio.get_running_tasks()}
         return self
 

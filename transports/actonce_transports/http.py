@@ -52,7 +52,7 @@ class HttpRequest:
     """Takes a function to call if the client closes its connection, or its half of it, before the handler returns."""
     after_answer: Callable[[Callable[[], None]], None] = field(default=lambda done: done(), compare=False, repr=False)
     """Takes a function to call when the answer has been written, or the client is gone. For the handler's own task."""
-    reader: "BodyReader | None" = field(default=None, compare=False, repr=False)
+    reader: BodyReader | None = field(default=None, compare=False, repr=False)
     """What has read the body, if the guard gave a reader."""
 
     @property
@@ -85,7 +85,7 @@ class HttpResponse:
     status: int = 200
     body: bytes = b""
     headers: Mapping[str, str] = field(default_factory=dict)
-    stream: AsyncGenerator[bytes, None] | None = None
+    stream: AsyncGenerator[bytes] | None = None
     """The body in parts, in place of `body`. The next part is taken only while the client keeps up. The generator is
     closed when the client leaves or stalls, or the transport stops."""
     on_leave: Callable[[], None] | None = None

@@ -22,7 +22,6 @@ Pure: no I/O, no clock. Messages between different connections may be delayed an
 """
 
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from .contract import Identity
 from .limits import HOLDS_MAX
@@ -48,11 +47,8 @@ class Ready:
     holds: tuple[int, ...] = ()
 
 
-C = TypeVar("C", bound=Candidate)
-
-
 @dataclass(slots=True)
-class LinkTable(Generic[C]):
+class LinkTable[C: Candidate]:
     """The links of one replica, at most one for each peer name, and the connections that wait to become one."""
 
     name: str

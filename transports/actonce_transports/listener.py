@@ -109,7 +109,7 @@ class Listener:
         for _ in range(ACCEPTS_PER_TURN):
             try:
                 accepted, _ = listening.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as exc:  # out of file descriptors, most likely: it would be reported again at once
                 logger.warning("cannot accept a connection: %s", exc)

@@ -349,7 +349,7 @@ class HttpConnection(asyncio.Protocol):
         except Exception:
             self._fault()
 
-    async def _stream(self, head: h11.Response, parts: AsyncGenerator[bytes, None], shortcut: Shortcut) -> None:
+    async def _stream(self, head: h11.Response, parts: AsyncGenerator[bytes], shortcut: Shortcut) -> None:
         self._task = asyncio.current_task()
         self._streaming = True
         is_whole = False
@@ -379,7 +379,7 @@ class HttpConnection(asyncio.Protocol):
         if is_whole:
             self._end_answer()
 
-    async def _write_parts(self, parts: AsyncGenerator[bytes, None], length: int, *, is_chunked: bool) -> bool:
+    async def _write_parts(self, parts: AsyncGenerator[bytes], length: int, *, is_chunked: bool) -> bool:
         """False if the client stalled or left, or if the parts fall short of the announced length."""
         async for part in parts:
             if len(part) > SMALL_PART_BYTES or not self._pacers.parts.try_pass():

@@ -99,7 +99,7 @@ class Clicks:
         """Store a valid click, and only then respond. It is safe to repeat, also on another replica."""
         try:
             outcome = await self._judge(click)
-        except (KeyReused, WrongState, NoSuchTask):
+        except KeyReused, WrongState, NoSuchTask:
             outcome = Refusal.CLOSED
         except ActonceError as error:
             log.warning("%s: a click was refused: %s", self._kind, told(error))

@@ -58,7 +58,7 @@ class File:
     """By default it follows from the name."""
 
     def __post_init__(self) -> None:
-        if not all(map(isinstance, (self.name, self.content, self.media_type), (str, bytes, str))):
+        if not all(map(isinstance, (self.name, self.content, self.media_type), (str, bytes, str), strict=False)):
             raise PayloadInvalid("a file is File(name, content), with a str and bytes")
         if not self.content:
             raise PayloadInvalid(f"the file {self.name!r} is empty, which chat services refuse")

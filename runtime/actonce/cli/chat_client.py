@@ -70,7 +70,7 @@ class RemoteChat:
         handle = self._turn(approval["task"])
         return self._change(partial(handle.signal, approval["signal"], approves, key=approval["key"]))
 
-    def events(self, task: str) -> Generator[Row, None, None]:
+    def events(self, task: str) -> Generator[Row]:
         """Those of a turn. After a failover they start again, with a reset."""
         path = f"/chat-stream/{part(task)}"
         reader = StreamReader(self._client.router, path, query=self._client.in_slot, parse=_parse, task_exists=True)

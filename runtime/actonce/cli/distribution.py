@@ -74,7 +74,7 @@ def _from_installation() -> Distribution | None:
 def _from_source(root: Path) -> Distribution | None:
     try:
         project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8")).get("project", {})
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if project.get("name") != "actonce":
         return None

@@ -44,7 +44,7 @@ def probe(address: Address, credentials: Credentials, tls: Tls) -> tuple[bool, l
         status, answer = _ask(address, token, tls)
     except ConnectionRefusedError:
         raise Failure(nobody_answers([address])) from None
-    except (OSError, ValueError, RecursionError, TlsInvalid, h11.ProtocolError):
+    except OSError, ValueError, RecursionError, TlsInvalid, h11.ProtocolError:
         return None
     return (status == 200, answer.get("degraded")) if status in (200, 503) and "ready" in answer else None
 

@@ -21,7 +21,7 @@ def add_extras(file: Path, extras: Iterable[str]) -> bool:
     try:
         before = text = file.read_bytes().decode()
         requirements = [one for one in tomllib.loads(text)["project"]["dependencies"] if isinstance(one, str)]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
     for requirement in requirements:
         if found := _ACTONCE.match(requirement):

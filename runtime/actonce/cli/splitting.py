@@ -6,7 +6,6 @@ import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
-from typing import TypeVar
 
 import anyio
 from msgspec import msgpack
@@ -32,8 +31,6 @@ INSPECT_S = 5.0
 COPY_S = 60.0
 """Time limits of one request. A page of the copy may hold the largest value."""
 
-_Answer = TypeVar("_Answer")
-
 
 class ProgressLines:
     """Prints each change as a line, and a changing count or a repeat only now and then."""
@@ -58,7 +55,7 @@ class ProgressLines:
         self._echo(f"{self._printed_at - self._began:6.1f} s  {progress.step:8}  {progress.text}")
 
 
-async def ask(exchange: Exchange, address: str, request: messages.Request, answer: type[_Answer]) -> _Answer:
+async def ask[Answer](exchange: Exchange, address: str, request: messages.Request, answer: type[Answer]) -> Answer:
     """`Ask` over HTTP."""
     body = msgpack.encode({"data": msgpack.encode(request)})
     step = Request(method="POST", path="/cells/split", body=body, content_type=MSGPACK, expect=("data",))

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from importlib.metadata import entry_points
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -17,7 +17,6 @@ from actonce.server.tracing import find_tracer
 
 log = logging.getLogger("actonce")
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 ENDPOINT_VARIABLES = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 PROTOCOL_VARIABLES = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
@@ -25,7 +24,7 @@ OTLP_EXPORTERS = {"http/protobuf": "otlp_proto_http", "grpc": "otlp_proto_grpc"}
 """Protocol -> the entry point of its exporter."""
 
 
-def log_options(command: _Command) -> _Command:
+def log_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--log-format` and `--log-level`."""
     log_format = click.option(
         "--log-format",

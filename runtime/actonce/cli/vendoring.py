@@ -68,7 +68,7 @@ def origin_of(direct_url: str | None) -> str:
             return quote(f"{vcs}+{url.scheme}://{login}{host}{url.path}@{commit}", safe="+:/@%[]")
         if "archive_info" in record:
             return f"the file {quote(url.path.rpartition('/')[2], safe='+%')}"
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         pass
     return "a local copy"
 

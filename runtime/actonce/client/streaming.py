@@ -150,7 +150,7 @@ class StreamReader:
             *blocks, self._unparsed = (self._unparsed + data).split(b"\n\n")
         try:
             events = [self._parse(_fields(block)) for block in blocks]
-        except (ValueError, LookupError, TypeError, msgspec.DecodeError):
+        except ValueError, LookupError, TypeError, msgspec.DecodeError:
             raise NoAnswer(answer.address, Fault.FOREIGN) from None
         self._events.extend(event for event in events if event is not None)
 

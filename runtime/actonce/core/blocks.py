@@ -6,13 +6,10 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from functools import wraps
 from types import TracebackType
-from typing import Any, Generic, ParamSpec, TypeVar
-
-Parameters = ParamSpec("Parameters")
-Value = TypeVar("Value")
+from typing import Any
 
 
-def contextmanager(
+def contextmanager[**Parameters, Value](
     function: Callable[Parameters, Iterator[Value]],
 ) -> Callable[Parameters, AbstractContextManager[Value]]:
     """As that of `contextlib`, which assigns to an exception, and so replaces one that is a frozen dataclass."""
@@ -26,7 +23,7 @@ def contextmanager(
     return make
 
 
-class _Block(Generic[Value]):
+class _Block[Value]:
     __slots__ = ("generator",)
     generator: Any
 

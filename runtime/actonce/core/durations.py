@@ -43,7 +43,7 @@ def read_seconds(value: Any) -> float | None:
             seconds: float | None = value.total_seconds()
         else:
             seconds = _read_text(value.strip()) if isinstance(value, str) else float(value)
-    except (TypeError, ValueError, OverflowError, msgspec.ValidationError):
+    except TypeError, ValueError, OverflowError, msgspec.ValidationError:
         return None
     return seconds if seconds is not None and 0 <= seconds < math.inf else None
 

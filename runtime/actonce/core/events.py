@@ -6,13 +6,9 @@ An `Event` reports that something happened. A `Port` holds the part that answers
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, ParamSpec, TypeVar
-
-Args = ParamSpec("Args")
-Provider = TypeVar("Provider")
 
 
-class Event(Generic[Args]):
+class Event[**Args]:
     """A typed notification, delivered synchronously on the engine thread.
 
     Subscribers run in the order of subscription, before `emit` returns, so the gate can close in the same turn.
@@ -34,7 +30,7 @@ class Event(Generic[Args]):
             subscriber(*args, **kwargs)
 
 
-class Port(Generic[Provider]):
+class Port[Provider]:
     """Holds at most one provider of a protocol, which is registered after both sides are built."""
 
     __slots__ = ("provider",)

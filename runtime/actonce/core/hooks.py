@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Sequ
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial, wraps
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 from actonce.core.errors import ConfigError, NonRetryable, SinkRefused, SinkUnknown, StepsChanged, told
 from actonce.core.values.annotations import signature
@@ -48,9 +48,8 @@ class Call:
     """Another call in the same thread encloses it, as a sync handler encloses its sync steps."""
 
 
-Hook = Callable[[Call], Generator[None, None, None] | AsyncGenerator[None, None]]
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-_Entered = Generator[None, None, None] | AsyncGenerator[None, None]
+Hook = Callable[[Call], Generator[None] | AsyncGenerator[None]]
+_Entered = Generator[None] | AsyncGenerator[None]
 
 _enclosing_threads: ContextVar[tuple[int, ...]] = ContextVar("actonce_hooked_threads", default=())
 
@@ -106,7 +105,7 @@ current_hooks: ContextVar[Hooks | None] = ContextVar("actonce_hooks", default=No
 """For code that knows no run, such as a sink or an adapter."""
 
 
-def hooked(function: _Function, *, name: str | None = None) -> _Function:
+def hooked[Function: Callable[..., Any]](function: Function, *, name: str | None = None) -> Function:
     """`function` inside the running task's hooks, for a thread of your own: `await asyncio.to_thread(hooked(load))`.
 
     Outside a task, or for an agent without hooks, this is `function` itself. See `Agent.around`.
@@ -115,7 +114,7 @@ def hooked(function: _Function, *, name: str | None = None) -> _Function:
         name: for `Call.name`. It defaults to the function's.
     """
     hooks = current_hooks.get()
-    return function if hooks is None else cast(_Function, hooks.wrap("function", name or name_of(function), function))
+    return function if hooks is None else cast(Function, hooks.wrap("function", name or name_of(function), function))
 
 
 class _Passage:
@@ -202,7 +201,7 @@ class _Passage:
             is_nested=threading.get_ident() in _enclosing_threads.get(),
         )
 
-    def _advance(self, hook: Hook, generator: Generator[None, None, None]) -> bool:
+    def _advance(self, hook: Hook, generator: Generator[None]) -> bool:
         """Run a hook up to its `yield`, or from there with the error, if any. True if it has yielded."""
         trace = self._error.__traceback__ if self._error is not None else None
         shown = _as_shown(self._error)

@@ -21,7 +21,7 @@ def item_loops(text: str) -> list[ItemLoop]:
     """Those in this source text, the outermost first."""
     try:
         tree = ast.parse(text)
-    except (SyntaxError, ValueError):  # the file is no longer the one that was imported
+    except SyntaxError, ValueError:  # the file is no longer the one that was imported
         return []
     loops = []
     for targets, body in _loops_in(tree):
@@ -39,7 +39,8 @@ def _loops_in(tree: ast.AST) -> Iterator[tuple[Sequence[ast.expr], Sequence[ast.
         elif isinstance(node, ast.ListComp | ast.SetComp | ast.GeneratorExp):
             yield [one.target for one in node.generators], [node.elt]
         elif isinstance(node, ast.DictComp):
-            yield [one.target for one in node.generators], [node.key, node.value]
+            item = [node.key] if node.value is None else [node.key, node.value]  # `{**a for a in b}` has no value
+            yield [one.target for one in node.generators], item
 
 
 def _names_in(nodes: Sequence[ast.AST]) -> list[str]:

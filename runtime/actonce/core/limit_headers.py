@@ -88,7 +88,7 @@ def has_retry_after(headers: Mapping[str, str]) -> bool:
 def http_date(value: str) -> datetime | None:
     try:
         date = parsedate_to_datetime(value)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return date if date.tzinfo is not None else None
 

@@ -10,7 +10,7 @@ import hashlib
 import json
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, fields, replace
-from typing import Any, Literal, TypeVar, get_type_hints
+from typing import Any, Literal, get_type_hints
 
 from actonce.core.lock_service import LockRefused
 from actonce.core.ownership import Member
@@ -20,8 +20,6 @@ TaskHeld = Literal["held", "free", "done", "void"]
 
 NUMBER_MAX = 2**63 - 1
 """Times, counts and revisions are at most this; more is a float's infinity, or nothing that a service counts."""
-
-R = TypeVar("R", "SessionRecord", "TaskRecord", "ConversationRecord")
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +96,7 @@ def encode(record: SessionRecord | TaskRecord | ConversationRecord) -> bytes:
 _FIELD_TYPES = {kind: get_type_hints(kind) for kind in (SessionRecord, TaskRecord, ConversationRecord)}
 
 
-def decode(kind: type[R], key: str, value: bytes) -> R | None:
+def decode[R: ("SessionRecord", "TaskRecord", "ConversationRecord")](kind: type[R], key: str, value: bytes) -> R | None:
     """None of an empty value: NATS leaves one where somebody has deleted the register.
 
     Raises:
@@ -119,7 +117,7 @@ def decode(kind: type[R], key: str, value: bytes) -> R | None:
             fits = all(isinstance(found[name], wanted[name]) for name in names)
             if fits and all(map(_is_number, numbers)) and all(map(_is_reader, readers)):
                 return kind(**found)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         pass
     raise LockRefused(f"{key} holds something that Actonce did not write: give the agent a bucket of its own")
 

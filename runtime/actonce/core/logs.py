@@ -95,6 +95,6 @@ def _plain(value: object) -> object:
     """The value, or its `repr` if JSON cannot hold it."""
     try:
         json.dumps(value, default=str, allow_nan=False)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return repr(value)
     return value

@@ -18,7 +18,7 @@ WRONG_LOOP = (
 )
 
 
-async def ask(
+async def ask[Answer](
     runner: HandlerRunner,
     call: Callable[[Callable[[Answer], None]], None],
     unanswered: set[asyncio.Future[Any]] | None = None,
@@ -68,7 +68,7 @@ async def ask(
             timer.cancel()
 
 
-async def ask_unless(
+async def ask_unless[Answer](
     runner: HandlerRunner,
     call: Callable[[Callable[[Answer], None]], Callable[[], None]],
     unanswered: set[asyncio.Future[Any]] | None = None,

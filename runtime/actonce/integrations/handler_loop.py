@@ -7,16 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import anyio.to_thread
 
 from actonce import ConfigError, Context, current_context
 
-_Result = TypeVar("_Result")
 
-
-def run_blocking(work: Callable[[Context], Awaitable[_Result]]) -> _Result:
+def run_blocking[Result](work: Callable[[Context], Awaitable[Result]]) -> Result:
     """Run `work(ctx)` on the handler's event loop, and block this thread until it ends.
 
     Raises:
@@ -25,11 +22,11 @@ def run_blocking(work: Callable[[Context], Awaitable[_Result]]) -> _Result:
     context = current_context()
     if context is None:
         raise ConfigError("no Actonce task runs here")
-    result: _Result = context.from_thread(run_async, work)
+    result: Result = context.from_thread(run_async, work)
     return result
 
 
-async def run_async(work: Callable[[Context], Awaitable[_Result]]) -> _Result:
+async def run_async[Result](work: Callable[[Context], Awaitable[Result]]) -> Result:
     """Run `work(ctx)` on the handler's event loop, and wait without blocking the caller's loop."""
     context = current_context()
     if isinstance(context, Context):

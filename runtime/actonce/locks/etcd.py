@@ -138,7 +138,7 @@ class EtcdLocks:
         response = await self._client.post(url, json=request, headers=headers)
         try:
             answer = response.json()
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             answer = None
         if not isinstance(answer, dict):
             if response.status_code in UNREACHABLE:  # of a proxy before it: the write may have been done
@@ -168,7 +168,7 @@ class EtcdLocks:
         """Turn a missing or mistyped field into `LockRefused`."""
         try:
             yield
-        except (LookupError, TypeError, ValueError, AttributeError, OverflowError):
+        except LookupError, TypeError, ValueError, AttributeError, OverflowError:
             raise LockRefused(f"{self.where} does not answer as etcd does: look at the URL") from None
 
 

@@ -97,7 +97,7 @@ class NatsLocks:
         try:
             async with time_limit(REQUEST_S):
                 yield await self._connected()
-        except (LockConflict, LockRefused):
+        except LockConflict, LockRefused:
             raise
         except TimeoutError:
             said = self._nats.last_error if self._nats is not None else None  # as that its user lacks a permission

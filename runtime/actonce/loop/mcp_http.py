@@ -24,7 +24,7 @@ TIMEOUT = httpx2.Timeout(30.0, read=300.0)
 TURNED_AWAY = (307, 308, 401, 403, 429)
 """A server gives these in place of running a tool. A proxy may give a 502, 503 or 504 after the tool has run."""
 
-_watching: ContextVar["Posts | None"] = ContextVar("actonce_mcp_posts", default=None)
+_watching: ContextVar[Posts | None] = ContextVar("actonce_mcp_posts", default=None)
 """The SDK sends each message in the context of its caller, so concurrent calls see only their own requests."""
 
 
@@ -54,7 +54,7 @@ class _Post:
             return False
         try:
             return bool(json.loads(self.request.content).get("method") == "tools/call")
-        except (httpx2.StreamError, ValueError, AttributeError):
+        except httpx2.StreamError, ValueError, AttributeError:
             return True
 
 

@@ -44,7 +44,7 @@ def _is_repeated(data: Any, content: list[Any]) -> bool:
     for value in values:
         if any(_says(text, value) for text in texts):
             return True
-        if isinstance(value, list) and 0 < len(value) == len(texts) and all(map(_says, texts, value)):
+        if isinstance(value, list) and 0 < len(value) == len(texts) and all(map(_says, texts, value, strict=False)):
             return True
     return False
 
@@ -52,5 +52,5 @@ def _is_repeated(data: Any, content: list[Any]) -> bool:
 def _says(text: str, value: Any) -> bool:
     try:
         return bool(text == value or json.loads(text) == value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False

@@ -103,7 +103,7 @@ def _remove_foreign_patterns(schema: Schema) -> bool:
 def _compiles(pattern: Any) -> bool:
     try:
         re.compile(pattern)
-    except (re.error, TypeError, OverflowError):
+    except re.error, TypeError, OverflowError:
         return False
     return True
 

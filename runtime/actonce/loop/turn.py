@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Literal, Protocol, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Literal, Protocol, TypedDict, Unpack, overload
 
 from openai import APIError, AsyncOpenAI
 
@@ -22,7 +22,6 @@ from actonce.loop.stream import Message
 from actonce.loop.tools import Tool, describe_all
 
 StandIn = Callable[[Context, list[Message]], Awaitable[Message]]
-_Answer = TypeVar("_Answer")
 
 OWN_FIELDS = ("model", "messages", "stream", "tools", "n")
 
@@ -62,15 +61,15 @@ async def run_turn(
 
 
 @overload
-async def run_turn(
+async def run_turn[Answer](
     ctx: Context,
     message: str | Mapping[str, Any],
     *,
-    returns: type[_Answer],
+    returns: type[Answer],
     model: str | PydanticModel,
     prompt: str,
     **options: Unpack[_Options],
-) -> _Answer: ...
+) -> Answer: ...
 
 
 @overload

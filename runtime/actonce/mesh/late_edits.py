@@ -66,7 +66,7 @@ class LateEdits:
     def _apply(self, update: bytes) -> bool:
         try:
             self._texts.integrate(EMPTY_UPDATE, update)
-        except (UpdateGap, UpdateInvalid):
+        except UpdateGap, UpdateInvalid:
             return False
         return True
 

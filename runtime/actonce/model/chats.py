@@ -73,5 +73,5 @@ def _check_function(option: str, function: object, *parameters: str) -> None:
         signature(function).bind(*parameters)
     except TypeError as error:
         raise ConfigError(f"{option}={function!r}: {error}; {advice}") from None
-    except (ValueError, NameError, AttributeError):
+    except ValueError, NameError, AttributeError:
         pass  # a builtin such as `str` has no signature

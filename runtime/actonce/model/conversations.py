@@ -32,7 +32,7 @@ def check_key_function(function: object, *, option: str = "conversation") -> Non
         signature(function).bind(None)
     except TypeError as error:
         raise ConfigError(f"{option}={function!r}: {error}; use {example}") from None
-    except (ValueError, NameError, AttributeError):
+    except ValueError, NameError, AttributeError:
         pass  # a builtin such as `str` has no signature
 
 

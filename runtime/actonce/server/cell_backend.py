@@ -91,11 +91,11 @@ class CellBackend(LocalBackend):
                     raise no_outcome(task.id, timeout_s, f": {error}".removesuffix(": ")) from None
                 await self.sleep(min(POLL_S, deadline - now()))
 
-    def stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any, None]:
+    def stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any]:
         is_plain = self._unusable or not self._queries.cell().slots.cell
         return super().stream(task, allow_gaps) if is_plain else self._stream(task, allow_gaps)
 
-    async def _stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any, None]:
+    async def _stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any]:
         visit = Visit(self._queries)
         visit.slot = task.slot
         last_id = ""

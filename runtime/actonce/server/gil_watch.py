@@ -93,7 +93,7 @@ class GilWatch:
         await self._drive(job())
 
     @types.coroutine
-    def _drive(self, job: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+    def _drive(self, job: Coroutine[Any, Any, None]) -> Generator[Any, Any]:
         resume: Callable[[Any], Any] = job.send
         value: Any = None
         while True:

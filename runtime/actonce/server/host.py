@@ -29,7 +29,7 @@ def is_gone(process: ProcessId, here: ProcessId) -> bool:
         os.kill(process.pid, 0)
     except ProcessLookupError:
         return True
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False  # it is there, and not ours; or no number of a process at all
     try:
         return _started(process.pid) != process.started
@@ -43,7 +43,7 @@ def is_stopped(process: ProcessId, here: ProcessId) -> bool:
         return False
     try:
         return Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()[0] in "Tt"
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return False
 
 

@@ -49,5 +49,5 @@ def read_identity(data: Path) -> tuple[str, str] | None:
         with store.reading(path, has_log=False) as db:
             identity = json.loads(db.execute("SELECT data FROM rows WHERE seq = 1").fetchone()[0])
         return str(identity["agent"]), str(identity["replica"])
-    except (JournalError, OSError, ValueError, TypeError, KeyError):
+    except JournalError, OSError, ValueError, TypeError, KeyError:
         return None

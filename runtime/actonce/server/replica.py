@@ -71,7 +71,7 @@ Answer = TypeVar("Answer")
 DEFAULT_LISTEN = "127.0.0.1:7420"
 
 
-async def _in_thread(call: Callable[[], Answer]) -> Answer:
+async def _in_thread[Answer](call: Callable[[], Answer]) -> Answer:
     """Run a call in a thread outside the program's shared pool, whose threads may all be waiting for the replica."""
     return await anyio.to_thread.run_sync(call, limiter=anyio.CapacityLimiter(1))
 

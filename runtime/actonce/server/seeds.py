@@ -56,7 +56,7 @@ class SeedResolver:
         try:
             async with asyncio.timeout(RESOLVE_WITHIN_S):
                 self._records[host] = await look_up(host)
-        except (OSError, UnicodeError, RuntimeError):  # the transport dials the same name, and reports the reason
+        except OSError, UnicodeError, RuntimeError:  # the transport dials the same name, and reports the reason
             return
 
     def _of_one_family(self, records: list[str]) -> list[str]:
@@ -116,7 +116,7 @@ def is_local(host: str) -> bool:
         with socket.socket(socket.AF_INET6 if address.version == 6 else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((host, 9))
             return ipaddress.ip_address(probe.getsockname()[0]) == address
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -478,7 +478,7 @@ def receipt_of(answer: bytes) -> Json:
     try:
         receipt: Json = json.loads(text)
         pack_value(receipt)
-    except (ValueError, RecursionError, CrdtError):
+    except ValueError, RecursionError, CrdtError:
         return text
     return text if receipt is None else receipt
 

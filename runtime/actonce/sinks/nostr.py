@@ -237,7 +237,7 @@ class _Exchange:
         text = await socket.recv()
         try:
             message = json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise EOFError("answers what is no JSON") from None
         match message:
             case ["AUTH", str(challenge), *_]:

@@ -81,7 +81,7 @@ class Response:
         """The parsed content; None if it is not JSON."""
         try:
             return json.loads(self.content)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
 

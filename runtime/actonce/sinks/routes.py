@@ -54,7 +54,7 @@ def choose_proxy(proxy: str | None, url: str) -> Proxy | None:
         return None
     try:
         parsed = httpx.URL(proxy if "://" in proxy else f"http://{proxy}")
-    except (httpx.InvalidURL, TypeError):
+    except httpx.InvalidURL, TypeError:
         parsed = None
     if parsed is None or parsed.scheme != "http" or not parsed.host:
         raise ConfigError(

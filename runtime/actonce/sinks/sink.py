@@ -94,7 +94,7 @@ class CallableSink:
                     answer = await in_worker(gate, call)
                 receipt: Json = await answer if inspect.isawaitable(answer) else answer
                 return receipt
-        except (SinkError, GateClosed):
+        except SinkError, GateClosed:
             raise
         except (Exception, SystemExit) as error:
             if isinstance(error, TimeoutError) and scope.cancelled_caught:
@@ -229,11 +229,11 @@ def check_call(fn: Callable[..., Any], *names: str) -> None:
         signature(fn).bind(*names)
     except TypeError as error:
         raise ConfigError(f"{fn!r} cannot be a sink's: called with {' and '.join(names)}: {error}") from None
-    except (ValueError, NameError, AttributeError):
+    except ValueError, NameError, AttributeError:
         pass  # a builtin without a signature, or a `__signature__` that evaluates an undefined name
 
 
-async def in_worker(gate: Gate, call: Callable[[], T]) -> T:
+async def in_worker[T](gate: Gate, call: Callable[[], T]) -> T:
     """Run `call` in a worker thread. The gate runs on the event loop, but only once the thread is there."""
 
     def work() -> T:

@@ -114,7 +114,7 @@ def _assemble(parts: Iterable[Proposal], *, holding: bytes = b"") -> Iterator[St
         try:
             body = _unpack(packed)
             records = [decode(entry) for entry in body.entries if holding in entry]
-        except (MsgspecError, EntryInvalid, ValueError):
+        except MsgspecError, EntryInvalid, ValueError:
             continue  # the engine is just adding or publishing its parts, or a faulty replica wrote it
         if records:
             yield Staged(body=body, records=records, parts=ordered)

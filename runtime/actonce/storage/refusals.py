@@ -30,6 +30,6 @@ def count_refusals(row: ArchiveRow) -> int:
         errors = recorded_errors(view, subject(row.key))
         dismissed = [key for key, effect in view.effects.items() if is_dismissed(effect)]
         records = [unpack_value(errors[key]) for key in dismissed if errors.get(key)]
-    except (RowInvalid, ValueInvalid):  # the row is damaged
+    except RowInvalid, ValueInvalid:  # the row is damaged
         return 0
     return sum(isinstance(record, dict) and record.get(IS_REFUSAL) is True for record in records)

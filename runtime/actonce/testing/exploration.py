@@ -207,7 +207,7 @@ def _run(
     try:
         with bot:
             returned = scenario(bot)
-    except (RepairStopped, CannotBeSlow):
+    except RepairStopped, CannotBeSlow:
         return bot.trial
     except Exception as error:
         raise AssertionError(_report(bot.trial, fault, error, options["seed"])) from error

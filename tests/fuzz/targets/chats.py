@@ -106,7 +106,7 @@ def parsed(data):
     """The libraries parse the JSON before it reaches us."""
     try:
         return json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Refused from None
 
 

@@ -46,7 +46,7 @@ class Stage:
         self._policy = policy
         self._agent = f"{app.name}.agent:agent"
 
-    def __enter__(self) -> "Stage":
+    def __enter__(self) -> Stage:
         self.folder.mkdir(parents=True, exist_ok=True)
         arguments = ("run", self._agent, "--name", "a", "--new", "--listen", "127.0.0.1:0", "--json")
         command = (self._code.python, "-m", "actonce")

@@ -111,5 +111,5 @@ class Cells(Rig):
 def _has(path, text):
     try:
         return text.encode() in path.read_bytes()
-    except (FileNotFoundError, IsADirectoryError):
+    except FileNotFoundError, IsADirectoryError:
         return False

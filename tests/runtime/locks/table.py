@@ -43,7 +43,7 @@ class LoopWorld:
 class Holder:
     """The lock side of one process of one replica."""
 
-    def __init__(self, table: "Table", name: str, journal: str, incarnation: int, service: LockService) -> None:
+    def __init__(self, table: Table, name: str, journal: str, incarnation: int, service: LockService) -> None:
         self.table, self.me = table, Member(name, incarnation)
         self.world = LoopWorld(service)
         world = cast(World, self.world)
@@ -104,7 +104,7 @@ class Table:
     def members(self) -> frozenset[Member]:
         return frozenset(holder.me for holder in self.holders)
 
-    async def __aenter__(self) -> "Table":
+    async def __aenter__(self) -> Table:
         self._step()
         return self
 

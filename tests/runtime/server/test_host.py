@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="pr
 WAIT_S = 20
 
 
-def child() -> tuple["subprocess.Popen[bytes]", ProcessId]:
+def child() -> tuple[subprocess.Popen[bytes], ProcessId]:
     process = subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE)
     return process, ProcessId(host.this_process().host, process.pid, host._started(process.pid))
 

@@ -71,7 +71,7 @@ def engine() -> Iterator[Engine]:
         journal.close()
 
 
-def writer(mode: str, folder: Path, rows: int = 0) -> "subprocess.Popen[bytes]":
+def writer(mode: str, folder: Path, rows: int = 0) -> subprocess.Popen[bytes]:
     environment = {"PYTHONPATH": ":".join(path for path in sys.path if path)}
     command = [sys.executable, str(WRITER), mode, str(folder), str(rows)]
     return subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)

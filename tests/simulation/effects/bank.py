@@ -63,7 +63,7 @@ class Bank:
         async def pay(ctx, euros):
             try:
                 return await (ctx.post("bank", euros) if via == "post" else ctx.effect(effect, transfer, euros))
-            except (EffectFailed, httpx.HTTPStatusError):
+            except EffectFailed, httpx.HTTPStatusError:
                 return "not paid"
 
         return agent

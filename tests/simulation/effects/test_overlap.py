@@ -85,7 +85,7 @@ class Bank(Lab):
         async def pay(ctx, payload):
             try:
                 return await (ctx.post("bank", 40) if self.via == "post" else ctx.effect(effect, function))
-            except (DeclinedError, EffectFailed):
+            except DeclinedError, EffectFailed:
                 return "declined"
 
         return agent

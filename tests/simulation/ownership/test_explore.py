@@ -15,7 +15,6 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import permutations
-from typing import TypeVar
 
 import pytest
 
@@ -26,7 +25,6 @@ pytestmark = pytest.mark.slow
 
 TASK = "reply/m"
 STATES_MAX = 400_000
-Item = TypeVar("Item")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,11 +66,11 @@ class World:
     """Those that were stopped, and are not admitted since."""
 
 
-def put(row: tuple[Item, ...], at: int, value: Item) -> tuple[Item, ...]:
+def put[Item](row: tuple[Item, ...], at: int, value: Item) -> tuple[Item, ...]:
     return (*row[:at], value, *row[at + 1 :])
 
 
-def put2(rows: tuple[tuple[Item, ...], ...], x: int, y: int, value: Item) -> tuple[tuple[Item, ...], ...]:
+def put2[Item](rows: tuple[tuple[Item, ...], ...], x: int, y: int, value: Item) -> tuple[tuple[Item, ...], ...]:
     return put(rows, x, put(rows[x], y, value))
 
 

@@ -47,7 +47,7 @@ class Statement:
     seconds: list[float]
     choice: bool
     variant: int
-    blocks: list[list["Statement"]] = field(default_factory=list)
+    blocks: list[list[Statement]] = field(default_factory=list)
     wording: str = "old"
     edit: str = ""
 

@@ -140,7 +140,7 @@ def test_a_step_does_not_take_the_result_of_another_item(world, shape):
 
     async def job(ctx, payload):
         if shape == "tasks":
-            drafts = await asyncio.gather(*map(draft, [ctx] * 2, world["users"]))
+            drafts = await asyncio.gather(*map(draft, [ctx] * 2, world["users"], strict=False))
         elif shape == "loop":
             drafts = [await draft(ctx, user) for user in world["users"]]
         else:

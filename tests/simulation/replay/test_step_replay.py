@@ -51,7 +51,7 @@ def tool_agent(world, feed):
         assert found == list("abc"), "a call got another call's result"
         try:
             await ctx.effect("mail", work, "mail", 0.3)
-        except (Overloaded, EffectFailed):  # the last if an operator gives a doubt up
+        except Overloaded, EffectFailed:  # the last if an operator gives a doubt up
             await ctx.step("apology", work, "apology")
         await ctx.step("reply", work, str(await ctx.uuid()))
 

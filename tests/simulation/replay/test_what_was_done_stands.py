@@ -78,7 +78,7 @@ def trip(shop, act, place, *, key=None, around=lambda ctx: nullcontext()):
                 await ctx.post("out", "search")
             else:
                 shop.search() if ctx.in_step else await ctx.step("search", shop.search)
-        except (ConnectionError, EffectFailed):
+        except ConnectionError, EffectFailed:
             with around(ctx):
                 await ACTS[act](ctx, shop, "undo", key)
             raise

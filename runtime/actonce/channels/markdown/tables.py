@@ -25,7 +25,7 @@ def table_block(rows: list[Row]) -> Block:
     rule = "-+-".join("-" * width for width in widths)
     if len(rule) > WIDTH_MAX:
         return _as_lines(rows)
-    header, *body = (DIVIDER.join(map(_padded, row, widths)).rstrip() for row in texts)
+    header, *body = (DIVIDER.join(map(_padded, row, widths, strict=False)).rstrip() for row in texts)
     return Block([Span("\n".join([header, rule, *body]))], is_code=True)
 
 

@@ -183,7 +183,7 @@ def parse_response(what: str, status: int, headers: Mapping[str, str], answer: b
     """The JSON object of a 200, or the error that the answer stands for. Section 2.1, "Standard error response"."""
     try:
         parsed: Any = json.loads(answer)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parsed = None
     if status == 200 and isinstance(parsed, dict):
         return parsed

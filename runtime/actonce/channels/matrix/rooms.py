@@ -120,7 +120,7 @@ class MatrixRooms:
         self._invited: dict[str, int] = {}
         """Rooms that we have yet to join -> how often that failed: a sync tells of each once."""
 
-    async def messages(self, position: str | os.PathLike[str] | None = None) -> AsyncGenerator[Message, None]:
+    async def messages(self, position: str | os.PathLike[str] | None = None) -> AsyncGenerator[Message]:
         """Yield messages forever. Asking for the next one acknowledges all earlier ones.
 
         The first call starts with messages that arrive from now on. A later call continues where the last one stopped,
@@ -138,7 +138,7 @@ class MatrixRooms:
                 if message is not None:
                     yield message
 
-    async def _follow(self, file: Path | None) -> AsyncGenerator[tuple[str, Any, str], None]:
+    async def _follow(self, file: Path | None) -> AsyncGenerator[tuple[str, Any, str]]:
         """As `messages`, but yield every event, between the ids of its room and of this account."""
         file = None if file is None else anchored(file).absolute()
         if self._since is None and file is not None:
@@ -222,7 +222,7 @@ class MatrixRooms:
 
     async def _backwards(
         self, room: str, start: object, *, first: Iterable[Any] = (), **bounds: str
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """After `first`, the events before a position, newest first."""
         for event in first:
             yield event

@@ -38,7 +38,7 @@ class WebClient(AsyncWebClient):  # type: ignore[misc]
 
 async def read_history(
     client: WebClient, place: Place, *, after_s: float, until_s: float | None = None, is_patient: bool = False
-) -> AsyncGenerator[dict[str, Any], None]:
+) -> AsyncGenerator[dict[str, Any]]:
     """The messages of a place. `is_patient` waits out a rate limit, so that a long history need not start again."""
     read = client.conversations_history
     if place.thread is not None:

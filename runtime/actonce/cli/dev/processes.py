@@ -141,7 +141,7 @@ class ReplicaProcess:
                         self._files.ignore(file)
                     case outcome:
                         self.outcome = outcome
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self.descriptors.discard(self._connection.fileno())
 
     def _relay(self) -> bytes | None:

@@ -51,7 +51,7 @@ def check_ports(ports: Iterable[int], option: str) -> None:
     for port in ports:
         try:
             socket.create_server((HOST, port)).close()
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             sys.exit(f"Port {port} is not free. Stop what uses it, or choose another with {option}.")
 
 

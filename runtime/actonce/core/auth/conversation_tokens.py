@@ -64,7 +64,7 @@ def verify(token: str, secrets: Sequence[bytes]) -> Grant | None:
         return None
     try:
         return msgspec.json.decode(base64.urlsafe_b64decode(claims + "=="), type=Grant)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return None
 
 

@@ -42,7 +42,7 @@ def written_annotations(owner: Any) -> Mapping[str, Any]:
     """The annotations of a function, or of a class without its bases. Pass each to `resolve`."""
     try:
         return annotationlib.get_annotations(owner, format=_FORMAT)
-    except (TypeError, ValueError):  # it is neither
+    except TypeError, ValueError:  # it is neither
         return {}
 
 

@@ -188,7 +188,7 @@ class FunctionTypes:
         try:
             parameters = signature(self._function).parameters.values()
             annotation = self._resolve([one.annotation for one in parameters if one.kind in _POSITIONAL][1])
-        except (ValueError, TypeError, IndexError):  # it has no signature, or no such parameter
+        except ValueError, TypeError, IndexError:  # it has no signature, or no such parameter
             return None
         except (Unresolved, NameError, AttributeError) as error:
             name = getattr(self._layers[-1], "__qualname__", self._function)

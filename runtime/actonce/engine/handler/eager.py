@@ -13,19 +13,17 @@ from collections.abc import Callable, Coroutine
 from functools import update_wrapper, wraps
 from inspect import iscoroutinefunction
 from types import CoroutineType, FunctionType, MethodType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from actonce.core.stored_names import DIGESTED_AS
 
-_Method = TypeVar("_Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-
-def eager(method: _Method) -> _Method:
+def eager[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
     """Make a plain method look like a coroutine function.
 
     Frameworks and mocks ask that, to decide whether a function is awaited or runs in a thread.
     """
-    return cast(_Method, _EagerMethod(method))
+    return cast(Method, _EagerMethod(method))
 
 
 class _EagerMethod:

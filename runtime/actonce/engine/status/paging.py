@@ -18,7 +18,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from actonce.core.archive import ArchiveRow, Position, RowFlag
 from actonce.engine.status.selection import Cursor, Selection
@@ -31,22 +31,20 @@ from actonce_crdt import State
 UNMATCHED_MAX = 10_000
 """After this many archived tasks without a match, the page ends early."""
 
-_Row = TypeVar("_Row")
-
 
 @dataclass(frozen=True, slots=True)
-class Page(Generic[_Row]):
+class Page[Row]:
     """Rows, and where the next page starts. A page may be short, or empty, and still have a successor."""
 
-    rows: list[_Row]
+    rows: list[Row]
     next: Cursor | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Match(Generic[_Row]):
+class Match[Row]:
     """A row that passes the filters. It is built only if it lies on the page."""
 
-    build: Callable[[], _Row]
+    build: Callable[[], Row]
     effect_stamp: int = 0
     effect: str = ""
 
@@ -88,11 +86,11 @@ class _Candidate(NamedTuple):
     """None for a task that was resident at the start."""
 
 
-def read_page(
-    ledger: Ledger, selection: Selection, source: Source, matches: Callable[[State, str], Iterable[Match[_Row]]]
-) -> Steps[Page[_Row]]:
+def read_page[Row](
+    ledger: Ledger, selection: Selection, source: Source, matches: Callable[[State, str], Iterable[Match[Row]]]
+) -> Steps[Page[Row]]:
     """Read one page. `matches` gives the rows of one task, newest first, from a state that holds the task."""
-    rows: list[_Row] = []
+    rows: list[Row] = []
     last = selection.cursor
     unmatched = 0
     if selection.limit <= 0:

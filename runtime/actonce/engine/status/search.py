@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from actonce.core.archive import ArchiveRow
 from actonce.engine.status.paging import Match, Page, Source, task_view
@@ -25,8 +25,6 @@ UNMATCHED_MAX = 2_000
 """After this many archived tasks that the other filters exclude, the page ends early."""
 _LAST_CHARACTER = "\U0010ffff"
 
-_Row = TypeVar("_Row")
-
 
 class _Candidate(NamedTuple):
     task: str
@@ -34,11 +32,11 @@ class _Candidate(NamedTuple):
     """None for a task that was resident at the start."""
 
 
-def search_page(
-    ledger: Ledger, selection: Selection, source: Source, matches: Callable[[State, str], Iterable[Match[_Row]]]
-) -> Steps[Page[_Row]]:
+def search_page[Row](
+    ledger: Ledger, selection: Selection, source: Source, matches: Callable[[State, str], Iterable[Match[Row]]]
+) -> Steps[Page[Row]]:
     """Read one page of the tasks that `selection.search` finds. The arguments are those of `paging.read_page`."""
-    rows: list[_Row] = []
+    rows: list[Row] = []
     last = selection.cursor
     unmatched = 0
     if selection.limit <= 0:

@@ -10,12 +10,11 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import Generic, TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar
 
 import anyio.lowlevel
 
 _Result = TypeVar("_Result")
-_Item = TypeVar("_Item")
 
 Steps: TypeAlias = Generator[None, None, _Result]
 """A read that yields after each row. The engine may change the state at every yield."""
@@ -26,13 +25,13 @@ SLICE = 128
 
 
 @dataclass(frozen=True, slots=True)
-class Finished(Generic[_Result]):
+class Finished[Result]:
     """The result of a read."""
 
-    value: _Result
+    value: Result
 
 
-def advance(steps: Steps[_Result]) -> Finished[_Result] | None:
+def advance[Result](steps: Steps[Result]) -> Finished[Result] | None:
     """Run one turn's share of a read. None means that it has not finished."""
     try:
         for _ in range(STEPS_PER_TURN):
@@ -42,21 +41,21 @@ def advance(steps: Steps[_Result]) -> Finished[_Result] | None:
     return None
 
 
-def finish(steps: Steps[_Result]) -> _Result:
+def finish[Result](steps: Steps[Result]) -> Result:
     """Run a read to its end in this turn."""
     while (finished := advance(steps)) is None:
         pass
     return finished.value
 
 
-def slices(items: Iterable[_Item], size: int = SLICE) -> Iterator[list[_Item]]:
+def slices[Item](items: Iterable[Item], size: int = SLICE) -> Iterator[list[Item]]:
     """The items, a step's share at a time."""
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch
 
 
-async def paced(steps: Steps[_Result]) -> _Result:
+async def paced[Result](steps: Steps[Result]) -> Result:
     """Run a read to its end on this thread, and let its event loop turn between its parts."""
     while (finished := advance(steps)) is None:
         await anyio.lowlevel.checkpoint()

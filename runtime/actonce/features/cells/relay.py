@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import count
-from typing import Any, Generic, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 import anyio
 from msgspec import MsgspecError, msgpack
@@ -30,20 +30,18 @@ PAUSE_S_MAX = 15.0
 WARN_EVERY_S = 30.0
 TEMPORARY = (errors.NotSettled, errors.Overloaded, errors.ValueUnavailable, errors.ArchiveDamaged)
 
-_Request = TypeVar("_Request")
-_Answer = TypeVar("_Answer")
 _BY_NAME: dict[str, Relayed[Any, Any]] = {}
 
 
-class Relayed(Generic[_Request, _Answer]):
+class Relayed[Request, Answer]:
     """Decorates a function that is safe to repeat. Its name and its two types are the protocol between cells."""
 
-    def __init__(self, function: Callable[[CellServices, _Request], Awaitable[_Answer]]) -> None:
+    def __init__(self, function: Callable[[CellServices, Request], Awaitable[Answer]]) -> None:
         self.function = function
         _, self.request_type, self.answer_type = get_type_hints(function).values()
         _BY_NAME[function.__name__] = self
 
-    async def at(self, services: CellServices, slot: int, request: _Request) -> _Answer:
+    async def at(self, services: CellServices, slot: int, request: Request) -> Answer:
         """On the handler loop. Waits as long as the slot is frozen, or its cell is down, overloaded or runs other code.
 
         For another cell's slot, it raises the errors in `services.gives_up_on` instead.
@@ -59,7 +57,7 @@ class Relayed(Generic[_Request, _Answer]):
                 if layout is None:
                     return await self.here(services, slot, request)
                 call = partial(services.contact.call, layout.owners[slot], self.function.__name__, slot, request)
-                answer: _Answer = msgpack.decode(await call(is_patient=not services.gives_up_on), type=self.answer_type)
+                answer: Answer = msgpack.decode(await call(is_patient=not services.gives_up_on), type=self.answer_type)
                 return answer
             except TEMPORARY as error:
                 # The caller's worker slot may be needed to end the task, even in our own cell.
@@ -71,7 +69,7 @@ class Relayed(Generic[_Request, _Answer]):
                     log.warning("a source or a handler waits for the cell of slot %d: %a", slot, str(error))
             await anyio.sleep(next(waits))
 
-    async def here(self, services: CellServices, slot: int, request: _Request) -> _Answer:
+    async def here(self, services: CellServices, slot: int, request: Request) -> Answer:
         """Neither an answer nor an error counts if the slot has frozen meanwhile, since the copy may lack the write."""
         _check_served(services, slot)
         try:
@@ -114,7 +112,9 @@ async def parked(services: CellServices, run: Run) -> AsyncIterator[None]:
     await services.wait(partial(services.executor.waits.unpark, run))
 
 
-async def for_handler(services: CellServices, run: Run, call: Callable[[CellServices], Awaitable[_Answer]]) -> _Answer:
+async def for_handler[Answer](
+    services: CellServices, run: Run, call: Callable[[CellServices], Awaitable[Answer]]
+) -> Answer:
     """Make a repeatable call. If that has to wait for another cell, the worker slot is free meanwhile."""
     with suppress(*TEMPORARY):
         return await call(replace(services, gives_up_on=TEMPORARY))

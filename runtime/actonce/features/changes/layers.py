@@ -63,7 +63,7 @@ class Layer:
     def has_changed(self) -> bool:
         """Whether any object holds other things than it did. An equal value is another thing, as `True` is to 1."""
         sizes, keys, values = self._read()
-        if sizes != self.sizes or keys != self.keys or not all(map(is_, values, self.values)):
+        if sizes != self.sizes or keys != self.keys or not all(map(is_, values, self.values, strict=False)):
             return True
         return bool(self.slots) and any(self._differing_slots(slots_of(self.objects)))
 
@@ -76,7 +76,7 @@ class Layer:
         new = Layer(self.objects, self.kind)
         are_same = map(all, map(map, repeat(is_), self._split(self.values), new._split(new.values)))
         shapes = (zip(one.sizes, one._split(one.keys), strict=True) for one in (self, new))
-        indexes = set(compress(count(), map(or_, map(not_, are_same), map(ne, *shapes))))
+        indexes = set(compress(count(), map(or_, map(not_, are_same), map(ne, *shapes, strict=False), strict=False)))
         indexes.update(compress(cycle(range(len(self.objects))), self._differing_slots(new.slots)))
         for index in sorted(indexes):
             yield self.objects[index], self.content(index), new.content(index)

@@ -88,7 +88,11 @@ class Change(NamedTuple):
     def _write_tail(self) -> None:
         target, action, start, items, _ = self
         with suppress(ValueError):  # arrays cannot be compared
-            if action == "append" and len(target) > start + len(items) and all(map(eq, list(target)[start:], items)):
+            if (
+                action == "append"
+                and len(target) > start + len(items)
+                and all(map(eq, list(target)[start:], items, strict=False))
+            ):
                 return  # the list has outlived the first run, and has grown since
         while len(target) > start:
             target.pop()
@@ -300,12 +304,12 @@ def compare(value: Any, kind: Kind, old: Any, new: Any) -> Iterator[Change]:
         elif old != new:
             yield Change(value, "buffer", value=new["position"])
     elif kind is Kind.SEQUENCE:
-        start = [*map(is_, old, new), False].index(False)
+        start = [*map(is_, old, new, strict=False), False].index(False)
         yield Change(value, "append" if start == len(old) else "replace", start, new[start:], old)
     else:
         kept = [key for key in old if key in new]
         if kind is Kind.MAPPING:  # a key that has moved is deleted and set again
-            del kept[[*map(eq, kept, new), False].index(False) :]
+            del kept[[*map(eq, kept, new, strict=False), False].index(False) :]
         stays = set(kept)
         yield from (Change(value, "delete", key, old=old[key]) for key in old if key not in stays)
         for key, one in new.items():

@@ -141,7 +141,7 @@ def _holds(result: object, text: str) -> bool:
         return not text or text in str(result)
     try:
         return result is not None and text.encode(errors="surrogatepass") in pack_payload("the result", result)
-    except (PayloadInvalid, PayloadTooLarge):
+    except PayloadInvalid, PayloadTooLarge:
         return False
 
 

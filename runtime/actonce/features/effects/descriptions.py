@@ -34,7 +34,7 @@ def describe_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[st
 def _positional_names(fn: Callable[..., Any]) -> list[str]:
     try:
         parameters = inspect.signature(fn).parameters.values()
-    except (TypeError, ValueError, NameError):  # as for some builtins
+    except TypeError, ValueError, NameError:  # as for some builtins
         return []
     return [one.name for one in parameters if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
 
@@ -45,7 +45,7 @@ def _shown(name: str, value: object) -> object:
         return HIDDEN
     try:
         packed = pack_payload("the argument", [[value]])  # as deep as in the body
-    except (PayloadInvalid, PayloadTooLarge):
+    except PayloadInvalid, PayloadTooLarge:
         return f"<{type(value).__name__}>"
     if len(packed) <= ARGUMENT_BYTES_MAX:
         wrapped: Any = unpack_value(packed)

@@ -149,7 +149,7 @@ class EndpointPool:
             try:
                 with _ReportToBreaker(self, endpoint):
                     receipt: Json = await look_up(endpoint.sink, _sink_key(endpoint.sink, key), body)
-            except (SinkRefused, SinkUnknown):
+            except SinkRefused, SinkUnknown:
                 if not self._one_store or not untried:
                     raise
                 continue

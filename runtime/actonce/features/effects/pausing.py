@@ -24,7 +24,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import anyio
 
@@ -50,16 +50,14 @@ ASSUMED_LAG = (
     "if the service never takes that long, declare lookup_lag (for a sink, lookup_lag_s)"
 )
 
-_Result = TypeVar("_Result")
 
-
-async def guard_action(
+async def guard_action[Result](
     services: EffectServices,
     run: Run,
     operation: Operation,
     key: Callable[[], str],
-    perform: Callable[[], Awaitable[_Result]],
-) -> _Result:
+    perform: Callable[[], Awaitable[Result]],
+) -> Result:
     """Perform a whole call of `ctx.post` or `ctx.effect`, and keep its cancellation from passing for a failure.
 
     A cancellation that only repeats that of an earlier run stands. If the effect has left since, a later call with the

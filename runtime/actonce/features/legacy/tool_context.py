@@ -62,7 +62,7 @@ def _class_annotations(owner: type) -> dict[str, Any]:
         for name, written in written_annotations(cls).items():
             try:
                 found |= get_type_hints(SimpleNamespace(__annotations__={name: written}), {}, names)
-            except (NameError, AttributeError, TypeError):  # as for a name that is imported only for type checkers
+            except NameError, AttributeError, TypeError:  # as for a name that is imported only for type checkers
                 found[name] = None
     return found
 

@@ -182,7 +182,7 @@ def _unix_times(stamp: str) -> list[float]:
     try:
         moment = datetime.fromisoformat(stamp)
         return [moment.timestamp(), moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()]
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return []
 
 

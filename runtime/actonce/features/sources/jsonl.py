@@ -331,7 +331,7 @@ def _is_whole(line: bytes) -> bool:
         if not text.endswith(("}", "]", '"', "true", "false", "null")):
             return False
         json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -9,14 +9,12 @@ from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
 from hashlib import blake2b
 from random import Random as Random
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID as UUID
 
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.functions import inside
 from actonce.features.steps.options import Step
-
-_Value = TypeVar("_Value")
 
 
 def now(runner: StepRunner, key: object) -> Coroutine[Any, Any, datetime]:
@@ -34,13 +32,13 @@ def random(runner: StepRunner, key: object) -> Coroutine[Any, Any, Random]:
     return recorded(runner, "ctx.random", key, _draw, lambda bits: Random(int(bits, 16)))
 
 
-def recorded(
+def recorded[Value](
     runner: StepRunner,
     name: str,
     key: object,
     read: Callable[[StepRunner], Coroutine[Any, Any, Any]],
-    convert: Callable[[Any], _Value],
-) -> Coroutine[Any, Any, _Value]:
+    convert: Callable[[Any], Value],
+) -> Coroutine[Any, Any, Value]:
     """Declare the step that records one value, and return a coroutine for that value.
 
     Inside another step nothing is recorded and the value is fresh, since a replay gets that step's result.
@@ -51,7 +49,7 @@ def recorded(
     """
     step = None if inside.get() else runner.declare(Step(name, key=key), read, (runner,), {}, is_draw=True)
 
-    async def value() -> _Value:
+    async def value() -> Value:
         return convert(await (read(runner) if step is None else runner.perform(step)))
 
     return value()

@@ -67,7 +67,7 @@ def arguments(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str
         return arguments(fn.func, (*fn.args, *args), {**fn.keywords, **kwargs})
     try:
         named = dict(inspect.signature(fn).bind_partial(*args).arguments)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         named = {"args": args} if args else {}
     if inspect.isfunction(fn) and fn.__name__ == "<lambda>":
         defaults = {name: parameter.default for name, parameter in inspect.signature(fn).parameters.items()}

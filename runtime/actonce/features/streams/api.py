@@ -22,7 +22,7 @@ from actonce_crdt import unpack_value
 class _Checkpoint:
     """Lets other coroutines run if it is awaited. Unlike a coroutine, it need not be."""
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return anyio.lowlevel.checkpoint().__await__()
 
 
@@ -87,7 +87,7 @@ class Emitter:
         self._streams.append(self._run, batch)
 
 
-async def follow(read: Callable[[Position], Awaitable[Reading]]) -> AsyncGenerator[Any, None]:
+async def follow(read: Callable[[Position], Awaitable[Reading]]) -> AsyncGenerator[Any]:
     """Yield the values and resets of a stream, with `read` as the way to `StreamReaders.read`."""
     position = Position()
     while not isinstance(batch := await read(position), Ended):

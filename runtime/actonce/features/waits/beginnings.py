@@ -44,7 +44,7 @@ def beginning_of(step: Step) -> Beginning | None:
         return None
     try:
         return msgspec.convert(unpack_value(step.result), Beginning)
-    except (ValueInvalid, msgspec.ValidationError):
+    except ValueInvalid, msgspec.ValidationError:
         return None
 
 

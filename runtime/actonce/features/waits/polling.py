@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import anyio
 
@@ -12,7 +11,6 @@ FIRST_POLL_S = 1.0
 PAUSE_S = 0.02
 PAUSE_S_MAX = 2.0
 
-_Result = TypeVar("_Result")
 Poll = Callable[[], Awaitable[bool]]
 
 
@@ -23,7 +21,7 @@ async def first_poll(poll: Poll) -> bool:
     return True
 
 
-async def while_polling(poll: Poll, wait: Callable[[], Awaitable[_Result]]) -> _Result:
+async def while_polling[Result](poll: Poll, wait: Callable[[], Awaitable[Result]]) -> Result:
     """Return the result of `wait`, and poll with growing pauses until then. An error of either is raised as itself."""
 
     async def keep_polling() -> None:

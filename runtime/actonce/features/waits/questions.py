@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import TypeVar
 
 import msgspec
 
@@ -64,7 +63,6 @@ class Reason(msgspec.Struct, frozen=True, kw_only=True):
     text: str
 
 
-_Noted = TypeVar("_Noted", Question, Reply, Sent, Reason)
 NOTES = {Question: Note.ASKED, Reply: Note.REPLIED, Sent: Note.SENT, Reason: Note.REASON}
 _ENDINGS = {kind: note_fields(note, "", "")[0] for kind, note in NOTES.items()}
 """How the name of each kind's step ends."""
@@ -91,12 +89,16 @@ def pack_note(noted: Question | Reply | Sent | Reason) -> bytes:
     return pack_value(msgspec.to_builtins(noted))
 
 
-def read_notes(view: State, task: str, kind: type[_Noted]) -> list[tuple[str, _Noted]]:
+def read_notes[Noted: (Question, Reply, Sent, Reason)](
+    view: State, task: str, kind: type[Noted]
+) -> list[tuple[str, Noted]]:
     """A turn's questions or replies with their subjects, oldest first."""
     return notes_in(view.steps_of(task), kind)
 
 
-def notes_in(recorded: Iterable[Step], kind: type[_Noted]) -> list[tuple[str, _Noted]]:
+def notes_in[Noted: (Question, Reply, Sent, Reason)](
+    recorded: Iterable[Step], kind: type[Noted]
+) -> list[tuple[str, Noted]]:
     """The same among these step entries."""
     steps = [step for step in recorded if step.name.endswith(_ENDINGS[kind])]
     if not steps:

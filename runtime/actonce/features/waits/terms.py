@@ -68,7 +68,7 @@ def expected_by(signal: str, returns: Any) -> Expected:
         return Expected(is_yes_or_no=bare(returns) is bool, description="")
     try:
         description = _describe(returns)
-    except (TypeError, NameError):  # JSON Schema cannot express every type, and an annotation may be unresolved
+    except TypeError, NameError:  # JSON Schema cannot express every type, and an annotation may be unresolved
         description = _description(returns, schema={})
     return Expected(is_yes_or_no=False, description=description)
 

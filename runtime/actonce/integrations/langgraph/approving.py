@@ -135,7 +135,7 @@ class Questions:
         for interrupt, requests in self._interrupts:
             given = [answers[request.signal] for request in requests]
             if self._is_for_user and (inbox := cards.inbox_requests(interrupt.value)):
-                resume[interrupt.id] = list(map(cards.inbox_response, inbox, given))
+                resume[interrupt.id] = list(map(cards.inbox_response, inbox, given, strict=False))
                 if None in resume[interrupt.id]:
                     return self._end(given[0])
             elif cards.needs_value(interrupt) and _is_denial(given[0]):

@@ -58,7 +58,7 @@ def check_private_parts() -> None:
 def _fits(name: str) -> bool:
     try:
         found = inspect.unwrap(resolve_name(name))
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     if name in _CONSTANTS:
         return bool(found == _CONSTANTS[name])

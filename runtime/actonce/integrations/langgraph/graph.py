@@ -7,7 +7,7 @@ import sys
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import aclosing, closing
 from dataclasses import replace
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import get_config_list, merge_configs
@@ -38,14 +38,12 @@ from actonce.integrations.langgraph.store import store_for
 from actonce.integrations.langgraph.streams import record_streams
 from actonce.integrations.langgraph.tools import mark_as_node, record_tool_calls
 
-_Graph = TypeVar("_Graph")
-
 _INVOKED_MODE = "actonce_invoked_mode"
 _FIRST_RUN_OPTIONS = ("checkpoint_id", "checkpoint_map")
 
 
-def durable(
-    graph: _Graph,
+def durable[Graph](
+    graph: Graph,
     *,
     reads: Collection[str] = (),
     quota: str | None = None,
@@ -53,7 +51,7 @@ def durable(
     stream: bool | Collection[str] = False,
     tool_details: bool = False,
     approve: Approver | bool | None = None,
-) -> _Graph:
+) -> Graph:
     """Return a copy of a compiled graph for use in Actonce tasks. It has all the methods of the original.
 
     Its threads live in the task's conversation, and `thread_id` defaults to the conversation's key. When the handler
@@ -145,7 +143,7 @@ def durable(
     for node in nodes:
         if isinstance(node, ToolNode | Pregel):
             mark_as_node(node)
-    return cast(_Graph, copy)
+    return cast(Graph, copy)
 
 
 def _old_saver(given: Any) -> BaseCheckpointSaver[Any] | None:

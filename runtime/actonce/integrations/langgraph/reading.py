@@ -115,7 +115,7 @@ class _Reading:
                 answer = await requests.send(answer)
         return await anyio.to_thread.run_sync(self._read, read)
 
-    def _fetch(self) -> Generator[Any, Any, None]:
+    def _fetch(self) -> Generator[Any, Any]:
         """Yields each call of the client, and is sent its answer."""
         name = log_name(self._thread_id)
         after: str | None = ""

@@ -57,7 +57,7 @@ def _is_now(timestamp: str) -> bool:
     try:
         moment = datetime.fromisoformat(timestamp) if ":" in timestamp else datetime.fromtimestamp(float(timestamp))
         readings = (moment.timestamp(), moment.replace(tzinfo=moment.tzinfo or UTC).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return False
     return any(0 <= time.time() - reading <= CLOCK_LAG_S for reading in readings)
 

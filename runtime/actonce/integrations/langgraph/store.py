@@ -148,7 +148,7 @@ def _search(op: SearchOp) -> list[SearchItem]:
 
 def _matches(value: Any, wanted: Any) -> bool:
     if isinstance(wanted, list | tuple):
-        return isinstance(value, list) and len(value) == len(wanted) and all(map(_matches, value, wanted))
+        return isinstance(value, list) and len(value) == len(wanted) and all(map(_matches, value, wanted, strict=False))
     if not isinstance(wanted, dict):
         return bool(value == wanted)
     if any(key.startswith("$") for key in wanted):

@@ -36,7 +36,7 @@ def _changes() -> Iterator[str]:
         module, _, name = path.rpartition(".")
         try:
             parameters = inspect.signature(getattr(importlib.import_module(f"agents.{module}"), name)).parameters
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             yield f"agents.{path} is gone"
             continue
         if not any(one.kind is one.VAR_KEYWORD for one in parameters.values()):  # as a tracing library's wrapper has

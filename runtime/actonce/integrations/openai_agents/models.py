@@ -50,7 +50,7 @@ def _load_response(record: dict[str, Any]) -> Any:
     return loaded
 
 
-async def recorded_stream(scope: Scope, request: Callable[[], AsyncGenerator[Any, None]]) -> AsyncGenerator[Any, None]:
+async def recorded_stream(scope: Scope, request: Callable[[], AsyncGenerator[Any]]) -> AsyncGenerator[Any]:
     """The events of `request()` as they arrive, or those of the recorded call.
 
     The last event is held back until the step is finished, because the SDK acts on it.

@@ -49,5 +49,5 @@ def _is_part(value: object) -> bool:
 def _return_type(tool: Any) -> Any:
     try:
         return get_type_hints(tool.__wrapped__).get("return")
-    except (AttributeError, NameError, TypeError):  # not made from a function, or its annotations cannot be read
+    except AttributeError, NameError, TypeError:  # not made from a function, or its annotations cannot be read
         return None

@@ -37,5 +37,5 @@ def _difference(after: Any, before: Any) -> Any:
     if isinstance(after, dict):
         return {name: _difference(one, (before or {}).get(name)) for name, one in after.items()}
     if isinstance(after, list):
-        return list(map(_difference, after, before))
+        return list(map(_difference, after, before, strict=False))
     return after - (before or 0) if isinstance(after, int) else after

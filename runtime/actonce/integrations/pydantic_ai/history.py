@@ -178,7 +178,7 @@ def _dump(messages: list[ModelMessage]) -> list[Any]:
 def _replace(name: str, *, old: list[Any], new: list[Any]) -> None:
     """Write only what changed. A run mostly appends, but a history processor may have dropped or rewritten messages."""
     items = running_context().conversation.list(name)
-    kept = [*map(eq, old, new), False].index(False)
+    kept = [*map(eq, old, new, strict=False), False].index(False)
     added = new[kept:]
     if kept < len(old) and len(old) - kept >= len(items):  # the first item changes, and it may be a bundle
         added = bundled(new) if len(items) < len(old) else new

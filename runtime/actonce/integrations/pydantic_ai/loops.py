@@ -5,24 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic_ai.agent import AbstractAgent
 
 from actonce import Context, SyncContext, current_context
 from actonce.integrations.handler_loop import run_async
 
-_Result = TypeVar("_Result")
 
-
-async def on_handler_loop(work: Callable[[Context], Awaitable[_Result]]) -> _Result:
+async def on_handler_loop[Result](work: Callable[[Context], Awaitable[Result]]) -> Result:
     """Run `work(ctx)` on the handler loop. Cancelling this cancels the work."""
     context = current_context()
     if isinstance(context, Context):
         return await work(context)
     started: Future[asyncio.Task[Any]] = Future()
 
-    async def tracked(ctx: Context) -> _Result:
+    async def tracked(ctx: Context) -> Result:
         task = asyncio.current_task()
         assert task is not None
         started.set_result(task)
@@ -40,15 +38,15 @@ def _cancel(task: asyncio.Task[Any]) -> None:
         task.get_loop().call_soon_threadsafe(task.cancel)
 
 
-def bound_to_this_loop(
-    function: Callable[[], Coroutine[Any, Any, _Result]],
-) -> Callable[[], Coroutine[Any, Any, _Result]]:
+def bound_to_this_loop[Result](
+    function: Callable[[], Coroutine[Any, Any, Result]],
+) -> Callable[[], Coroutine[Any, Any, Result]]:
     """A function for the handler loop that runs `function` on the current one, to which the run's objects belong."""
     if not isinstance(current_context(), SyncContext):
         return function
     loop = asyncio.get_running_loop()
 
-    async def call() -> _Result:
+    async def call() -> Result:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(function(), loop))
 
     return call

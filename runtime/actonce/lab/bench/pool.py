@@ -56,7 +56,7 @@ class WorkerProcess:
                 return json.loads(await self._reader.readuntil())
         except TimeoutError:
             why = f"does not answer within {timeout_s:g} s"
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             why = "ended early"
         raise WorkerFailed(f"worker {self.name} {why}:\n{self.child.tail()}")
 

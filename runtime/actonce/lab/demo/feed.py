@@ -164,7 +164,7 @@ class Feed:
         headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}
         try:
             body = json.loads(content)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return 400, {"error": "the body is not JSON"}
         key = headers.get("idempotency-key")
         fence = headers.get("actonce-fence", "")

@@ -221,7 +221,7 @@ def _first_difference(one: list[str], other: list[str]) -> str:
     return "one run is longer than the other"
 
 
-def _work(order: Order, shares: list[list[int]]) -> Generator[dict[str, Any], None, None]:
+def _work(order: Order, shares: list[list[int]]) -> Generator[dict[str, Any]]:
     """Lines of all workers as they come."""
     lines: SimpleQueue[dict[str, Any] | None] = SimpleQueue()
     workers = []

@@ -50,7 +50,7 @@ def make_example(annotation: Any) -> Any:
     try:
         example = _sample(annotation, 0)
         pack_payload("the payload", example, fits=annotation)
-    except (PayloadInvalid, RecursionError):
+    except PayloadInvalid, RecursionError:
         return None
     return example
 

@@ -158,8 +158,8 @@ class Access:
             valid.cancel()
 
     async def _parts_while_valid(
-        self, caller: Caller, parts: AsyncGenerator[bytes, None], errors: ErrorShape | None
-    ) -> AsyncGenerator[bytes, None]:
+        self, caller: Caller, parts: AsyncGenerator[bytes], errors: ErrorShape | None
+    ) -> AsyncGenerator[bytes]:
         """An idle stream ends at its next keep-alive. The client then resumes it, and is told the reason."""
         async with aclosing(parts):
             async for part in parts:

@@ -183,7 +183,7 @@ class Reservation:
         await anext(parts)  # a generator that is closed before it has begun releases nothing
         return replace(response, stream=parts)
 
-    async def _while_streaming(self, parts: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    async def _while_streaming(self, parts: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
         """About half of the copies last as long as the answer: the body, and the payload of the turn that it starts."""
         kept = self.size // 2
         self._limit_s = None  # it is too late for a 503, and the client can leave

@@ -139,7 +139,7 @@ class Call:
         with self.until_cut_off(guard, CutOff.unconfirmed if invites_repeat else partial(NotSettled, _UNKNOWN)):
             try:
                 yield
-            except (KeyReused, WrongState):
+            except KeyReused, WrongState:
                 await self.command(self.commands.when_all_known, cancellable=True)
                 raise
             await self.command(self.commands.when_all_known, cancellable=True)

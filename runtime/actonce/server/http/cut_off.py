@@ -22,7 +22,7 @@ def break_off_if_cut_off(response: HttpResponse, errors: ErrorShape | None) -> H
     return response if response.stream is None else replace(response, stream=_parts(response.stream, errors))
 
 
-async def _parts(parts: AsyncGenerator[bytes, None], errors: ErrorShape | None) -> AsyncGenerator[bytes, None]:
+async def _parts(parts: AsyncGenerator[bytes], errors: ErrorShape | None) -> AsyncGenerator[bytes]:
     async with aclosing(parts):
         try:
             async for part in parts:

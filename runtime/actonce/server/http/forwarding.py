@@ -122,13 +122,13 @@ def _is_search(request: HttpRequest) -> bool:
     return "where" in request.query and request.path in _LISTINGS_OF_TASKS
 
 
-async def _begun(parts: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+async def _begun(parts: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     """Take the first, empty part: a generator that is closed before it has begun releases nothing."""
     await anext(parts)
     return parts
 
 
-async def _relayed(response: Response) -> AsyncGenerator[bytes, None]:
+async def _relayed(response: Response) -> AsyncGenerator[bytes]:
     """Pass a large body on as the client reads it, so that it stays within the other replica's budget."""
     try:
         yield b""
@@ -140,7 +140,7 @@ async def _relayed(response: Response) -> AsyncGenerator[bytes, None]:
         await response.close()
 
 
-async def _whole_events(response: Response, errors: ErrorShape | None) -> AsyncGenerator[bytes, None]:
+async def _whole_events(response: Response, errors: ErrorShape | None) -> AsyncGenerator[bytes]:
     try:
         yield b""
         rest = b""
@@ -153,9 +153,7 @@ async def _whole_events(response: Response, errors: ErrorShape | None) -> AsyncG
         await response.close()
 
 
-async def _until_moved(
-    visit: Visit, parts: AsyncGenerator[bytes, None], errors: ErrorShape | None
-) -> AsyncGenerator[bytes, None]:
+async def _until_moved(visit: Visit, parts: AsyncGenerator[bytes], errors: ErrorShape | None) -> AsyncGenerator[bytes]:
     """A stream outlasts a freeze. After the switch, it would describe a stub."""
     async with aclosing(parts):
         yield b""

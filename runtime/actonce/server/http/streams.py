@@ -83,7 +83,7 @@ class EventStreams:
 
     async def _events(
         self, task: str, guard: str, position: Position, shortcut: Shortcut, *, allow_gaps: bool, packed: bool
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         def push(batch: Batch) -> bool:
             """It cannot overtake a batch that is yielded: no read is open until that is written."""
             is_small = sum(map(len, batch.events)) <= PUSHED_BYTES_MAX

@@ -220,7 +220,7 @@ def _check_base64(value: object) -> None:
         if not isinstance(value, str):
             raise ValueError("not text")
         base64.b64decode(value, validate=True)
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         raise EventRefused(400, "data_base64 is not base64") from None
 
 

@@ -233,7 +233,7 @@ class Link:
     def _may_catch_cancellation(self, number: int) -> bool:
         try:
             return bool(self.call("may_catch_cancellation", number))
-        except (GateClosed, HandlerStopped):
+        except GateClosed, HandlerStopped:
             return False
 
     def _is_outcome_of_caught(self, number: int, message: Reply | Invoke) -> bool:

@@ -152,7 +152,8 @@ def _import_file(source: Source) -> ModuleType:
     is_main = source.name == "__main__"
     name = f"{source.package}.{MAIN_IN_WORKER}".lstrip(".") if is_main else source.name
     loader = importlib.machinery.SourceFileLoader(name, source.file)  # a script need not end in .py
-    spec = importlib.util.spec_from_file_location(name, source.file, loader=loader)
+    # The stubs still demand `load_module` of a loader, which Python has removed.
+    spec = importlib.util.spec_from_file_location(name, source.file, loader=loader)  # type: ignore[arg-type]
     assert spec is not None
     module = importlib.util.module_from_spec(spec)
     sys.modules.setdefault(name, module)

@@ -171,7 +171,7 @@ class ExportReader:
                 self.texts.append(b64decode(self._take(TEXT_LINE), validate=True))
             self.document = make_document(self.updates)
             make_texts(self.texts)
-        except (ValueError, CrdtError):
+        except ValueError, CrdtError:
             raise self.damaged() from None
 
     def rows(self) -> Iterator[ExportedRow]:
@@ -181,7 +181,7 @@ class ExportReader:
                 key, data = (b64decode(part, validate=True) for part in self._take(ROW_LINE).split(b" "))
                 row = ExportedRow(key.decode(), data)
                 self._totals.count_row(row)
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 raise self.damaged() from None
             yield row
 
@@ -207,7 +207,7 @@ class ExportReader:
             footer = json.loads(self._take(b""))
             whole = footer.pop("sum") == expected_sum and not self._line
             made = Export(**self.header, **footer, format=self.version)
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             raise self.damaged() from None
         found = (totals.digest_with(self.document), len(self.updates), len(self.texts), totals.archived, totals.blobs)
         if not whole or found != (made.digest, made.updates, made.texts, made.archived, made.blobs):
@@ -222,7 +222,7 @@ class ExportReader:
         try:
             header = json.loads(self._line)
             version = header.pop(MAGIC)
-        except (ValueError, KeyError, AttributeError, TypeError):
+        except ValueError, KeyError, AttributeError, TypeError:
             if b"\0" in self._line and MAGIC.encode() in without_wide_bytes(self._line):
                 raise ExportRefused(f"{self._file} is not UTF-8 text: save it as UTF-8") from None
             raise ExportRefused(f"{self._file} was not made by `actonce journal export` or `backup`") from None

@@ -82,7 +82,7 @@ class JournalLocks:
         """Take SQLite's locks again. Raise `LocksLost` if that comes too late."""
         try:
             self._lock_process()
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             raise LocksLost from None
         if not os.fstat(self._index).st_nlink or os.pread(self._index, 1, SENTINEL_OFFSET) != SENTINEL:
             raise LocksLost

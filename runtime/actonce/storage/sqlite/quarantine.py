@@ -82,7 +82,7 @@ def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool 
         _copy_files(folder, copy)  # only now, so that the disk never holds this copy and that of the salvage
         copy.rename(quarantine_path)
         sync_folder(folder)
-    except (sqlite3.Error, OSError):
+    except sqlite3.Error, OSError:
         for one in (copy, quarantine_path):
             shutil.rmtree(one, ignore_errors=True)
         with suppress(OSError):

@@ -5,27 +5,24 @@ from __future__ import annotations
 import heapq
 from collections.abc import Hashable
 from itertools import count
-from typing import Generic, TypeVar
 
 STALE_MAX = 1_000
 """Stale heap entries tolerated, beyond one for each live entry."""
 DUE_MAX = 1_000
 """Alarms that one call returns, so that no turn takes long when many fall due together."""
 
-_Key = TypeVar("_Key", bound=Hashable)
 
-
-class Alarms(Generic[_Key]):
+class Alarms[Key: Hashable]:
     """At most one deadline for each key. Polling costs nothing while none is due."""
 
     def __init__(self) -> None:
-        self._heap: list[tuple[int, int, _Key]] = []
+        self._heap: list[tuple[int, int, Key]] = []
         """Deadline, serial number and key. An entry is stale, and is skipped, if its alarm was moved or removed."""
-        self._deadlines: dict[_Key, int] = {}
+        self._deadlines: dict[Key, int] = {}
         self._numbers = count()
         """Serial numbers break ties in the heap, so that keys are never compared."""
 
-    def put(self, key: _Key, at_ms: int) -> None:
+    def put(self, key: Key, at_ms: int) -> None:
         """Set or move the alarm of `key`."""
         if self._deadlines.get(key) == at_ms:
             return
@@ -35,13 +32,13 @@ class Alarms(Generic[_Key]):
         self._deadlines[key] = at_ms
         heapq.heappush(self._heap, (at_ms, next(self._numbers), key))
 
-    def discard(self, key: _Key) -> None:
+    def discard(self, key: Key) -> None:
         """Remove the alarm of `key`, if it has one."""
         self._deadlines.pop(key, None)
 
-    def pop_due(self, wall_ms: float) -> list[_Key]:
+    def pop_due(self, wall_ms: float) -> list[Key]:
         """Remove and return the keys whose time has come, earliest first."""
-        due: list[_Key] = []
+        due: list[Key] = []
         while self._heap and self._heap[0][0] <= wall_ms and len(due) < DUE_MAX:
             at_ms, _, key = heapq.heappop(self._heap)
             if self._deadlines.get(key) == at_ms:

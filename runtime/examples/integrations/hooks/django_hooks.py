@@ -64,7 +64,7 @@ def refuse_other_queries(connection: Any, **details: Any) -> None:
         raise NonRetryable("query in a short function with @database")
 
 
-def django_in_tasks(call: Call) -> Generator[None, None, None]:
+def django_in_tasks(call: Call) -> Generator[None]:
     if threading.get_ident() in threads_with_permit:
         raise NonRetryable(f"call {call.name} before or after the @database function")
     token = in_task.set(True)
@@ -81,7 +81,7 @@ class DatabaseThread(ThreadPoolExecutor):
         return super().submit(copy_context().run, database(function), *args, **kwargs)
 
 
-async def django_on_the_loop(call: Call) -> AsyncGenerator[None, None]:
+async def django_on_the_loop(call: Call) -> AsyncGenerator[None]:
     if call.is_nested:
         return
     thread = DatabaseThread(max_workers=1)

@@ -46,7 +46,7 @@ def scope_of(task: str) -> Any:
     return scope
 
 
-def in_scope_of_task(call: Call) -> Generator[None, None, None]:
+def in_scope_of_task(call: Call) -> Generator[None]:
     if call.type != "attempt":
         return
     with use_isolation_scope(scope_of(call.task)) as scope:

@@ -88,7 +88,7 @@ def call_and_commit(own: Session, function: Callable[..., Any], args: tuple[Any,
         session.reset(token)
 
 
-def no_step_in_a_transaction(call: Call) -> Generator[None, None, None]:
+def no_step_in_a_transaction(call: Call) -> Generator[None]:
     """A step's result would stay saved after a rollback."""
     if isinstance(session.get(), Session):
         raise NonRetryable(f"call {call.name} before or after the transaction")

@@ -109,7 +109,7 @@ def test_a_handler_that_posts_after_it_was_cancelled(on_doubt: str, is_paused: b
                 if is_paused:
                     await ctx.post("room", "first")  # waits for a person, who calls it off
                 await asyncio.Event().wait()
-            except (asyncio.CancelledError, GateClosed):
+            except asyncio.CancelledError, GateClosed:
                 for number in range(3):
                     try:
                         await ctx.post("room", "later", key=str(number))

@@ -108,6 +108,6 @@ class Crowd:
         while True:
             try:
                 return await self._ask(person, number)
-            except (Overloaded, NotSettled):
+            except Overloaded, NotSettled:
                 self.refusals += 1
                 await asyncio.sleep(RETRY_PAUSE_S)

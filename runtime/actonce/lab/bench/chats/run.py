@@ -56,7 +56,7 @@ def allow_connections(people: int) -> None:
     if 0 <= soft < needed:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
-        except (ValueError, OSError):
+        except ValueError, OSError:
             raise ActonceError(f"{people:,} people need {needed:,} open files: raise `ulimit -Hn`") from None
 
 

@@ -98,7 +98,7 @@ class Turn:
         """A mistake of the model is a result, so that it can correct itself."""
         try:
             order = int(json.loads(arguments)["order"])
-        except (ValueError, TypeError, KeyError, OverflowError):
+        except ValueError, TypeError, KeyError, OverflowError:
             return {"error": 'the arguments must be {"order": INTEGER}'}
         if not 0 <= order < 10**9:
             return {"error": "there is no such order"}

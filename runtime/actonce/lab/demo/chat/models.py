@@ -160,7 +160,7 @@ class RemoteModel:
         try:
             message = response.json()["choices"][0]["message"]
             answer = msgspec.convert(message, _Answer)
-        except (ValueError, LookupError, TypeError, msgspec.ValidationError):
+        except ValueError, LookupError, TypeError, msgspec.ValidationError:
             raise self._failure(f"answered with no chat completion: {response.text}", is_permanent=True) from None
         tool_calls = {"tool_calls": message["tool_calls"]} if answer.tool_calls else {}
         return {**_text(answer.content or ""), **tool_calls}

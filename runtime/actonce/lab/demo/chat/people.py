@@ -117,7 +117,7 @@ class Approver:
                 await client.signal(task, signal, is_approved, key="decision")
             except WrongState:  # the turn has ended without this answer
                 pass
-            except (NotSettled, Overloaded, Draining):
+            except NotSettled, Overloaded, Draining:
                 await asyncio.sleep(RETRY_S)
                 continue
             return

@@ -110,7 +110,7 @@ class Gateway:
         )
         return await self._while_running(name, self._client.send(sent, stream=is_stream))
 
-    async def _relay(self, name: str, answer: httpx.Response) -> AsyncGenerator[bytes, None]:
+    async def _relay(self, name: str, answer: httpx.Response) -> AsyncGenerator[bytes]:
         """It ends when its replica stops, and the page then connects again."""
         parts = answer.aiter_bytes()
         async with aclosing(answer):

@@ -51,13 +51,13 @@ class RunWriter:
         self._has_result: dict[str, bool] = {}
         """For each tool call that the client knows."""
 
-    async def refuse(self, error: ActonceError, *, stays_open: bool) -> AsyncGenerator[bytes, None]:
+    async def refuse(self, error: ActonceError, *, stays_open: bool) -> AsyncGenerator[bytes]:
         """A run that has answered nothing. `stays_open` is about the interrupts in its `resume`."""
         yield _encode([self._started, *self._fail(str(error), type(error).__name__, stays_open=stays_open)])
 
     async def write(
         self, followers: Sequence[TurnFollower], history: list[ag.Message] | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """The whole run: its turns in order, up to an interrupt. `history` replaces the client's messages."""
         self._history = self._history if history is None else history
         self._forget_own_calls()

@@ -62,14 +62,14 @@ class MessageWriter:
         self._open_text: tuple[str, str] | None = None
         """The type and the id of the part that deltas go to."""
 
-    async def write_notice(self, text: str, asking: ChatTurn | None, number: int) -> AsyncGenerator[bytes, None]:
+    async def write_notice(self, text: str, asking: ChatTurn | None, number: int) -> AsyncGenerator[bytes]:
         """With the approvals of `asking` again, since a client sends only the answers of its last message by itself."""
         chunks = [{"type": "start"}, *self._text(text), *self._end_text()]
         if asking is not None:
             chunks += self._ask(asking, asking.approvals[0].question, suffix=f"{ASKED_AGAIN}{number}")
         yield _encode([*chunks, {"type": "finish"}]) + _DONE
 
-    async def write_stored(self, message: StoredMessage) -> AsyncGenerator[bytes, None]:
+    async def write_stored(self, message: StoredMessage) -> AsyncGenerator[bytes]:
         """One that has ended, or waits for the user. A failure is in its metadata, or each page load would throw it."""
         is_asking = any(part.get("state") == "approval-requested" for part in message["parts"])
         reason = "error" if "error" in message["metadata"] else "tool-calls" if is_asking else "stop"
@@ -80,7 +80,7 @@ class MessageWriter:
             parts = [*parts, {"type": "text", "text": FAILED_NOTICE}]  # a page may not read the metadata
         yield _encode([start, *self._replay(parts), {"type": "finish-step"}, finish]) + _DONE
 
-    async def write(self, answer: TurnFollower, begun: StoredMessage | None = None) -> AsyncGenerator[bytes, None]:
+    async def write(self, answer: TurnFollower, begun: StoredMessage | None = None) -> AsyncGenerator[bytes]:
         """`begun` is the message up to where `answer` reads on.
 
         An attempt during an outage is held back until it shows something new, so the client keeps its delayed message.

@@ -161,7 +161,7 @@ async def answer_approvals(chat: Conversation, answers: Sequence[UiApproval]) ->
     chat.call.refuse_if_cut_off(chat.guard)
     try:
         return await _resolve(chat, answers)
-    except (KeyReused, WrongState):  # another answer, or the turn's end, has come in between
+    except KeyReused, WrongState:  # another answer, or the turn's end, has come in between
         return await _resolve(chat, answers)
 
 

@@ -35,9 +35,7 @@ async def with_sent_files(chat: Conversation, ids: Sequence[str], messages: Sequ
     return whole
 
 
-async def _take_turn(
-    message_id: str, passed: dict[str, ChatTurn], turns: AsyncGenerator[ChatTurn, None]
-) -> ChatTurn | None:
+async def _take_turn(message_id: str, passed: dict[str, ChatTurn], turns: AsyncGenerator[ChatTurn]) -> ChatTurn | None:
     while message_id not in passed and (turn := await anext(turns, None)) is not None:
         passed.setdefault(sent_as(turn).id, turn)
     return passed.pop(message_id, None)

@@ -45,7 +45,7 @@ def place_before(chat: Conversation, turn: ChatTurn) -> Cursor:
     return place_before(chat, first) if first is not None and first.stamp < turn.stamp else place(turn)
 
 
-async def shown_turns(chat: Conversation, cursor: Cursor | None = None) -> AsyncGenerator[ChatTurn, None]:
+async def shown_turns(chat: Conversation, cursor: Cursor | None = None) -> AsyncGenerator[ChatTurn]:
     """Newest first, without those that an edit or a regeneration has removed from the page."""
     for limit in chain([TURNS_AT_FIRST], repeat(TURNS_AT_ONCE)):
         page = await paced(chat.call.queries.chat_turns(chat.id, limit=limit, cursor=cursor, with_foreign=True))

@@ -34,7 +34,7 @@ _OUTPUTS: dict[Fate, tuple[str, Part]] = {
 def json_or_text(text: str) -> object:
     try:
         return msgspec.json.decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

@@ -113,7 +113,7 @@ def _outline(turn: ChatTurn) -> object:
     return [*outline, turn.outage, turn.failed_attempts] if turn.outage else outline
 
 
-async def versions(chat: Conversation) -> AsyncGenerator[bytes, None]:
+async def versions(chat: Conversation) -> AsyncGenerator[bytes]:
     """The chat's version, and then each new one. If the newest message is a reminder, `reminder` has its id."""
     sent = None
     is_stale = False

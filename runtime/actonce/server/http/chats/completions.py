@@ -152,7 +152,7 @@ class Completion:
         choice = {"index": 0, "message": message, "logprobs": None, "finish_reason": "stop"}
         return self._body("chat.completion", choices=[choice], usage=self._usage())
 
-    async def chunks(self, texts: AsyncGenerator[str | None, None]) -> AsyncGenerator[bytes, None]:
+    async def chunks(self, texts: AsyncGenerator[str | None]) -> AsyncGenerator[bytes]:
         """None is a keep-alive. If `texts` raises `Refused`, an error takes the place of the end."""
         async with aclosing(texts):
             yield self._chunk({"role": "assistant", "content": ""})

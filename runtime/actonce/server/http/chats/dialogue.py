@@ -188,7 +188,7 @@ async def resolve(chat: Conversation, decisions: Mapping[str, bool | None]) -> T
 
 async def answer_texts(
     chat: Conversation, said: Utterance, answer: TurnFollower | str, *, is_streamed: bool
-) -> AsyncGenerator[str | None, None]:
+) -> AsyncGenerator[str | None]:
     """The parts of the answer, up to the turn's end or its next question. None is a keep-alive.
 
     Raises:

@@ -116,7 +116,7 @@ class TurnFollower:
             with suppress(ActonceError):
                 self._commands.cancel(self.turn.task, lambda state: None)
 
-    async def events(self, *, until_question: bool, can_retract: bool = True) -> AsyncGenerator[ChatEvent | None, None]:
+    async def events(self, *, until_question: bool, can_retract: bool = True) -> AsyncGenerator[ChatEvent | None]:
         """Yields None when it is time for a keep-alive. The last event is always an "end".
 
         Without `can_retract`, a rerun causes a reset only once its text differs.

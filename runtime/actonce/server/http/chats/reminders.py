@@ -15,7 +15,7 @@ from actonce.server.http.responses import Refused
 RECENT_TURNS = 100
 
 
-async def reminder_rows(chat: Conversation) -> AsyncGenerator[bytes, None]:
+async def reminder_rows(chat: Conversation) -> AsyncGenerator[bytes]:
     """The recent reminders as turns of the transcript, and then each one that is new or has changed."""
     queries = chat.call.queries
     sent: dict[str, object] = {}
@@ -39,13 +39,13 @@ async def reminder_rows(chat: Conversation) -> AsyncGenerator[bytes, None]:
                 with chat.call.until_cut_off(chat.guard), anyio.move_on_after(KEEP_ALIVE_S):
                     await changed.wait()
             changed = anyio.Event()
-    except (ActonceError, Refused):
+    except ActonceError, Refused:
         return  # the reader connects again, and loses nothing
     finally:
         unwatch()
 
 
-async def said_events(task: str, answer: str | None) -> AsyncGenerator[dict[str, object], None]:
+async def said_events(task: str, answer: str | None) -> AsyncGenerator[dict[str, object]]:
     """The stream of a reminder of another kind, whose own events are not for the user."""
     if answer:
         yield {"type": "delta", "text": answer}

@@ -92,7 +92,7 @@ async def _control_all_cells(call: Call, body: Control, limit_s: float) -> tuple
         raise min(errors.values(), key=lambda error: isinstance(error, NoSuchTarget))
     if body.replica is not None:  # which only its own cell knows
         errors = {}
-    facts = results[0] | {
+    facts: dict[str, Any] = results[0] | {
         **{key: sorted({one for cell in results for one in cell[key]}) for key in ("confirmed", "beyond", "also")},
         "missing": {name: why for cell in results for name, why in cell["missing"].items()},
         "open": sum(cell["open"] for cell in results),

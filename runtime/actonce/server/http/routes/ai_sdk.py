@@ -164,9 +164,7 @@ def _writer(call: Call, continued: Iterable[UiPart] = ()) -> MessageWriter:
     return MessageWriter(continued, fails_over=_fails_over(call))
 
 
-def _stream(
-    chat: Conversation, chunks: AsyncGenerator[bytes, None], follower: TurnFollower | None = None
-) -> HttpResponse:
+def _stream(chat: Conversation, chunks: AsyncGenerator[bytes], follower: TurnFollower | None = None) -> HttpResponse:
     return HttpResponse(
         headers={**HEADERS, "x-vercel-ai-ui-message-stream": "v1"},
         stream=chunks,

@@ -168,7 +168,7 @@ async def stream_turn(call: Call, task: TaskPath) -> HttpResponse:
     if last_id == END_ID:
         return HttpResponse(204)
     call.allowance.open_stream()
-    events: AsyncGenerator[ChatEvent | None, None]
+    events: AsyncGenerator[ChatEvent | None]
     if reminder is not None and reminder.is_foreign:
         events = said_events(task, await chat.answer(reminder))
     else:
@@ -176,7 +176,7 @@ async def stream_turn(call: Call, task: TaskPath) -> HttpResponse:
     return HttpResponse(200, headers=HEADERS, stream=_encode(events, resumes=bool(last_id)))
 
 
-async def _until_leaving(call: Call, follower: TurnFollower) -> AsyncGenerator[ChatEvent | None, None]:
+async def _until_leaving(call: Call, follower: TurnFollower) -> AsyncGenerator[ChatEvent | None]:
     """A leaving replica does not wait for the user's reply. The page reads the stream again, from another one."""
     async with aclosing(follower.events(until_question=False)) as events:
         async for event in events:
@@ -185,7 +185,7 @@ async def _until_leaving(call: Call, follower: TurnFollower) -> AsyncGenerator[C
             yield event
 
 
-async def _encode(events: AsyncGenerator[ChatEvent | None, None], *, resumes: bool) -> AsyncGenerator[bytes, None]:
+async def _encode(events: AsyncGenerator[ChatEvent | None], *, resumes: bool) -> AsyncGenerator[bytes]:
     if resumes:
         yield data_line({"type": "reset"})
     async with aclosing(events):

@@ -123,7 +123,7 @@ async def create_completion(call: Call, body: CompletionRequest) -> HttpResponse
         return error_response(error.status, str(error), None if key and error.status == 503 else NO_RETRY)
 
 
-async def _only(text: str) -> AsyncGenerator[str | None, None]:
+async def _only(text: str) -> AsyncGenerator[str | None]:
     yield text
 
 
@@ -201,8 +201,8 @@ async def _with_fingerprint(chat: Conversation, said: Utterance) -> Utterance:
 
 
 async def _with_mark(
-    chat: Conversation, said: Utterance, answer: TurnFollower | str, texts: AsyncGenerator[str | None, None]
-) -> AsyncGenerator[str | None, None]:
+    chat: Conversation, said: Utterance, answer: TurnFollower | str, texts: AsyncGenerator[str | None]
+) -> AsyncGenerator[str | None]:
     """Ends the answer with the id of its conversation, once the next message has a reason to return there."""
     async with aclosing(texts):
         async for text in texts:
@@ -217,7 +217,7 @@ async def _needs_mark(chat: Conversation, answer: TurnFollower) -> bool:
 
 
 async def _respond(
-    call: Call, body: CompletionRequest, answer: TurnFollower | str, texts: AsyncGenerator[str | None, None]
+    call: Call, body: CompletionRequest, answer: TurnFollower | str, texts: AsyncGenerator[str | None]
 ) -> HttpResponse:
     completion = Completion(
         id=f"chatcmpl-{call.queries.new_id()}",
