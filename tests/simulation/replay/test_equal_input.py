@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import re
 import sqlite3
 import sys
 import threading
@@ -9,8 +10,10 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
 from email.message import EmailMessage
+from fractions import Fraction
 from functools import cache
-from types import ModuleType, SimpleNamespace
+from ipaddress import IPv4Address
+from types import MappingProxyType, ModuleType, SimpleNamespace
 
 import httpx
 import pytest
@@ -108,6 +111,18 @@ def captured(code):
 CARRIERS = {
     "text": lambda code: (accept, code),
     "small number": lambda code: (accept, int(code[-1])),
+    "frozendict": lambda code: (accept, frozendict(code=code)),
+    "frozendict in an object": lambda code: (accept, Voucher(frozendict(code=code))),
+    "read-only view": lambda code: (accept, MappingProxyType({"code": code})),
+    "template string": lambda code: (accept, t"Redeem {code}"),
+    "range": lambda code: (accept, range(int(code[-1]))),
+    "slice": lambda code: (accept, slice(int(code[-1]))),
+    "complex number": lambda code: (accept, complex(0, int(code[-1]))),
+    "fraction": lambda code: (accept, Fraction(int(code[-1]), 7)),
+    "values of a dict": lambda code: (accept, {"code": code}.values()),
+    "IP address": lambda code: (accept, IPv4Address(int(code[-1]))),
+    "pattern": lambda code: (accept, re.compile(code)),
+    "sentinel": lambda code: (accept, sentinel(code)),
     "long text": lambda code: (accept, "x" * 5000 + code),
     "object": lambda code: (accept, Voucher(code)),
     "slots": lambda code: (accept, Slotted(code)),
@@ -394,3 +409,21 @@ def test_a_deploy_may_reword_a_prompt(world):
         return ctx.step("ask", str, world["text"])
 
     assert twice(world, work, lambda bot: world.deploy(bot, text="Wait")) == "One moment"
+
+
+def test_a_dict_comprehension_that_unpacks_is_a_loop_like_any_other(world):
+    async def work(ctx, world):
+        return {**{code: await ctx.step("redeem", accept, code)} for code in "ab"}
+
+    assert twice(world, work) == {"a": "done", "b": "done"}
+
+
+def test_a_global_view_of_a_dict_may_change_while_a_lambda_has_captured_it(world, monkeypatch):
+    prices = {"tea": 1}
+    monkeypatch.setitem(globals(), "PRICES", MappingProxyType(prices))
+
+    async def work(ctx, world):
+        view = globals()["PRICES"]
+        return await ctx.step("price", lambda: view["tea"])
+
+    assert twice(world, work, meanwhile=lambda bot: prices.update(coffee=2)) == 1

@@ -36,6 +36,7 @@ from actonce.features.changes.objects import (
 )
 from actonce.features.replay.identity import LONG_ITEMS, SCALARS, VALUES_MAX, field_names
 from actonce.features.steps.inputs import SECRET_NAME
+from actonce.features.steps.standard_values import AS_DATA, MAY_CHANGE
 
 DEPTH_MAX = 100
 """Deeper data is left out, so that reading it cannot overflow the stack."""
@@ -58,11 +59,14 @@ class Fields:
         classes = set(map(type, opaque)) - {CodeType}
         if len(opaque) >= LONG_ITEMS and (text := _text_of_many(opaque, classes)) is not None:
             return text
-        readable = [value for value in opaque if kind_of(value) in _READABLE and not self._is_shared_collection(value)]
+        readable = [value for value in opaque if _is_readable(value) and not self._is_shared_collection(value)]
         return b"".join(map(self._text, readable))
 
     def _text(self, value: Any) -> bytes:
         self._values_left -= 1
+        if as_data := AS_DATA.get(type(value)):
+            with suppress(Exception):  # the mapping behind a view may fail, or a thread may change it
+                value = as_data(value)
         kind = kind_of(value)
         if kind is Kind.VALUE or isinstance(value, SCALARS):
             return ascii(value.name if isinstance(value, Enum) else str(value)).encode()
@@ -109,7 +113,11 @@ class Fields:
 
     def _is_shared_collection(self, value: object) -> bool:
         is_mutable = kind_of(value) in COLLECTIONS and not isinstance(value, tuple | frozenset)
-        return is_mutable and self._name_of_service(value) is not None
+        return (is_mutable or type(value) in MAY_CHANGE) and self._name_of_service(value) is not None
+
+
+def _is_readable(value: object) -> bool:
+    return kind_of(value) in _READABLE or type(value) in AS_DATA
 
 
 def _text_of_many(opaque: list[object], classes: set[type]) -> bytes | None:
