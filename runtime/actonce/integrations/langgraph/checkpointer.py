@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final
 
+import anyio.lowlevel
 import msgspec
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import (
@@ -320,6 +321,10 @@ class Checkpointer(BaseCheckpointSaver[int]):
     ) -> RunnableConfig:
         """As `put`."""
         record = self._describe(config, checkpoint, metadata, new_versions)
+        if record.namespace and (run := current_run()) and run.has_rich_stream:
+            # LangGraph starts this call eagerly, while what the subgraph's superstep has streamed is still in the event
+            # loop's queue. That must be recorded first, or a crash would keep the checkpoint and lose those chunks.
+            await anyio.lowlevel.checkpoint()
         _add_checkpoint(record, checkpoint, metadata)
         await _replicate()
         return _config_of(record, record.id)
