@@ -42,7 +42,7 @@ def test_the_lock_of_the_page_is_that_of_its_package_json_and_names_no_registry(
     """To renew it: npm install --package-lock-only --omit-lockfile-registry-resolved"""
     wanted = json.loads((STARTER / "web" / "package.json").read_text())
     packages = json.loads((STARTER / "web" / "package-lock.json").read_text())["packages"]
-    assert packages.pop("") == {key: wanted[key] for key in ("name", "dependencies", "devDependencies")}
+    assert packages.pop("") == {key: wanted[key] for key in ("name", "engines", "dependencies", "devDependencies")}
     assert [name for name, package in packages.items() if "resolved" in package or "integrity" not in package] == []
     assert {"node_modules/@rolldown/binding-darwin-arm64", "node_modules/@rolldown/binding-linux-x64-gnu"} < {*packages}
 

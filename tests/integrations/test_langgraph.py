@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import gc
+import inspect
 import json
 import operator
 import os
@@ -72,7 +73,7 @@ async def turn(tmp_path):
 
         async def run(body, conversation="chat"):
             bodies.append(body)
-            kind = "async" if asyncio.iscoroutinefunction(body) else "sync"
+            kind = "async" if inspect.iscoroutinefunction(body) else "sync"
             return await outcome(replica, kind, len(bodies) - 1, conversation=conversation)
 
         yield run

@@ -115,7 +115,7 @@ def test_a_refused_payment_keeps_its_place_in_the_turn_after_an_interrupt(bank):
         return bank.paid.append(PEOPLE[PEOPLE.index(person)])
 
     async def node(_):
-        with pytest.raises(ValueError, match="nobody"):
+        with pytest.raises(ValueError, match="not in list"):
             await pay("nobody")
         await pay("bob")
         return interrupt("Is that all?")

@@ -69,7 +69,7 @@ def test_the_input_goes_and_the_reason_stays(validate, kept, text):
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("formatter", [logging.Formatter(), JsonLogFormatter()], ids=["text", "json"])
-async def test_only_the_stored_error_has_the_input(tmp_path, caplog, formatter):
+async def test_only_the_stored_error_has_the_input(tmp_path, caplog, monkeypatch, formatter):
     agent = new_agent("shop")
     agent.chat("order", payload=lambda chat, text: {"size": text})
 
@@ -81,7 +81,7 @@ async def test_only_the_stored_error_has_the_input(tmp_path, caplog, formatter):
     async def age(ctx, text):
         await ctx.step("read", as_number, text)
 
-    caplog.handler.setFormatter(formatter)
+    monkeypatch.setattr(caplog.handler, "formatter", formatter)  # later tests get the same handler
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica:
         with pytest.raises(TaskFailed, match=TEXT):
             await (await replica.submit("age", TEXT)).result(60)

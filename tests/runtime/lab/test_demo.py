@@ -2,8 +2,6 @@
 
 import asyncio
 import json
-import os
-import select
 import signal
 import sys
 from contextlib import suppress
@@ -15,6 +13,7 @@ import httpx
 import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
+from tests.lab.support import wait_until
 from tests.processes import Process
 from tests.release.program import CURRENT
 
@@ -196,26 +195,24 @@ def descendants(pid: int) -> set[int]:
     return {pid for child in map(int, direct) for pid in (child, *descendants(child))}
 
 
+def has_ended(pid: int) -> bool:
+    """A process that nobody has waited for stays in the table as a zombie."""
+    try:
+        return "State:\tZ" in Path(f"/proc/{pid}/status").read_text()
+    except FileNotFoundError, ProcessLookupError:
+        return True
+
+
 @pytest.mark.slow
-@pytest.mark.system_python
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the process table, and relies on prctl(2)")
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT])
 def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> None:
     process = demo(tmp_path)
     process.line("killed")
-    left = {os.pidfd_open(pid): pid for pid in descendants(process.pid)}
-    assert len(left) >= 3
+    started = descendants(process.pid)
+    assert len(started) >= 3
     process.signal(how)
-    poll = select.poll()
-    for descriptor in left:
-        poll.register(descriptor, select.POLLIN)  # readable once the process has ended
-    while left:
-        ended = poll.poll(WAIT_S * 1000)
-        assert ended, f"still there: {left}"
-        for descriptor, _ in ended:
-            poll.unregister(descriptor)
-            os.close(descriptor)
-            del left[descriptor]
+    wait_until(lambda: all(map(has_ended, started)), WAIT_S)
     assert process.ended()[0] == (130 if how is signal.SIGINT else -how)
 
 

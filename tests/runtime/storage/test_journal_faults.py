@@ -26,6 +26,8 @@ from actonce_crdt import Document
 
 pytestmark = [pytest.mark.slow, pytest.mark.system_python]
 
+SYNC = "fsync,fdatasync"
+"""SQLite makes one of these calls, depending on how it was built."""
 SYNCS_AT_START = 17
 """Up to so many syncs come before the first commit."""
 needs_strace = pytest.mark.skipif(STRACE is None, reason="NOT TESTED: faults at fsync; apt-get install strace")
@@ -71,9 +73,9 @@ def fault(rng: random.Random) -> str:
     when = rng.randint(1, SYNCS_AT_START + 25)
     return rng.choice(
         [
-            f"fdatasync:signal=KILL:when={when}",
-            f"fdatasync:signal=KILL:when={when}",
-            f"fdatasync:error=EIO:when={when}",
+            f"{SYNC}:signal=KILL:when={when}",
+            f"{SYNC}:signal=KILL:when={when}",
+            f"{SYNC}:error=EIO:when={when}",
             f"pwrite64:error=ENOSPC:when={4 * when}+",
             f"pwrite64:error=EIO:when={4 * when}",
             f"pwrite64:signal=KILL:when={4 * when}",
@@ -237,7 +239,7 @@ def test_a_full_disk_is_said_in_one_sentence(tmp_path: Path) -> None:
 @needs_strace
 @pytest.mark.parametrize("when", [1, 3, 4])
 def test_a_first_start_on_a_full_disk_leaves_nothing_that_looks_damaged(when: int, tmp_path: Path) -> None:
-    done = run_writer(tmp_path, 1, kill=False, inject=f"fdatasync:error=ENOSPC:when={when}")
+    done = run_writer(tmp_path, 1, kill=False, inject=f"{SYNC}:error=ENOSPC:when={when}")
     assert done.error.startswith("JournalFailed: "), done.error
     assert run_writer(tmp_path, 1, kill=False).status == 0
 
@@ -254,7 +256,7 @@ def test_a_disk_that_cannot_be_written_is_said_in_one_sentence(tmp_path: Path) -
 
 @needs_strace
 def test_a_slow_disk_is_slow_and_nothing_else(tmp_path: Path) -> None:
-    done = run_writer(tmp_path / "journal", 10, kill=False, inject="fdatasync:delay_exit=20000")
+    done = run_writer(tmp_path / "journal", 10, kill=False, inject=f"{SYNC}:delay_exit=20000")
     assert (done.status, len(done.durable)) == (0, 10), done.error
 
 

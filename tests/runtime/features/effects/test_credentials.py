@@ -63,7 +63,7 @@ def test_a_replay_still_gets_the_links_in_a_services_answer():
 
 
 @pytest.mark.anyio
-async def test_the_service_gets_the_keys_and_nobody_else_does(tmp_path, caplog):
+async def test_the_service_gets_the_keys_and_nobody_else_does(tmp_path, caplog, monkeypatch):
     agent = new_agent("shop")
     received, posts = [], []
     agent.sink("staff", CallableSink(lambda body, key: posts.append(body)))
@@ -80,7 +80,7 @@ async def test_the_service_gets_the_keys_and_nobody_else_does(tmp_path, caplog):
             await ctx.post("staff", {"error": str(error).splitlines()[0], "token": "for the service"})
         await ctx.step("rate again", read_rate)
 
-    caplog.handler.setFormatter(JsonLogFormatter())
+    monkeypatch.setattr(caplog.handler, "formatter", JsonLogFormatter())  # later tests get the same handler
     settings = replace(LAN, retry_wait_s=0.001)
     async with Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True, settings=settings) as replica:
         with pytest.raises(TaskFailed, match="HTTPStatusError"):
