@@ -28,7 +28,7 @@ class BlockingTaskOperations:
 
 {of_task}
 
-class BlockingOperations(Generic[TaskHandle]):
+class BlockingOperations[TaskHandle]:
     """The methods of `SyncClient`."""
 
     _operations: Operations[TaskHandle]
@@ -44,7 +44,7 @@ def wrapper(method, documented_at, overloaded):
     assert not any((method.args.posonlyargs, method.args.vararg)), f"{method.name}: name each one"
     call = f"self._operations.{method.name}({', '.join(passed)})"
     if returns.startswith("AsyncGenerator["):
-        returns = returns.removeprefix("Async").removesuffix("]") + ", None]"
+        returns = returns.removeprefix("Async")
         call = f"iterate_blocking({call})"
     elif isinstance(method, ast.AsyncFunctionDef):
         call = f"run_blocking({call})"

@@ -10,6 +10,21 @@ from tests.runtime.harness import run
 from tests.simulation.search.trials import stop_other_tasks
 
 
+def fork_with_asyncio():
+    """As `os.fork`, after which the child's asyncio would have forgotten its loop, its tasks and the current task."""
+    loop, tasks, current = asyncio.get_running_loop(), asyncio.all_tasks(), asyncio.current_task()
+    for task in tasks:  # or the child would take them for registered, and could not add them again
+        asyncio._unregister_task(task)
+    child = os.fork()
+    for task in tasks:
+        asyncio._register_task(task)
+    if child == 0:
+        asyncio._set_running_loop(loop)
+        if current is not None:
+            asyncio._enter_task(loop, current)
+    return child
+
+
 class Forks:
     """Forks at each plan's point. The parent waits for the child's trial, and then goes on without faults."""
 
@@ -20,15 +35,13 @@ class Forks:
         self.pipe_to_parent = None
 
     def plan_at(self, point):
-        loop = asyncio.get_running_loop()
         for number, plan in self.plans.items():
             if plan.point != point:
                 continue
             reader, writer = os.pipe()
-            child = os.fork()
+            child = fork_with_asyncio()
             if child == 0:
                 gc.disable()  # a collection would copy every page
-                asyncio._set_running_loop(loop)  # asyncio forgets it in a fork
                 os.close(reader)
                 self.pipe_to_parent = writer
                 return plan
