@@ -182,11 +182,7 @@ class Story:
         said_s: float | None = None
         while time.monotonic() < at + self.lengths.partition:
             found = dict(zip("abc", await stage.statuses(), strict=True))
-            minority = [
-                name
-                for name, facts in found.items()
-                if any("minority" in fact or " unreachable: " in fact for fact in facts["degraded"])
-            ]
+            minority = [name for name, facts in found.items() if any(map(reports_minority, facts["degraded"]))]
             if said_s is None and minority == ["c"]:
                 said_s = time.monotonic() - at
             self.violations += [f"{name} holds itself to be the minority" for name in minority if name != "c"]
@@ -235,3 +231,8 @@ class Story:
             "skipped": len(skipped),
             "frames": dict(stage.wire.counts),
         }
+
+
+def reports_minority(warning: str) -> bool:
+    """The majority also names the replicas that it misses, but adds that it is the majority."""
+    return ("minority" in warning or " unreachable: " in warning) and "the others are a majority" not in warning
