@@ -11,6 +11,7 @@ from typing import Any
 import anyio.to_thread
 
 from actonce import ConfigError, SyncClient, current_context
+from actonce.engine.handler import adapter_api
 
 log = logging.getLogger("actonce.handlers")
 
@@ -57,16 +58,17 @@ async def import_list(name: str, load: Callable[[], Any], dump: Convert) -> None
     if not callable(load):
         raise ConfigError(f"import_history needs a function that returns the history, not a {type(load).__name__}")
     marker = f"{name} imported"
-    if context.conversation.get(marker) or context.conversation.was_erased:
+    conversation = adapter_api.for_history(context.conversation)
+    if conversation.get(marker) or conversation.was_erased:
         return
     items = dump(await load_history(load))
-    stored = context.conversation.list(name)
+    stored = conversation.list(name)
     if not stored:
         for item in bundled(items):
             stored.append(item)
     elif items:
         log.warning("task %s: nothing was imported, because the history %r has messages already", context.task, name)
-    context.conversation[marker] = True
+    conversation[marker] = True
 
 
 def read_list(client: Any, kind: str, key: Any, name: str, convert: Convert) -> Any:

@@ -151,7 +151,8 @@ class CallLog:
 
     async def _recall(self, context: Context) -> list[Any]:
         marker = f"copied turns {_digest(self._history)}"
-        known = context.conversation.get(marker, [])
+        conversation = adapter_api.for_history(context.conversation)
+        known = conversation.get(marker, [])
         name = f"past calls {_digest(f'{self._history} {known}')}"
         found, retried = await adapter_api.past_calls(context, self._history, known, name)
 
@@ -163,7 +164,7 @@ class CallLog:
             rows = await context.step(Step("past calls", key=_digest(name)), read)
         if rows or retried:
             kept = [task for task in known if task not in retried]
-            context.conversation[marker] = [*kept, *(row[0] for row in rows)][-COPIED_TURNS_MAX:]
+            conversation[marker] = [*kept, *(row[0] for row in rows)][-COPIED_TURNS_MAX:]
         self.retried = [task for task in known if task in retried or task == context.task]
         return rows
 
@@ -175,7 +176,7 @@ class CallLog:
         """
         for task in self.retried:
             assert self._context is not None
-            stored = self._context.conversation.list(self._history)
+            stored = adapter_api.for_history(self._context.conversation).list(self._history)
             messages = unbundled(stored)
             first = next((place for place, one in enumerate(messages) if repr(_call_id(task, 0)) in str(one)), 0)
             end = first

@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from actonce import ConfigError, Context, Conversation, MemoryFull, MemoryInvalid
+from actonce.engine.handler import adapter_api
 from actonce.integrations.past_calls import NO_TEXT, NOT_FINISHED, CallLog
 from actonce.loop import notices
 from actonce.loop.stream import Message
@@ -106,7 +107,7 @@ class History:
         self.conversation: Conversation | None = None
         if earlier is not None:
             with suppress(ConfigError):
-                self.conversation = ctx.conversation
+                self.conversation = adapter_api.for_history(ctx.conversation)
 
     def set_sender(self, sender: str) -> None:
         """Note who has written to the messenger. Once a second person has, the model reads each message's sender."""

@@ -39,7 +39,10 @@ NOT_DONE = "The action was refused by its service, or given up by our staff. Tel
 NO_ANSWER = "The tool has waited for an answer, and none came in time. It has stopped there. Do not call it again."
 EXPIRED = "Nobody approved this call in time."
 NOT_READ = "The tool has failed, and has changed nothing."
-NOT_SAVED = "(Its turn has ended early, so what it wrote to the agent's memory is lost. All else that it did holds.)"
+NOT_SAVED = (
+    "(Its turn has ended early, so what it wrote to the agent's memory is lost, unless a side effect came after that. "
+    "All else that it did holds.)"
+)
 ORDINARY = (NonRetryable, QuotaError, StepTimeout, TaskFailed, WaitTimeout)  # Actonce's errors that a model may get
 
 log = logging.getLogger("actonce.handlers")
@@ -199,6 +202,7 @@ async def _run(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> str:
     if (objection := signature.objection(untyped)) and ctx.patched(f"wrong arguments {shown_id}"):
         raise ToolError(f"The arguments are wrong: {objection}")
     result = await tool(ctx, **(untyped if signature.expected is _Arguments else vars(values)))
+    adapter_api.pass_on(ctx, result)
     if adapter_api.is_unknown(result):
         return CONFIRMED
     return result if isinstance(result, str) else _JSON.dump_json(result, fallback=_in_place_of).decode()

@@ -132,6 +132,7 @@ class LocalBackend:
         self.memory = calls.memory
         self.coroutines = calls.steps.coroutines
         self.recorder = calls.steps.recorder
+        self._passed_on = calls.memory._transaction.copies.passed_on
 
     def lead_thread(self, run_async: RunAsync) -> None:
         def step(name: str | Step, fn: Callable[..., Any], /, *args: Any) -> Any:
@@ -167,14 +168,17 @@ class LocalBackend:
         return _Wait(self, method(self.calls, *args, **kwargs))
 
     def portable(self, value: object, pack: Callable[[object], bytes]) -> object:
+        self._passed_on(value)
         return value
 
     def step(self, name: str | Step, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Pending:
+        self._passed_on(fn, args, kwargs)
         return _Step(self, self.calls.steps.declare(name, fn, args, kwargs))
 
     def effect(
         self, name: str | Effect, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> Coroutine[Any, Any, Any]:
+        self._passed_on(fn, args, kwargs)
         return self.calls.effects.declare(name, fn, args, kwargs)
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending:

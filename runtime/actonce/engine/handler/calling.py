@@ -41,12 +41,14 @@ async def call_handler(calls: Calls, payload: Any) -> Any:
         with handling(calls) as context:
             if not run.spec.is_async:
                 runner = services.world.runner
-                return await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
-            calls.steps.coroutines.lead()
-            value = handler(context, payload)
-            # A decorator may return a result of its own, without calling the async function.
-            result = await value if inspect.isawaitable(value) else value
-            calls.steps.coroutines.check_awaited()
+                result = await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
+            else:
+                calls.steps.coroutines.lead()
+                value = handler(context, payload)
+                # A decorator may return a result of its own, without calling the async function.
+                result = await value if inspect.isawaitable(value) else value
+                calls.steps.coroutines.check_awaited()
+            calls.memory._check_changes(result)
             return result
     except BaseException as error:
         services.on_error(run, error)

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 
 from actonce import Context, SyncContext
+from actonce.engine.handler import adapter_api
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.values import digest
 
@@ -28,6 +29,11 @@ def refresh_of(context: Context | SyncContext, namespace: Sequence[str], key: st
 
 def write_item(context: Context | SyncContext, put: StorePut) -> None:
     """Store, refresh or delete an item. A namespace is indexed under each of its prefixes, and stays there."""
+    with adapter_api.last_write_wins():
+        _write(context, put)
+
+
+def _write(context: Context | SyncContext, put: StorePut) -> None:
     if put.namespace[:1] == [_REFRESH]:
         _refresh(context, put.namespace[1:], put.key)
         return

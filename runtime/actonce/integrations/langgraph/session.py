@@ -7,6 +7,7 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 
 from actonce import ConfigError, Context, Conversation, NonRetryable, SyncContext, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.langgraph.journal import Journal
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.records import ThreadRecord
@@ -91,8 +92,10 @@ class Session:
                 thread.save()
             with suppress(NonRetryable):  # a cell has no markers, and refuses every import
                 for name in map(marker_name, self.markers):
-                    if name not in require_context().memory:
-                        require_context().memory[name] = self.marker
+                    memory = adapter_api.for_history(require_context().memory)
+                    if name not in memory:
+                        with adapter_api.last_write_wins():
+                            memory[name] = self.marker
 
 
 _sessions_lock = threading.Lock()
@@ -126,6 +129,6 @@ def current_session() -> Session:
 
 def _conversation_of(context: Context | SyncContext) -> Conversation | None:
     try:
-        return context.conversation
+        return adapter_api.for_history(context.conversation)
     except ConfigError:
         return None

@@ -9,6 +9,7 @@ from typing import Any
 from agents import SessionSettings
 
 from actonce import ConfigError, Conversation, current_context
+from actonce.engine.handler import adapter_api
 from actonce.integrations.histories import import_list, read_list, unbundled
 from actonce.integrations.openai_agents.tools import result_in
 from actonce.integrations.past_calls import NOT_FINISHED, CallLog, PastTurn
@@ -75,7 +76,7 @@ class ConversationSession:
                 "a ConversationSession keeps its items in a task's conversation, and no task runs here: use it in "
                 "the handler of @agent.task(KIND, conversation=...), or pass another session, such as SQLiteSession"
             )
-        return context.conversation
+        return adapter_api.for_history(context.conversation)
 
 
 def read_history(client: Any, kind: str, key: object, *, name: str = DEFAULT_NAME) -> Any:

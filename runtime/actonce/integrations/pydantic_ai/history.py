@@ -82,7 +82,7 @@ async def with_history(
             _replace(name, old=[], new=_dump(result.new_messages()))
         else:
             copied_ids = await _add_past_turns(name, run)
-            stored = unbundled(context.conversation.list(name))
+            stored = unbundled(_stored(name))
             run.messages.extend(ModelMessagesTypeAdapter.validate_python(stored))
             loaded = _dump(run.messages)  # another version of PydanticAI may have stored other fields
             with _explaining_open_calls(name, run.messages), _dropping_refused_results(name, copied_ids):
@@ -112,7 +112,7 @@ def _dropping_refused_results(name: str, ids: set[str]) -> Iterator[None]:
         yield
     except Exception as error:
         if ids and adapter_api.is_content_refused(error):
-            stored = unbundled(running_context().conversation.list(name))
+            stored = unbundled(_stored(name))
             plainer = deepcopy(stored)
             for part in (part for message in plainer for part in message["parts"]):
                 if part["part_kind"] == "tool-return" and part["tool_call_id"] in ids:
@@ -128,7 +128,7 @@ def _only_prompts(request: dict[str, Any]) -> list[Any]:
 
 async def _missing_prompts(name: str, run: RunContext[Any]) -> list[Any]:
     """Return the system prompts for a history's first message. PydanticAI adds them only to an empty history."""
-    if running_context().conversation.list(name) or run.agent is None:
+    if _stored(name) or run.agent is None:
         return []
     model: Any = run.model
     return list(await run.agent.system_prompt_parts(deps=run.deps, model=model, prompt=run.prompt, usage=run.usage))
@@ -161,7 +161,7 @@ def _explaining_open_calls(name: str, stored: list[ModelMessage]) -> Iterator[No
 def _check_given(name: str, given: list[ModelMessage]) -> None:
     """Warn unless a `message_history` ends as the stored one does."""
     context = running_context()
-    last = ModelMessagesTypeAdapter.validate_python(unbundled(context.conversation.list(name).last(1))[-1:])
+    last = ModelMessagesTypeAdapter.validate_python(unbundled(_stored(name).last(1))[-1:])
     if _dump(last) != _dump(given[-1:]):
         log.warning(
             "task %s: this run ignores the history %r, and its message_history= is not stored there: pass those "
@@ -171,13 +171,17 @@ def _check_given(name: str, given: list[ModelMessage]) -> None:
         )
 
 
+def _stored(name: str) -> Any:
+    return adapter_api.for_history(running_context().conversation).list(name)
+
+
 def _dump(messages: list[ModelMessage]) -> list[Any]:
     return list(ModelMessagesTypeAdapter.dump_python(messages, mode="json"))
 
 
 def _replace(name: str, *, old: list[Any], new: list[Any]) -> None:
     """Write only what changed. A run mostly appends, but a history processor may have dropped or rewritten messages."""
-    items = running_context().conversation.list(name)
+    items = _stored(name)
     kept = [*map(eq, old, new, strict=False), False].index(False)
     added = new[kept:]
     if kept < len(old) and len(old) - kept >= len(items):  # the first item changes, and it may be a bundle

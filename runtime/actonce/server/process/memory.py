@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, cast
 
 from actonce.core.values.typed import Packed, unpack_typed
 from actonce.features.memory.api import MemoryView
+from actonce.features.memory.copies import Copies
 from actonce.features.memory.transaction import Transaction
 from actonce.features.steps.functions import note_call
 from actonce.model.run import Run
@@ -28,6 +29,7 @@ class _RemoteTransaction:
     def __init__(self, link: Link) -> None:
         self._link = link
         self.lock = RLock()
+        self.copies = Copies(self.lock)
 
     def __getattr__(self, method: str) -> Callable[..., Any]:
         if method.startswith("_"):
@@ -73,6 +75,4 @@ class WorkerMemory(MemoryView):
     """A `MemoryView` on the replica's transaction."""
 
     def __init__(self, link: Link, run: Run) -> None:
-        self._transaction = cast(Transaction, _RemoteTransaction(link))
-        self._run = run
-        self._scope = ""
+        super().__init__(cast(Transaction, _RemoteTransaction(link)), run)

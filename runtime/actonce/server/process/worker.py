@@ -160,12 +160,14 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Ho
         current_hooks.set(run.hooks)
         handler = run.hooks.wrap("attempt", spec.kind, handler, is_async=spec.is_async)
     if not spec.is_async:
-        return await link.in_thread(lambda: handler(SyncContext(context, link.from_thread), payload))
-    link.lead()
-    backend.coroutines.lead()
-    value = handler(context, payload)
-    result = await value if inspect.isawaitable(value) else value
-    backend.coroutines.check_awaited()
+        result = await link.in_thread(lambda: handler(SyncContext(context, link.from_thread), payload))
+    else:
+        link.lead()
+        backend.coroutines.lead()
+        value = handler(context, payload)
+        result = await value if inspect.isawaitable(value) else value
+        backend.coroutines.check_awaited()
+    backend.memory._check_changes(result)
     return result
 
 

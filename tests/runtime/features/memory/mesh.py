@@ -10,11 +10,17 @@ from tests.runtime.harness import Lab
 from actonce.core.settings import EAGER_ARCHIVE, Settings
 from actonce.engine.context import Context
 from actonce.features.memory.api import MemoryView
+from actonce.features.memory.transaction import Transaction
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce_crdt import MemoryRecord
 
 Body = Callable[[MemoryView], Any]
+
+
+def view_of(engine, run):
+    """The memory that a handler would get in this run."""
+    return MemoryView(Transaction(memory=engine.memory, run=run, wall=engine.world.wall, agent=Agent("view")), run)
 
 
 class MemoryLab(Lab):
@@ -40,7 +46,7 @@ class MemoryLab(Lab):
         """Memory as a handler on this replica would see it. Its writes go nowhere."""
         engine = self.engine(name)
         run = Run("do/view", self.agent.tasks["do"], b"", epoch=1, attempt=1, claimed_at=0.0)
-        return MemoryView(engine.memory, run, engine.world.wall)
+        return view_of(engine, run)
 
     async def archived(self, *names: str) -> None:
         """Run empty tasks until no memory is left in the documents of these replicas, or of all."""

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
+from tests.runtime.features.memory.mesh import view_of
 from tests.runtime.features.memory.test_memory import agent_of, outcomes
 from tests.runtime.harness import Lab, run, turns
 from tests.runtime.server.test_http_api import JSON, Api
@@ -30,7 +31,7 @@ async def edit(lab: Lab, name: str, change: Callable[[MemoryText], None], task: 
     """As a handler's success writes it, at this replica."""
     engine = lab.engine(name)
     made: Any = type("Run", (), {"writes": [], "check_home": lambda *_: None})()
-    recall = MemoryView(engine.memory, made, engine.world.wall)
+    recall = view_of(engine, made)
     change(recall.text("notes"))
     engine.memory.write(made.writes, task)
     await turns()
@@ -186,7 +187,7 @@ def test_a_late_joiner_gets_large_texts_in_chunks() -> None:
         for name in range(8):
             engine = lab.engine("a")
             made: Any = type("Run", (), {"writes": [], "check_home": lambda *_: None})()
-            MemoryView(engine.memory, made, engine.world.wall).text(f"n{name}").append(noise)
+            view_of(engine, made).text(f"n{name}").append(noise)
             engine.memory.write(made.writes, "")
         await lab.sure(lambda: not lab.engine("a").ledger.unflushed)
         document = lab.engine("a").memory.texts.document

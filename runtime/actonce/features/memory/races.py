@@ -1,0 +1,112 @@
+"""Refuses a write to shared memory that two tasks at once would get wrong. Pure.
+
+Two deposits both read a balance of 0, and each writes its own sum, so one of them is lost. Two orders both pop the
+first voucher. Either needs two tasks at the same moment, which a test seldom has. So the write is refused whether or
+not another task is running, unless the program has ruled that out.
+
+There are two rules. A *place* is a register, or a field of a map.
+
+- A task may *overwrite* a place whose value it has read only if its kind runs one task at a time.
+- It may *take* something, which is to pop it, or to delete a place whose value it has read, also if it runs alone for
+  its key, as the turn of a conversation does. The program must then give each key a collection of its own.
+
+Asking whether a place exists is no read of its value, so that a task can fill a cache. Neither rule applies to a name
+with a merge function, since that decides what becomes of two writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from enum import Enum, auto
+
+from actonce.core.errors import MemoryInvalid, NonRetryable
+from actonce.model.agent import Agent
+from actonce.model.run import Run
+
+RULES_VERSION = 8
+"""A task that began below this mesh version ends under the rules that it began with."""
+
+last_write_wins: ContextVar[bool] = ContextVar("actonce_last_write_wins", default=False)
+"""Set by an adapter around the writes to a framework's store, whose users expect the later write to win."""
+
+_OVERWRITE = (
+    "{what} is overwritten after it was read, so of two tasks at once, one would lose its update. To add, use "
+    "ctx.memory.counter. Otherwise keep the value in ctx.conversation, give the kind concurrency=1, or declare "
+    "@agent.merge({name!r}). To fill a cache, ask `if key not in cache` and not for the value"
+)
+_TAKE = (
+    "{what} is taken from shared memory, so two tasks at once could get the same one. Give the kind a conversation= "
+    "whose turns alone take from {name!r}, or concurrency=1. To delete without reading, use `del`"
+)
+_WAIT = (
+    "{what} is read before a durable wait and changed in the same task. A waiting task gives up its place under "
+    "concurrency=, so another one could use the same value. Read and change it after the last wait, or in a child task"
+)
+
+
+class MemoryRefused(MemoryInvalid, NonRetryable):
+    """A use of memory could lose an update. Every attempt would be refused in the same way."""
+
+
+def follows_rules(run: Run) -> bool:
+    """Whether the rules for races and for changed copies apply to this task."""
+    return run.submission is not None and run.submission.version >= RULES_VERSION
+
+
+class Read(Enum):
+    """When a run has last read the value of a place, relative to its latest durable wait."""
+
+    BEFORE_WAIT = auto()
+    SINCE_WAIT = auto()
+
+
+class Races:
+    """What one run has read of shared memory, and whether it may change that. Any thread."""
+
+    def __init__(self, run: Run, agent: Agent, replayed_read: Callable[[str, str], Read | None]) -> None:
+        """
+        Args:
+            replayed_read: tells whether a step that this run has replayed had read the value of a name and a field.
+        """
+        self._run = run
+        self._agent = agent
+        self._replayed_read = replayed_read
+        self.reads: dict[tuple[str, str], Read] = {}
+        """The run's own reads of stored values, by name and field. The field of a register is ""."""
+        self._changed = ""
+        """Describes something that the run has changed, and that only its limit on concurrency protects."""
+
+    def changes(self, name: str, field: str, *, deletes: bool) -> None:
+        """Check a write to a place, or its deletion. Raises `MemoryRefused`."""
+        reads = (self.reads.get((name, field)), self._replayed_read(name, field))
+        if any(reads) and not any(merge.takes(name) for merge in self._agent.merges.values()):
+            what = f"a field of {name!r}" if field else repr(name)  # a field may be a user's data, and this is logged
+            self._check(what, name, takes=deletes, spans_wait=Read.SINCE_WAIT not in reads)
+
+    def pops(self, name: str) -> None:
+        """Check the removal of a stored item from a list. Raises `MemoryRefused`."""
+        self._check(f"an item of {name!r}", name, takes=True, spans_wait=False)
+
+    def wait_begins(self) -> None:
+        """Check that the run may give up its place among the tasks of its kind. Raises `MemoryRefused`."""
+        if self._changed:
+            raise MemoryRefused(_WAIT.format(what=self._changed))
+        self.reads = dict.fromkeys(self.reads, Read.BEFORE_WAIT)
+
+    def _check(self, what: str, name: str, *, takes: bool, spans_wait: bool) -> None:
+        run = self._run
+        if not follows_rules(run) or self._is_lone_occurrence() or (takes and run.turn is not None):
+            return
+        limit = run.spec.concurrency
+        is_alone = limit is not None and limit.limit == 1 and (takes or limit.key is None)
+        if not is_alone:
+            raise MemoryRefused((_TAKE if takes else _OVERWRITE).format(what=what, name=name))
+        if spans_wait:
+            raise MemoryRefused(_WAIT.format(what=what))
+        self._changed = what
+
+    def _is_lone_occurrence(self) -> bool:
+        """Whether the task belongs to a declared schedule whose occurrences do not overlap."""
+        kind = self._run.spec.kind
+        return any(one.kind == kind and one.overlap != "allow" for one in self._agent.schedules.values())
