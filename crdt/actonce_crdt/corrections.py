@@ -3,25 +3,45 @@
 Outcomes have a total order (`task.done_order`), and a success is never voided. So an outcome that has lost stays a
 loser whatever arrives later, and a correction never has to be taken back. Corrections are a function of the loser's
 `Written` entries alone: every replica derives the same bytes, and may write them any number of times.
+
+A failure may have kept writes too (`keeps.py`). It loses to a later keep of its generation, and to a success that has
+not known of it, since both have made those writes again. Of several successes, one of the lowest generation wins, since
+the others rest on a keep that has lost to it. These orders are total too.
 """
 
+import math
 from collections.abc import Iterable, Iterator
 
-from .entries import Done, Record
+from .entries import Done, Record, Step
+from .keeps import counted_keeps, keeps_among, stated_generation
 from .memory.entries import Cell, Lost, Void, Written
 from .memory.spans import span
+from .step import Note, note_fields
 from .task import done_order
+
+_KEPT, _ = note_fields(Note.KEPT, "", "")
 
 
 def losing_writes(records: Iterable[Record]) -> list[Written]:
     """Among the entries of one task, those that list the writes of an outcome that lost to another one."""
     records = list(records)
     successes = [one for one in records if type(one) is Done and one.ok and not one.how]
-    if len(successes) < 2:
+    written = sorted({one for one in records if type(one) is Written}, key=lambda one: (one.stamp, one.author))
+    has_keeps = bool(written) and any(type(one) is Step and one.name.endswith(_KEPT) for one in records)
+    if len(successes) < 2 and not has_keeps:
         return []
-    winner = max(successes, key=done_order)
-    written = sorted({one for one in records if isinstance(one, Written)}, key=lambda one: (one.stamp, one.author))
-    return [one for one in written if _outcome_of(one, successes) not in (None, winner)]
+
+    generations = {success: stated_generation(success, records) for success in successes}
+    winner = max(successes, key=lambda success: (-(generations[success] or 0), done_order(success)), default=None)
+    rewritten_from = min((stated for stated in generations.values() if stated is not None), default=math.inf)
+    keeps = keeps_among(records)
+    standing = {one for keep in counted_keeps(keeps) if keep.generation < rewritten_from for one in keep.written}
+    kept = {one for keep in keeps for one in keep.written}
+
+    def has_lost(one: Written) -> bool:
+        return one not in standing if one in kept else _outcome_of(one, successes) not in (None, winner)
+
+    return list(filter(has_lost, written))
 
 
 def _outcome_of(written: Written, successes: Iterable[Done]) -> Done | None:

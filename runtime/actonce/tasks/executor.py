@@ -33,7 +33,7 @@ from actonce.core.errors import storable
 from actonce.core.events import Event, Port
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
-from actonce.core.world import Cancel, World
+from actonce.core.world import Cancel, World, nothing
 from actonce.guards.guard import Guards
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.failures import is_hook
@@ -76,6 +76,18 @@ class MemoryWriter(Protocol):
 
     def write(self, writes: Sequence[Write], task: str) -> int:
         """Write them to the ledger now and return the clock that must be durable."""
+        ...
+
+
+class WriteKeeper(Protocol):
+    """Commits the memory writes that a failed task has made before its last side effect."""
+
+    def plan(self, task: str, *, is_cancelled: bool) -> tuple[Sequence[Write], Callable[[], None]] | None:
+        """Return those writes, and a function that writes them to the ledger; None if there are none."""
+        ...
+
+    def state_generation(self, run: Run) -> None:
+        """Note which kept writes the success of this run leaves out."""
         ...
 
 
@@ -126,6 +138,7 @@ class Executor:
         """
         self.launcher: Port[HandlerLauncher] = Port()
         self.memory: Port[MemoryWriter] = Port()
+        self.keeper: Port[WriteKeeper] = Port()
         self.is_withdrawn: Port[Callable[[str], bool]] = Port()
         """Whether a task is an occurrence of a schedule that was deleted."""
         self.slots = Slots(world, settings, agent, on_grown=self._freed)
@@ -388,9 +401,9 @@ class Executor:
         if task in self.committing:
             return  # either its outcome is proposed already, or `_attempt` will find the cancellation
         if not self._commits.proposes(run.spec):
+            self._stop(task)  # first, so that no effect leaves once the outcome has taken it for unsent
             verdict = self._verdicts.cancellation(state)
             self._conclude(task, run.spec, run.epoch, verdict.finished, verdict.how)
-            self.revoke(task)
         elif self.holds(task, state):
             # The outcome must be committed under our claim, so the claim outlasts the handler.
             self._stop(task)
@@ -603,9 +616,18 @@ class Executor:
         self, task: str, spec: TaskSpec, epoch: int, finished: Finished, how: str = "", *, last: Run | None = None
     ) -> None:
         """Give a task its outcome. `last` is the run that has ended so, if a handler has run."""
-        # Memory writes count only if the attempt has succeeded.
-        writes = last.writes if last is not None and finished.result is not None else None
-        write_outcome = partial(self._write_done, task, epoch, finished, how, writes)
+        # A success commits all memory writes, and a failure those before its last side effect.
+        writes: Sequence[Write] = ()
+        write_memory: Callable[[], object] = nothing
+        if finished.result is None:
+            is_cancelled = self._ledger.task(task).cancel is not None or how == "cancelled"
+            writes, write_memory = self.keeper.get().plan(task, is_cancelled=is_cancelled) or ((), nothing)
+        elif last is not None:
+            writes = last.writes
+            write_memory = partial(self.memory.get().write, writes, task)
+            if spec.guard != "majority" and (writes or last.keeps):
+                self.keeper.get().state_generation(last)
+        write_outcome = partial(self._write_done, task, epoch, finished, how, write_memory)
         if not self._commits.proposes(spec):
             self.ended.emit(write_outcome(), finished)
             return
@@ -621,17 +643,18 @@ class Executor:
             self._freed()
 
         body = Body(timed_out=finished.timed_out, unseen_steps=tuple(sorted(finished.unseen_steps)))
-        self._commits.conclude(holder, write_outcome, writes or (), body, committed)
+        self._commits.conclude(holder, write_outcome, writes, body, committed)
 
     def published(self, done: Done, body: Body) -> None:
         """Announce an outcome that this run or an earlier one had proposed."""
         result = done.result if done.ok else None
         self.ended.emit(done, Finished(result, timed_out=body.timed_out, unseen_steps=frozenset(body.unseen_steps)))
 
-    def _write_done(self, task: str, epoch: int, finished: Finished, how: str, writes: Sequence[Write] | None) -> Done:
+    def _write_done(
+        self, task: str, epoch: int, finished: Finished, how: str, write_memory: Callable[[], object]
+    ) -> Done:
         """Write the memory and the outcome in one turn of the loop, so that they travel in one update."""
-        if writes is not None:
-            self.memory.get().write(writes, task)
+        write_memory()
         ok = finished.result is not None
         result = finished.result
         if result is None:

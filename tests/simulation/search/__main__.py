@@ -48,6 +48,7 @@ def parse_arguments():
     )
     parser.add_argument("--uneven", action="store_true", help="add far members, blobs, roster changes and deploys")
     parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
+    parser.add_argument("--wallet", action="store_true", help="draw orders that fail, are cancelled and are retried")
     parser.add_argument("--quirks", action="store_true", help="give the services quirks that invite a wrong guess")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="repeat and print this trial of the first program")
@@ -56,7 +57,12 @@ def parse_arguments():
 
 def subject_of(arguments, seed):
     return Subject.draw(
-        seed, members=arguments.members, uneven=arguments.uneven, cart=arguments.cart, quirks=arguments.quirks
+        seed,
+        members=arguments.members,
+        uneven=arguments.uneven,
+        cart=arguments.cart,
+        quirks=arguments.quirks,
+        wallet=arguments.wallet,
     )
 
 
@@ -70,6 +76,8 @@ def command_for(arguments, seed, number):
         words.append("--uneven")
     if arguments.cart:
         words.append("--cart")
+    if arguments.wallet:
+        words.append("--wallet")
     if arguments.quirks:
         words.append("--quirks")
     return " ".join(words)

@@ -87,6 +87,8 @@ def make_agent(mesh, world):
         mesh.chore_tasks.declare(agent, world, handlers["chore"])
     if program.cart:
         mesh.cart_tasks.declare(agent, world, handlers["ask"])
+    if program.wallet:
+        mesh.wallet_tasks.declare(agent, world)
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None
 
     async def run_turn(number, ctx):

@@ -109,6 +109,8 @@ class Evidence:
     """By process, the sizes that the cart's attribute showed, in their order."""
     attributes: dict[str, dict] = field(default_factory=dict)
     """By replica, the cart's attributes at the end."""
+    books: dict[str, dict] = field(default_factory=dict)
+    """By replica, a wallet's memory at the end."""
     victims: set[str] = field(default_factory=set)
     """The replicas that a fault has struck."""
 

@@ -19,6 +19,7 @@ from tests.simulation.search.operators import Operator
 from tests.simulation.search.services import Services
 from tests.simulation.search.setups import WITNESS
 from tests.simulation.search.users import Users
+from tests.simulation.search.wallet_tasks import WalletTasks
 
 from actonce.core.settings import Settings
 from actonce.engine.status.blobs import show_value
@@ -77,6 +78,7 @@ class Mesh(Lab):
         self.operator = Operator(self)
         self.chore_tasks = ChoreTasks(self)
         self.cart_tasks = CartTasks(self)
+        self.wallet_tasks = WalletTasks(self)
         self.changes = Changes(self)
         self.network.slow_peers_s |= setup.delays_s
         self.lagging = setup.lagging
@@ -154,6 +156,9 @@ class Mesh(Lab):
         for engine in self.live():
             self.users.ask_results(engine)
             self.evidence.replicas[engine.me.name] = self.final_state(engine)
+            if self.program.wallet:
+                private = read_memory(engine, ("balance", "log"), scope_of("wallet/ada"))
+                self.evidence.books[engine.me.name] = private | read_memory(engine, ("total", "notes"))
         return has_finished
 
     def has_full_roster(self, engine):
@@ -172,7 +177,7 @@ class Mesh(Lab):
         self.faults.is_armed = True
         if self.setup.changes_roster or self.setup.deployed_guard:
             self.in_background(self.changes.run())
-        await asyncio.gather(self.run_turns(), self.chore_tasks.run(), self.cart_tasks.run())
+        await asyncio.gather(self.run_turns(), self.chore_tasks.run(), self.cart_tasks.run(), self.wallet_tasks.run())
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)
         await self.wait(lambda: all(work.done() for work in self.background))

@@ -6,7 +6,8 @@ input gave. A wait with a timeout may also time out, and branches may end in any
 An action has only two possible ends: it happens once and returns, or it is declined. Only in an agent that does not
 pause may an effect also be in doubt after a fault, whether it has acted or not.
 
-A turn that a user has cancelled stops anywhere, and writes no memory. An operator's retry continues the same run.
+A turn that a user has cancelled stops anywhere. Like one that fails, it keeps the memory as of its last action.
+An operator's retry continues the same run.
 If the retry fails with the old memory that its steps need, the handler runs once more, and a failed call may succeed.
 """
 
@@ -70,6 +71,10 @@ class PlainRun:
         """Whether no later choice can make this run explain the evidence."""
         self.memory = PlainMemory()
         self.conversation = PlainMemory()
+        self.key = None
+        """That of the turn which is running."""
+        self.kept = None
+        """The memory that its failure would leave."""
         self.posts = []
         self.effects = []
         self.children = []
@@ -80,6 +85,7 @@ class PlainRun:
     def run(self):
         for key in self.program.turn_keys:
             self.run_turn(key)
+        self.key = None
         for task, hook in self.evidence.hooks.items():
             if not self.may_be_overtaken(hook) or self.choose((True, False)):
                 finish(self.handlers["hook"](self, hook_word(task, hook.word)))
@@ -94,7 +100,8 @@ class PlainRun:
         return self.evidence.victims and any(hook.word == f"{key}:cancelled" for key in self.evidence.retries)
 
     def run_turn(self, key):
-        before = copy.deepcopy((self.memory, self.conversation))
+        self.key = key
+        before = self.kept = copy.deepcopy((self.memory, self.conversation))
         cancellation = self.evidence.cancellation
         self.is_cancelled = cancellation and cancellation.key == key and self.evidence.results[key] == [CANCELLED]
         work_before = list(map(len, self.work))
@@ -105,7 +112,7 @@ class PlainRun:
             result = self.call_turn_again(key, work_before)
         self.results[key] = CANCELLED if self.is_cancelled else result
         if not self.results[key][0]:
-            self.memory, self.conversation = before
+            self.memory, self.conversation = self.kept
         self.is_wrong |= self.results[key] not in self.evidence.results[key]
 
     @property
@@ -161,7 +168,22 @@ class PlainRun:
         word = request.partition("~")[0]
         if word in self.happened:  # otherwise no call has succeeded, and only errors are left to choose
             actions.append(word)
+        if word in self.happened or self.may_be_in_doubt():
+            self.keep()
         return self.answer(word)
+
+    def may_be_in_doubt(self):
+        """Whether an action that has not happened was in doubt when its turn failed. Only then does it matter."""
+        has_failed = self.key is not None and not all(ok for ok, _ in self.evidence.results[self.key])
+        is_unsure = self.evidence.victims or self.setup.is_flaky or self.is_cancelled
+        return has_failed and is_unsure and not self.is_kept() and self.choose((False, True))
+
+    def keep(self):
+        self.kept = copy.deepcopy((self.memory, self.conversation))
+
+    def is_kept(self):
+        now = (self.memory, self.conversation)
+        return all(one.shown(one) == other.shown(other) for one, other in zip(now, self.kept, strict=True))
 
     async def announce(self, ctx, word):
         self.posts.append(word)
@@ -197,6 +219,8 @@ class PlainRun:
         if self.is_cancelled and word not in self.evidence.children:
             raise Stopped
         self.children.append(word)
+        if not self.is_cancelled or self.choose((True, False)):  # a child may be cancelled with it, before it acts
+            self.keep()
         return word
 
     async def gather(self, word):

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from tests.simulation.search.carts import Cart
 from tests.simulation.search.chores import Chore, draw_chore
 from tests.simulation.search.setups import SERVICES
+from tests.simulation.search.wallets import Wallet
 
 TURNS = 3
 SHORT_SLEEP_S = 0.05
@@ -162,6 +163,8 @@ class Program:
     chore: Chore | None = None
     cart: Cart | None = None
     """A program with a cart has nothing else."""
+    wallet: Wallet | None = None
+    """Nor has one with a wallet."""
     numbers_attempts: bool = False
     """Whether the attempts of a retry loop have different bodies."""
     gives_up: bool = False

@@ -19,6 +19,7 @@ from tests.simulation.search.programs import Generator, Program
 from tests.simulation.search.promises import broken_promises, compare_replicas, repeated_actions
 from tests.simulation.search.services import ASSUMED_LAG_S
 from tests.simulation.search.setups import draw_setup, make_quirky, make_uneven
+from tests.simulation.search.wallets import draw_wallet, judge_wallet
 
 from actonce.core import sink
 from actonce.features.effects import pauses
@@ -55,8 +56,10 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, uneven=False, cart=False, quirks=False):
+    def draw(cls, seed, *, members=None, uneven=False, cart=False, quirks=False, wallet=False):
         program = Program(cart=draw_cart(seed)) if cart else Generator(seed).program()
+        if wallet:
+            program = Program(wallet=draw_wallet(seed))
         setup = draw_setup(seed, members=members)
         if quirks:
             setup = make_quirky(setup, seed)
@@ -140,6 +143,9 @@ class Subject:
             return [*repeated_actions(trial.evidence), *compare_replicas(trial.evidence)]
         if self.program.cart:
             return list(judge_cart(trial.evidence))
+        if self.program.wallet:
+            is_certain = not (trial.evidence.victims or self.setup.is_flaky or self.program.wallet.deploys)
+            return list(judge_wallet(self.program.wallet, trial.evidence, is_certain=is_certain))
         found = judge_history(self.program, self.setup, trial.evidence) + broken_promises(self.program, trial.evidence)
         verdict = self.chore_verdict(trial)
         return [*found, verdict] if verdict and verdict.kind in items.WRONG else found

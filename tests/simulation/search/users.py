@@ -84,7 +84,7 @@ class Users:
     def await_next_result(self, key):
         """Return what a task's result was so far, and wait for that of its retry."""
         earlier = self.evidence.results.pop(key)
-        self.retried[key] = self.stamps.pop(key)
+        self.retried[key] |= self.stamps.pop(key)
         self.told_by[key].clear()
         self.ask_everywhere(key)
         return earlier

@@ -91,12 +91,13 @@ class Block:
                 self.trace.writes[self._revisions[write.name]] = ([], None)
             self._revisions[write.name] = len(self.trace.writes)
             replaced = []  # this would be the earlier revision again, which a replay overwrites without being told
-        packed_replaced = [_pack(pending) for pending in replaced]
-        packed_write = None if write is None else _pack(write)
+        packed_replaced = [pack_write(pending) for pending in replaced]
+        packed_write = None if write is None else pack_write(write)
         self.trace.writes.append((packed_replaced, packed_write))
 
 
-def _pack(write: Write) -> PackedWrite:
+def pack_write(write: Write) -> PackedWrite:
+    """Return the stored form of a write."""
     return type(write).__name__, msgspec.msgpack.encode(write)
 
 
