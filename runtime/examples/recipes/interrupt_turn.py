@@ -4,8 +4,8 @@
     actonce submit chat '{"chat": "ada", "text": "write an essay"}'    # in a second terminal
     actonce submit chat '{"chat": "ada", "text": "stop"}' --wait 10
 
-A turn that does not succeed writes nothing to memory, so its message is in no history. `ctx.failures` gives the next
-turn the messages of such turns.
+A turn that ends before any side effect writes nothing to memory, so its message is in no history. `ctx.failures` gives
+the next turn the messages of the turns that did not succeed.
 """
 
 from actonce import Agent, Context

@@ -4,12 +4,12 @@
     actonce submit invoice '"Ann"' --key 1    # in a second terminal
     actonce signal invoice/1 approval true
 
-A task's writes to memory count only when it succeeds. If the invoice drew its number itself, the next invoice would
-draw the same one while the first waits, or after it has failed. So a short child draws the number, and its conversation
-lets only one task draw at a time. You can pop a voucher or a room from a list in the same way.
+A task's writes to memory count only when it ends. If the invoice drew its number itself, the next invoice would draw
+the same one while the first waits. So a short child draws the number, and its conversation lets only one task draw at a
+time. You can pop a voucher or a room from a list in the same way.
 
-If a handler does draw by itself, an operator's retry gives it a new number, unless a finished step was given the old
-one. If another task has that number too, the log and `actonce report` say so, under "reused".
+If a handler does draw by itself, an operator's retry gives it a new number, unless a side effect has followed
+or a finished step was given the old one. If another task has that number too, the log and `actonce report` say so.
 """
 
 from actonce import Agent, Context

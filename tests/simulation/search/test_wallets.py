@@ -43,8 +43,8 @@ def retries_read_their_kept_writes(patch):
 @pytest.mark.parametrize(
     ("plant", "program"),
     [
-        (failures_keep_nothing, 1),
-        (refused_effects_count, 1),
+        (failures_keep_nothing, 3),
+        (refused_effects_count, 20),
         (retries_write_again, 1),
         (retries_read_their_kept_writes, 1),
     ],

@@ -43,7 +43,7 @@ class History:
         self.commits: dict[Done, Sequence[Write]] = {}
         """Each outcome that was written with memory writes, also if its process died before anybody read it."""
         self.uncorrected: set[str] = set()
-        """Names in memory that were written by an operator."""
+        """Names in memory that were written by an operator, or kept by a failure."""
 
     def add(self, what: str, pid: int, *facts: Value) -> None:
         event = Event(self._now(), what, pid, facts)

@@ -20,7 +20,7 @@ def memory_counts_once(cluster: Cluster) -> Iterator[str]:
     """Check every live replica.
 
     Where a handler deleted, popped or trimmed, a list may hold fewer items and a counter is not checked. Nor is a name
-    that was written by an operator, or by a task whose retention has ended or that was erased.
+    that was written by an operator, by a failure, or by a task whose retention has ended or that was erased.
     """
     commits = cluster.history.commits
     for engine in cluster.live() if commits else ():

@@ -65,16 +65,18 @@ async def use_tool(ctx: Context, call: dict[str, Any]) -> dict[str, Any]:
 
 @agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")
 async def reply(ctx: Context, message: dict[str, Any]) -> str:
-    history = ctx.conversation.list("messages")  # It is stored if the turn succeeds.
-    history.append({"role": "user", "content": message["text"]})
+    history = ctx.conversation.list("messages")
+    turn: list[dict[str, Any]] = [{"role": "user", "content": message["text"]}]
     for _ in range(20):
-        blocks = await ctx.step("model", ask_model, ctx, list(history))
-        history.append({"role": "assistant", "content": blocks})
+        blocks = await ctx.step("model", ask_model, ctx, [*history, *turn])
+        turn.append({"role": "assistant", "content": blocks})
         text = "".join(block["text"] for block in blocks if block["type"] == "text")
         ctx.emit({"type": "message", "text": text})  # A replayed step does not stream again.
         calls = [block for block in blocks if block["type"] == "tool_use"]
         if not calls:
+            for finished in turn:  # Only now, since the provider refuses a history that ends in a tool's call.
+                history.append(finished)
             return text
         results = [{"type": "tool_result", "tool_use_id": call["id"], **await use_tool(ctx, call)} for call in calls]
-        history.append({"role": "user", "content": results})
+        turn.append({"role": "user", "content": results})
     raise NonRetryable("the model does not stop calling tools")
