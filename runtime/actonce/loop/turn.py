@@ -130,7 +130,8 @@ async def run_turn(
             usage in `stream_options`. Until the server has once accepted that field, the request after an error goes
             without it, and its tokens may not be counted. `{"stream_options": None}` always leaves it out.
         on_incomplete: what a cut, missing or unfinished answer does. "notice" returns what there is, with a notice for
-            the user, and is the default in a conversation. "raise" raises `NonRetryable`, and is the default elsewhere.
+            the user. It is the default in the kind of a served chat or of a channel. "raise" raises `NonRetryable`, and
+            is the default for an aside and in any other kind, even if that has a conversation.
             This also covers a message that is too long, a spent daily limit, and a model that still calls tools after
             `max_rounds`. With "notice", the model is asked to sum up after its last round. If its last message is
             empty, the turn returns the text that came with its tool calls, unless one of them has failed.
@@ -188,7 +189,10 @@ async def run_turn(
             if sender is not None:
                 history.set_sender(sender.user)
             await history.recall_unfinished()
-            raises = history.conversation is None if on_incomplete is None else on_incomplete == "raise"
+            # Only in a chat does the answer go to the person for whom a notice is written.
+            has_user = sender is not None or adapter_api.is_turn(ctx, of_chat=True)
+            is_in_chat = has_user and history.conversation is not None
+            raises = not is_in_chat if on_incomplete is None else on_incomplete == "raise"
             rounds = Rounds(
                 ctx,
                 send,

@@ -1,4 +1,4 @@
-"""An agent that pays and reads, in a conversation or in a job."""
+"""An agent that pays and reads, in a chat, in another conversation or in a job."""
 
 from tests.agents import new_agent
 from tests.marks import require
@@ -43,6 +43,8 @@ def agent_of(provider=None, **options):
 
     agent.sink("user", CallableSink(print))
     agent.task("reply", conversation=lambda _: "ada", retry_for="2h")(answer)
+    agent.chat("reply")
+    agent.task("ticket", conversation=lambda _: "ada", retry_for="2h")(answer)
     agent.task("job", retry_for="2h")(answer)
 
     return agent

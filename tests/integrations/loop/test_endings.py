@@ -38,9 +38,36 @@ def chunk(finish_reason=None, **delta):
 )
 def test_a_job_without_a_whole_answer_fails(bot, provider, events):
     provider.edit = lambda _: events
-    with pytest.raises(TaskFailed, match="no whole answer"):
-        say(bot, "Hello", "job")
+    for kind in ("job", "ticket"):
+        with pytest.raises(TaskFailed, match="no whole answer"):
+            say(bot, "Hello", kind)
+    assert bot.posts("user") == []
     assert say(bot, "Hello").strip() not in ("", "Half")
+
+
+@pytest.mark.parametrize(
+    ("options", "text", "notice"),
+    [
+        ({"context_chars": 100}, "Hello " * 100, "too long"),
+        ({"max_rounds": 1}, "Read on", "could not finish"),
+        ({"quota": "model"}, "Read on", "daily limit"),
+    ],
+)
+def test_no_other_notice_is_the_answer_of_a_conversation_that_is_no_chat(provider, run_agent, options, text, notice):
+    provider.script = lambda chat: ("read", {"number": 1})
+    agent = agent_of(provider, **options)
+    agent.quota("model", 1, "day", limit_per_user=100)
+    bot = run_agent(agent)
+    with pytest.raises(TaskFailed, match=r"no whole answer|QuotaSpent"):
+        say(bot, text, "ticket")
+    assert bot.posts("user") == []
+    assert notice in say(bot, text)
+
+
+def test_an_aside_of_a_chat_gets_no_notice(provider, run_agent):
+    provider.ending = provider.CUT
+    with pytest.raises(TaskFailed, match="no whole answer"):
+        say(run_agent(agent_of(provider, aside=True)), "Hello")
 
 
 @pytest.mark.parametrize("reason", ["eos", "eos_token", "end_turn", "stop_sequence", "COMPLETE", "normal", None])
@@ -59,6 +86,7 @@ def test_an_argument_chooses_either_behaviour_anywhere(provider, run_agent):
     provider.ending = "length"
     bot = run_agent(agent_of(provider, on_incomplete="notice"))
     assert "length limit" in say(bot, "Hello", "job")
+    assert "length limit" in say(bot, "Hello", "ticket")
     bot.deploy(agent_of(provider, on_incomplete="raise"))
     with pytest.raises(TaskFailed, match="no whole answer"):
         say(bot, "Hello")

@@ -414,7 +414,9 @@ def test_a_denial_clears_the_text_before_it_also_in_a_replay(run_agent, is_appro
     async def handler(ctx, text):
         return await run_turn(ctx, text, client=model, model="fake", prompt="Help.", tools=[refund])
 
-    bot = run_agent(agent_of(handler))
+    agent = agent_of(handler)
+    agent.chat("reply")
+    bot = run_agent(agent)
     turn = bot.submit("reply", "A refund, please")
     bot.crash(at="after step tool")
     turn.signal("approval", is_approved)

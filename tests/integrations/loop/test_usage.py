@@ -52,7 +52,6 @@ def counted(bot):
 def test_each_request_counts_once_despite_a_crash(make_provider, kind, run_agent):
     provider = caching(make_provider())
     agent = agent_of(provider)
-    agent.chat("reply")
     bot = run_agent(agent)
     bot.crash(at="after post bank")
     task = bot.submit(kind, {"chat": "ada", "text": "pay 7"})
@@ -167,7 +166,6 @@ def test_with_inputs_recorded_the_models_step_shows_its_tokens_without_a_call_of
     report = CallLog.report
     monkeypatch.setattr(CallLog, "report", report_and_keep)
     agent = agent_of(Client())
-    agent.chat("reply")
     with Harness(agent, settings=Settings(record_inputs=True)) as bot:
         task = bot.submit(kind, {"chat": "ada", "text": "Hello"})
         task.result()
