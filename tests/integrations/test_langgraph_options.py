@@ -15,7 +15,7 @@ from langgraph.types import interrupt
 from tests.integrations.crashes import agent_of
 from tests.integrations.langgraph_apps import ACTIONS, Script, history, turn
 
-from actonce import ConfigError
+from actonce import ConfigError, TaskFailed
 from actonce.features.detector import graphs
 from actonce.integrations.langgraph import Store, durable
 from actonce.integrations.warning import warn_once
@@ -190,12 +190,12 @@ def test_an_interrupt_that_a_stream_does_not_show_gets_a_warning(run_agent, warn
     assert ["pass approve=True" in text for text in warnings()] == [True] * count
 
 
-def test_a_search_by_meaning_gets_a_warning(run_agent, warnings):
+def test_a_search_by_meaning_is_refused_even_in_an_empty_store(run_agent):
     graph = durable(graph_of())
-    run_twice(run_agent, lambda ctx, _: graph.store.search(("notes",)))
-    assert not warnings()
-    run_twice(run_agent, lambda ctx, _: graph.store.search(("notes",), query="tea"))
-    assert ["ignores query=" in text for text in warnings()] == [True]
+    bot = run_agent(agent_of(lambda ctx, query: graph.store.search(("notes",), query=query)))
+    assert [bot.submit("turn", query, conversation="ada").result() for query in (None, "")] == [[], []]
+    with pytest.raises(TaskFailed, match=r"cannot search with query=.*use filter="):
+        bot.submit("turn", "tea", conversation="ada").result(within="1h")
 
 
 def test_the_former_tag_for_private_text_gets_a_warning(run_agent, warnings):

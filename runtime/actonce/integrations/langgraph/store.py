@@ -36,7 +36,6 @@ from actonce.integrations.langgraph.items import (
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import current_run
 from actonce.integrations.langgraph.session import require_context
-from actonce.integrations.warning import warn_once
 
 _ORDERINGS = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le}
 
@@ -50,8 +49,8 @@ class Store(BaseStore):
 
     Writes commit with the task's result, and of concurrent writes to one key the latest counts. A `ttl` runs from the
     last write, or the last read without `refresh_ttl=False`. A read in a `ctx.step` outside the graph does not restart
-    it. There is no vector index: as in LangGraph's other stores without one, `search` ignores its `query`, and warns of
-    that. It returns the most recently updated items first.
+    it. `search` returns the most recently updated items first. There is no vector index, so a `query` raises
+    `ConfigError`.
 
     Every method raises `ConfigError` outside a task.
     """
@@ -131,9 +130,9 @@ def _unpack(item: bytes) -> dict[str, Any]:
 def _search(op: SearchOp) -> list[SearchItem]:
     context = require_context()
     if op.query:
-        warn_once(
-            "the replicated store has no vector index, so search ignores query= and returns the newest items: use "
-            "filter= or a larger limit=, or compile the graph with a store on a database server that has an index"
+        raise ConfigError(
+            "the replicated store has no vector index, so it cannot search with query=. Leave that out to get the "
+            "newest items, use filter=, or compile the graph with a store on a database server that has an index"
         )
     items = [
         SearchItem(**_unpack(stored))
