@@ -16,6 +16,7 @@ from tests.marks import first_is_quick
 
 import actonce
 from actonce.features.quotas.pool import Pool
+from actonce.features.steps.token_counts import TokenCounts
 from actonce.integrations.effects import CONFIRMED, effect, is_effect, tool_call
 from actonce.integrations.extras import needs_extra
 from actonce.integrations.metering import Meter
@@ -190,13 +191,13 @@ async def test_each_retry_is_charged_and_the_usage_corrects_the_estimate(is_sync
         async with httpx.AsyncClient(transport=transport) as client, Meter("llm", prompt_chars=400) as meter:
             for _ in range(4):
                 await client.post("http://127.0.0.1/", json={})
-            meter.used(input_tokens=70, output_tokens=30)
+            meter.used(TokenCounts(input_tokens=70, cached_tokens=0, output_tokens=30))
 
     def sync_handler(ctx, payload):
         with httpx.Client(transport=transport) as client, Meter("llm", prompt_chars=400) as meter:
             for _ in range(4):
                 client.post("http://127.0.0.1/", json={})
-            meter.used(input_tokens=70, output_tokens=30)
+            meter.used(TokenCounts(input_tokens=70, cached_tokens=0, output_tokens=30))
 
     agent.task("ask", retries=0)(sync_handler if is_sync else async_handler)
     async with running(agent, tmp_path) as replica:

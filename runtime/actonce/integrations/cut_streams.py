@@ -12,7 +12,7 @@ from __future__ import annotations
 import functools
 import re
 import zlib
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from types import ModuleType
 from typing import Any
 
@@ -28,12 +28,15 @@ _ERROR = re.compile(rb'"error": ?\{')
 _ABORTED = re.compile(rb'"finish_reason": ?"(error|abort|insufficient_system_resource)"')
 
 
-def check_end(package: ModuleType, request: Any, response: Any) -> None:
-    """Have this response of an httpx package raise `ConnectionError` if it is a model's stream and breaks off."""
+def check_end(package: ModuleType, request: Any, response: Any, on_lines: Callable[[bytearray], None]) -> None:
+    """Have this response of an httpx package raise `ConnectionError` if it is a model's stream and breaks off.
+
+    `on_lines` gets the whole lines of such a stream as they pass.
+    """
     is_stream = response.is_success and "text/event-stream" in response.headers.get("content-type", "")
     encoding = response.headers.get("content-encoding", "identity")
     if is_stream and request.url.path.endswith(_MODEL_PATHS) and encoding in ("identity", "gzip"):
-        response.stream = _stream_class(package)(response.stream, is_gzip=encoding == "gzip")
+        response.stream = _stream_class(package)(response.stream, on_lines, is_gzip=encoding == "gzip")
 
 
 @functools.cache
@@ -45,8 +48,9 @@ def _stream_class(package: ModuleType) -> type:
 class _CheckedStream:
     """Passes the bytes of a response on, and looks for the event that ends the answer."""
 
-    def __init__(self, stream: Any, *, is_gzip: bool) -> None:
+    def __init__(self, stream: Any, on_lines: Callable[[bytearray], None], *, is_gzip: bool) -> None:
         self._stream = stream
+        self._on_lines = on_lines
         self._gzip = zlib.decompressobj(zlib.MAX_WBITS | 16) if is_gzip else None
         self._open_line = bytearray(b"\n")
         self._has_ended = False
@@ -78,6 +82,7 @@ class _CheckedStream:
         self._open_line += rest
 
     def _read(self, lines: bytearray) -> None:
+        self._on_lines(lines)
         if _END.search(lines):
             aborted = _ABORTED.search(lines)
             if aborted and not _ERROR.search(lines):  # the client raises such an error, with the provider's reason

@@ -20,8 +20,10 @@ from typing import Any, Self
 
 from actonce import Context, Spend, current_context
 from actonce.engine.handler import adapter_api
+from actonce.features.steps.token_counts import TokenCounts, read_counts
 from actonce.integrations.cut_streams import check_end
 from actonce.integrations.handler_loop import run_async, run_blocking
+from actonce.integrations.server_usage import ServerUsage
 
 CHARS_PER_TOKEN = 4
 OUTPUT_TOKENS_ESTIMATE = 500
@@ -41,6 +43,7 @@ class WholeStreams:
     def __enter__(self) -> None:
         _wrap_http_clients()
         self.is_open = True
+        self.usage = ServerUsage()
         _whole_streams.set(self)  # never reset, because a stream may end in another context
 
     def __exit__(self, *_: object) -> None:
@@ -52,7 +55,7 @@ class Meter:
 
         async with Meter("llm", prompt_chars=len(prompt)) as meter:
             response = await model.request(prompt)
-            meter.used(input_tokens=..., output_tokens=...)
+            meter.used(read_counts(response.usage))
 
     It does nothing if `quota` is None, or outside a task.
 
@@ -83,10 +86,10 @@ class Meter:
         self._is_watching = False
         """From its entry until a request succeeds. Later requests, as while a stream is read, are somebody else's."""
 
-    def used(self, *, input_tokens: int, output_tokens: int) -> None:
-        """Report the provider's usage. If it reported none, as two zeros, the estimate stands."""
-        if input_tokens or output_tokens:
-            self._correct(input_tokens, output_tokens)
+    def used(self, counts: TokenCounts) -> None:
+        """Report the provider's usage. If it reported none, as zeros, the estimate stands."""
+        if counts.input_tokens or counts.output_tokens:
+            self._correct(counts.input_tokens, counts.output_tokens)
 
     async def __aenter__(self) -> Self:
         if self._is_enabled:
@@ -158,6 +161,13 @@ class Meter:
         await self._release(error)
 
 
+def counts_of_last_call(usage: object) -> TokenCounts:
+    """Read PydanticAI's usage for the latest `WholeStreams` of this context, and add the reasoning that it lacks."""
+    counts = read_counts(usage)
+    block = _whole_streams.get()
+    return counts if block is None else block.usage.add_reasoning(counts)
+
+
 def name_of(model: object) -> str:
     """Return the name by which a framework's model object asks its provider. Each class has its own attribute."""
     for attribute in ("model_name", "model", "model_id", "deployment_name"):
@@ -182,7 +192,8 @@ def _meter_of(request: Any) -> Meter | None:
 def _checked(package: ModuleType, request: Any, response: Any) -> Any:
     block = _whole_streams.get()
     if block is not None and block.is_open and isinstance(response, package.Response):
-        check_end(package, request, response)
+        block.usage.read_response(package, request, response)
+        check_end(package, request, response, block.usage.read_events)
     return response
 
 

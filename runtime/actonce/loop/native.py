@@ -16,8 +16,7 @@ from pydantic_ai.models import Model, ModelRequestParameters
 
 from actonce import Context
 from actonce.engine.handler import adapter_api
-from actonce.features.steps.token_counts import TokenCounts, as_count
-from actonce.integrations.metering import Meter, WholeStreams
+from actonce.integrations.metering import Meter, WholeStreams, counts_of_last_call
 from actonce.integrations.past_calls import NO_TEXT
 from actonce.loop.endings import check_ending
 from actonce.loop.history import HIDDEN_FILE, NATIVE, Exchange, parts_of, portable, size, with_text
@@ -53,9 +52,7 @@ async def send(
     async def ask(asked: Model) -> Message:
         async with Meter(request.quota, prompt_chars=chars, has_fallback=spares is not None) as meter:
             response = await _stream(ctx, asked, request, messages, spares)
-            usage = response.usage
-            counts = TokenCounts(*map(as_count, (usage.input_tokens, usage.cache_read_tokens, usage.output_tokens)))
-            report_usage(ctx, meter, _answerer(model, spares).model_name, counts)
+            report_usage(ctx, meter, _answerer(model, spares).model_name, counts_of_last_call(response.usage))
         return _as_message(response)
 
     try:

@@ -76,7 +76,7 @@ def _keep_tail(response: Any) -> bytearray:
 def report_usage(ctx: Context, meter: Meter, model: str, counts: TokenCounts) -> None:
     """Charge the provider's count of tokens to the quota, and store it with the model's step."""
     sent, cached, received = counts
-    meter.used(input_tokens=sent, output_tokens=received)
+    meter.used(counts)
     if sent or received:
         adapter_api.count_usage(ctx, model or UNKNOWN_MODEL, {"input_tokens": sent, "output_tokens": received}, cached)
 

@@ -44,6 +44,8 @@ def read_counts(usage: object) -> TokenCounts:
     received = as_count(field("completion_tokens") or field("output_tokens"))
     if sent:  # Gemini and xAI count their reasoning only in the total
         received = max(received, total - sent)
+    # PydanticAI keeps no total of the server's. Adding its figure for reasoning could count those tokens twice.
+    received = max(received, as_count(fields_of(field("details"))("reasoning_tokens")))
     in_details = map(fields_of(details), _CACHED_DETAILS)
     cached_figures = (*in_details, *map(field, _CACHED_FIELDS))
     cached = next(filter(None, cached_figures), 0)  # the first one that the provider has filled in

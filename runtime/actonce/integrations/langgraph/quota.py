@@ -9,6 +9,7 @@ from typing import Any
 from langchain_core.callbacks import BaseCallbackHandler
 
 from actonce import ConfigError
+from actonce.features.steps.token_counts import read_counts
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.metering import Meter
@@ -49,11 +50,11 @@ class Charges:
             raise ConfigError("a sync model call in an async node cannot wait for a quota: use `await model.ainvoke`")
         await self._run.on_loop(self._meters[call].__aenter__)
 
-    async def release(self, call: object, *, usage: tuple[int, int] = (0, 0), error: BaseException | None) -> None:
+    async def release(self, call: object, *, usage: object = None, error: BaseException | None) -> None:
         """The call has ended."""
         meter = self._meters.pop(call, None)
         if meter is not None:
-            meter.used(input_tokens=usage[0], output_tokens=usage[1])
+            meter.used(read_counts(usage))
             await self._run.on_loop(partial(meter.__aexit__, None if error is None else type(error), error, None))
 
     async def close(self) -> None:
@@ -107,11 +108,10 @@ def _is_async() -> bool:
     return True
 
 
-def _usage(response: Any) -> tuple[int, int]:
-    """Input and output tokens. Each of several choices repeats the usage of the whole call."""
+def _usage(response: Any) -> object:
+    """Find the call's usage. Each of several choices repeats the usage of the whole call."""
     for choices in response.generations:
         for choice in choices:
             if usage := getattr(getattr(choice, "message", None), "usage_metadata", None):
-                return usage["input_tokens"], usage["output_tokens"]
-    usage = (response.llm_output or {}).get("token_usage") or {}
-    return usage.get("prompt_tokens") or 0, usage.get("completion_tokens") or 0
+                return usage
+    return (response.llm_output or {}).get("token_usage")

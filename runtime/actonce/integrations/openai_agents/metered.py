@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
 
+from actonce.features.steps.token_counts import read_counts
 from actonce.integrations.metering import Meter
 
 
@@ -27,7 +28,7 @@ class MeteredModel:
             response = await self._model.get_response(
                 system_instructions=system_instructions, input=input, model_settings=model_settings, **rest
             )
-            meter.used(input_tokens=response.usage.input_tokens, output_tokens=response.usage.output_tokens)
+            meter.used(read_counts(response.usage))
         return response
 
     async def stream_response(
@@ -42,7 +43,7 @@ class MeteredModel:
                 async for event in stream:
                     usage = getattr(getattr(event, "response", None), "usage", None)
                     if usage is not None:
-                        meter.used(input_tokens=usage.input_tokens or 0, output_tokens=usage.output_tokens or 0)
+                        meter.used(read_counts(usage))
                     yield event
             finally:
                 if hasattr(stream, "aclose"):

@@ -10,7 +10,7 @@ from pydantic_ai import ModelMessage, ModelResponse, ModelSettings, RunContext
 from pydantic_ai.models import Model, ModelRequestParameters, StreamedResponse
 from pydantic_ai.models.wrapper import WrapperModel
 
-from actonce.integrations.metering import Meter
+from actonce.integrations.metering import Meter, counts_of_last_call
 
 
 class MeteredModel(WrapperModel):
@@ -29,7 +29,7 @@ class MeteredModel(WrapperModel):
         """As in `Model`."""
         async with self._meter(messages, model_settings) as meter:
             response = await self.wrapped.request(messages, model_settings, model_request_parameters)
-            _report(meter, response)
+            meter.used(counts_of_last_call(response.usage))
         return response
 
     @asynccontextmanager
@@ -45,7 +45,7 @@ class MeteredModel(WrapperModel):
             opening = self.wrapped.request_stream(messages, model_settings, model_request_parameters, run_context)
             async with opening as stream:
                 yield stream
-            _report(meter, stream.get())
+            meter.used(counts_of_last_call(stream.get().usage))
 
     def _meter(self, messages: list[ModelMessage], settings: ModelSettings | None) -> Meter:
         contents = (getattr(part, "content", None) for message in messages for part in message.parts)
@@ -60,7 +60,3 @@ def _chars(content: object) -> int:
     if isinstance(content, dict):
         return sum(map(_chars, content.values()))
     return sum(map(_chars, content)) if isinstance(content, list | tuple) else 0
-
-
-def _report(meter: Meter, response: ModelResponse) -> None:
-    meter.used(input_tokens=response.usage.input_tokens, output_tokens=response.usage.output_tokens)

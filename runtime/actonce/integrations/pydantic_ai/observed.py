@@ -9,7 +9,7 @@ from typing import Any
 from pydantic_ai import ModelMessage, ModelResponse
 
 from actonce import Observation
-from actonce.integrations.metering import UNKNOWN_MODEL
+from actonce.integrations.metering import UNKNOWN_MODEL, counts_of_last_call
 from actonce.integrations.pydantic_ai.keys import running_context
 
 _ROLES = {"system-prompt": "system", "user-prompt": "user", "tool-return": "tool", "retry-prompt": "retry"}
@@ -29,7 +29,9 @@ def report_usage(observation: Observation, params: Any, result: Any) -> None:
     if hasattr(params, "messages") and isinstance(result, dict):
         response = result.get("response", result)  # a stream's may be wrapped
         if isinstance(response, dict):  # only the response tells which member of a `FallbackModel` has answered
-            observation.returned(response, model=response.get("model_name") or UNKNOWN_MODEL)
+            model = response.get("model_name") or UNKNOWN_MODEL
+            sent, cached, received = counts_of_last_call(response.get("usage"))
+            observation.used(input_tokens=sent, cached_tokens=cached, output_tokens=received, model=model)
 
 
 def _request(params: Any) -> dict[str, Any]:

@@ -24,6 +24,8 @@ FORMS = {
     "Anthropic": NEWER | {"input_tokens": 10, "cache_read_input_tokens": 60, "cache_creation_input_tokens": 30},
     "Anthropic behind a gateway": CHAT | {"cache_read_input_tokens": 60, "cache_creation_input_tokens": 30},
     "PydanticAI": NEWER | {"cache_read_tokens": 60, "cache_write_tokens": 30},
+    "PydanticAI with reasoning inside": NEWER | {"cache_read_tokens": 60, "details": {"reasoning_tokens": 15}},
+    "PydanticAI only thinks": {"input_tokens": 100, "cache_read_tokens": 60, "details": {"reasoning_tokens": 20}},
     "LangChain": NEWER | {"total_tokens": 120, "input_token_details": {"cache_read": 60}},
 }
 
