@@ -147,7 +147,8 @@ class SourceDeclarations:
 
         Args:
             kind: the task kind of items that name none. It cannot have "local" placement.
-            name: the source's name; the function's name by default. A new name starts without a cursor.
+            name: the source's name; the function's name by default. The cursor is stored under it. A new name waits
+                while a removed poll has left a cursor for the same kind, and `actonce status` says how to go on.
             timeout: limit for one call. In a sync function, give your HTTP client a shorter timeout of its own.
                 `requests` has none by default, and each call that hangs keeps its thread and its socket.
             placement, stand_in_after, guard: which replica polls: as for `task`, but not "local". With "majority", the

@@ -37,6 +37,8 @@ class _Submission(Struct, frozen=True):
     """The payload fits the sender's handler. So a cell that it does not fit runs other code, and must not take it."""
     stored_at: int = 0
     """The stamp at which it became an errand."""
+    poll: str = ""
+    """The name of the poll that has found it, if one has."""
 
 
 class LoadedOutcome(NamedTuple):
@@ -67,9 +69,11 @@ async def submit(services: CellServices, kind: str, key: str, payload: bytes, te
     return await deliver(services, _submission(services, kind, key, payload, terms))
 
 
-async def submit_or_store(services: CellServices, kind: str, key: str, payload: bytes, terms: Terms) -> Submitted:
-    """The same for a source, which must not wait for another cell."""
-    new = _submission(services, kind, key, payload, terms)
+async def submit_or_store(
+    services: CellServices, kind: str, key: str, payload: bytes, terms: Terms, *, poll: str = ""
+) -> Submitted:
+    """The same for a source, which must not wait for another cell. A poll gives its name."""
+    new = structs.replace(_submission(services, kind, key, payload, terms), poll=poll)
     task = task_id(kind, key)
     slot = slot_of_submission(task, terms.conversation)
 
@@ -105,7 +109,11 @@ async def submit_task(services: CellServices, new: _Submission) -> Submitted:
         raise UnknownKind(f"the payload does not fit the handler of {new.kind!r} there")
     write = partial(services.intake.submit, new.kind, new.payload, new.key, terms=terms, first_counts=True, source=True)
     answer: Submitted | ActonceError = await services.ask(write)
-    return raise_if_error(answer)
+    submitted = raise_if_error(answer)
+    if new.poll and not submitted.new:
+        compare = partial(services.inbox.warn_of_other_item, new.poll, submitted.task, new.payload)
+        await services.ask(lambda reply: reply(compare()))
+    return submitted
 
 
 @Relayed

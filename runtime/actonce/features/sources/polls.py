@@ -29,6 +29,7 @@ from typing import Any
 from actonce.core.ownership import owner
 from actonce.core.world import World, nothing
 from actonce.features.sources.backoff import AGAIN_S_MAX, pause_s
+from actonce.features.sources.lost_cursors import LostCursors
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
@@ -89,6 +90,7 @@ class Polls:
         self._executor = executor
         self._controls = controls
         self._commands = commands
+        self._lost_cursors = LostCursors(agent, ledger)
         self._suspended: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
         """Runs that wait for a control command to be lifted."""
         self._held: list[tuple[Run, Poll, Batch, Callable[[bool], None]]] = []
@@ -125,6 +127,8 @@ class Polls:
             # Cancelled while undeclared, late, or quarantined for other tasks' crashes: see `begin`.
             over = state.task is not None and state.done is not None and not state.done.ok
             if over or poll.task not in self._ledger.tasks:
+                if self._lost_cursors.holds_back(poll):
+                    continue
                 able = self._membership.able(poll.task)
                 if owner(poll.task, self._membership.in_play(), able) != self._membership.me:
                     continue
@@ -173,6 +177,7 @@ class Polls:
             if self._must_wait(task) or (task in batch.turns and self._guards.of(kind).is_cut_off()):
                 self._held.append((run, poll, replace(batch, items=batch.items[index:]), reply))
                 return
+            self._inbox.warn_of_other_item(poll.name, task, payload)
             self._inbox.add(task, kind, payload, batch.turns.get(task) or Terms())
         # Also what others wrote: of an item that we found known, perhaps nobody else has read yet.
         self._barrier.when_all_read(run, lambda: self._move(run, poll, batch, reply))
@@ -189,7 +194,9 @@ class Polls:
         number = known.number + 1 if known is not None else 1
         me = self._membership.me.name
         stamp = self._ledger.stamp()
-        self._ledger.write(Cursor(poll.name, stamp, me, run.epoch, number, batch.cursor))
+        cursor = Cursor(poll.name, stamp, me, run.epoch, number, batch.cursor)
+        self._ledger.write(cursor)
+        self._lost_cursors.note_kind(cursor, poll.kind)
         reply(True)
 
     def failed(self, poll: Poll, error: str, asked_s: float) -> float:
@@ -200,7 +207,8 @@ class Polls:
         return max(backoff_s, asked_s)
 
     def warnings(self) -> Iterator[str]:
-        """A health warning for each source whose last call failed on this replica."""
+        """A health warning for each source that waits for a lost cursor, or whose last call failed on this replica."""
+        yield from self._lost_cursors.warnings()
         for name, times in sorted(self._failures.items()):
             if self._executor.has(self._agent.polls[name].task):
                 yield (
