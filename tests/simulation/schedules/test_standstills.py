@@ -50,8 +50,9 @@ def test_every_replica_warns_until_the_occurrence_ends(case, monkeypatch):
         ({}, "30d", 1),
         ({"guard": "majority"}, "30d", 1),
         ({"overlap": "queue"}, "30d", 1),
+        ({"overlap": "skip"}, "30d", 1),
         ({"overlap": "allow"}, "30d", 0),
-        ({}, "60h", 0),
+        ({"overlap": "skip"}, "60h", 0),
     ],
 )
 def test_a_declared_schedule_logs_its_standstill_once(caplog, options, takes, lines):

@@ -13,7 +13,7 @@ from itertools import islice
 
 from actonce.core.world import World
 from actonce.model.agent import Agent
-from actonce.model.schedule import NEVER, Schedule
+from actonce.model.schedule import NEVER, QUEUED_MAX, Schedule, slot_text
 from actonce.storage.ledger import Ledger
 from actonce_crdt import stamp_wall_s
 
@@ -25,6 +25,7 @@ STANDSTILL_S_MIN = 60
 """It is normal for a job that runs every few seconds to outlast some periods."""
 LOG_EVERY_S = 3600.0
 """The shortest time between two log lines about one kind, of which every user may have a schedule."""
+_OVERFLOW_CURE = 'Let the oldest one finish, or declare overlap="queue" for no limit, or overlap="skip" for no queue.'
 
 
 class Standstills:
@@ -33,10 +34,13 @@ class Standstills:
     def __init__(self, world: World, agent: Agent, ledger: Ledger) -> None:
         self._world = world
         self._specs = agent.tasks
+        self._declared = agent.schedules
         self._ledger = ledger
         self._blockers: dict[str, str] = {}
         """The name of a schedule -> the task of the occurrence that holds it up."""
         self._logged_at: dict[str, float] = {}
+        self._logged_minute: dict[str, int] = {}
+        """The name of a schedule -> the minute of the last occurrence that `log_overflow` has named."""
 
     def observe(self, schedule: Schedule, *, oldest: int, cursor: int) -> None:
         """Judge a schedule by its `oldest` unfinished occurrence. Those up to `cursor` have come due."""
@@ -57,6 +61,24 @@ class Standstills:
             self._logged_at[schedule.kind] = now
             log.warning("%s", _warning(schedule.kind, [task]))
 
+    def is_full(self, schedule: Schedule) -> bool:
+        """Whether as many occurrences wait behind an unfinished one as the schedule allows."""
+        return schedule.is_bounded and self._ledger.tasks.counts()[schedule.kind] > QUEUED_MAX
+
+    def log_overflow(self, schedule: Schedule, occurrence: int, *, oldest: int) -> None:
+        """Name an occurrence that a full queue has no room for. Of several in one minute, only the first is named."""
+        minute = occurrence // 60
+        if self._logged_minute.get(schedule.name) != minute:
+            self._logged_minute[schedule.name] = minute
+            log.warning(
+                "schedule %r skips its occurrence of %s, because %d others wait behind %s. %s",
+                schedule.name,
+                slot_text(occurrence),
+                QUEUED_MAX,
+                schedule.task(oldest),
+                _OVERFLOW_CURE,
+            )
+
     def forget(self, name: str) -> None:
         """Stop reporting a schedule, as when it was paused, replaced or deleted."""
         self._blockers.pop(name, None)
@@ -66,8 +88,12 @@ class Standstills:
         return sum(map(len, self._by_kind().values()))
 
     def warnings(self) -> Iterator[str]:
-        """Give one health warning for each kind."""
-        return (_warning(kind, tasks) for kind, tasks in sorted(self._by_kind().items()))
+        """Give a health warning for each kind that stands still, and for each full queue."""
+        for kind, tasks in sorted(self._by_kind().items()):
+            yield _warning(kind, tasks)
+        for name, schedule in sorted(self._declared.items()):
+            if self.is_full(schedule):
+                yield f"schedule {name!r} skips new occurrences, because {QUEUED_MAX} are queued. {_OVERFLOW_CURE}"
 
     def _by_kind(self) -> dict[str, list[str]]:
         tasks: dict[str, list[str]] = {}
