@@ -20,7 +20,6 @@ from typing import Any, Self
 
 from actonce import Context, Spend, current_context
 from actonce.engine.handler import adapter_api
-from actonce.features.steps.token_counts import TokenCounts, read_counts
 from actonce.integrations.cut_streams import check_end
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.server_usage import ServerUsage
@@ -55,7 +54,7 @@ class Meter:
 
         async with Meter("llm", prompt_chars=len(prompt)) as meter:
             response = await model.request(prompt)
-            meter.used(read_counts(response.usage))
+            meter.used(adapter_api.read_counts(response.usage))
 
     It does nothing if `quota` is None, or outside a task.
 
@@ -86,7 +85,7 @@ class Meter:
         self._is_watching = False
         """From its entry until a request succeeds. Later requests, as while a stream is read, are somebody else's."""
 
-    def used(self, counts: TokenCounts) -> None:
+    def used(self, counts: adapter_api.TokenCounts) -> None:
         """Report the provider's usage. If it reported none, as zeros, the estimate stands."""
         if counts.input_tokens or counts.output_tokens:
             self._correct(counts.input_tokens, counts.output_tokens)
@@ -161,9 +160,9 @@ class Meter:
         await self._release(error)
 
 
-def counts_of_last_call(usage: object) -> TokenCounts:
+def counts_of_last_call(usage: object) -> adapter_api.TokenCounts:
     """Read PydanticAI's usage for the latest `WholeStreams` of this context, and add the reasoning that it lacks."""
-    counts = read_counts(usage)
+    counts = adapter_api.read_counts(usage)
     block = _whole_streams.get()
     return counts if block is None else block.usage.add_reasoning(counts)
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
-from actonce.features.steps.token_counts import TokenCounts, fields_of, read_counts
+from actonce.engine.handler import adapter_api
 
 _PATHS = ("/chat/completions", "/responses")
 _TOTAL = b'"total_tokens"'
@@ -36,13 +36,17 @@ class ServerUsage:
             last_event = next(line for line in reversed(lines.splitlines()) if _TOTAL in line)
             self._json = bytes(last_event.removeprefix(b"data:"))
 
-    def add_reasoning(self, counts: TokenCounts) -> TokenCounts:
+    def add_reasoning(self, counts: adapter_api.TokenCounts) -> adapter_api.TokenCounts:
         """Return a framework's counts, with the output that the server has stated if that is more."""
         try:
-            body = fields_of(json.loads(self._json))
+            body = json.loads(self._json)
         except ValueError:
             return counts
-        stated = read_counts(body("usage") or fields_of(body("response"))("usage"))
+        match body:
+            case {"usage": dict(usage)} | {"response": {"usage": dict(usage)}}:
+                stated = adapter_api.read_counts(usage)
+            case _:
+                return counts
         if stated.input_tokens != counts.input_tokens:  # that server has failed, and a spare model has answered
             return counts
         return counts._replace(output_tokens=max(counts.output_tokens, stated.output_tokens))

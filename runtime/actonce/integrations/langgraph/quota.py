@@ -9,7 +9,7 @@ from typing import Any
 from langchain_core.callbacks import BaseCallbackHandler
 
 from actonce import ConfigError
-from actonce.features.steps.token_counts import read_counts
+from actonce.engine.handler import adapter_api
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.metering import Meter
@@ -54,7 +54,7 @@ class Charges:
         """The call has ended."""
         meter = self._meters.pop(call, None)
         if meter is not None:
-            meter.used(read_counts(usage))
+            meter.used(adapter_api.read_counts(usage))
             await self._run.on_loop(partial(meter.__aexit__, None if error is None else type(error), error, None))
 
     async def close(self) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
 
-from actonce.features.steps.token_counts import read_counts
+from actonce.engine.handler import adapter_api
 from actonce.integrations.metering import Meter
 
 
@@ -28,7 +28,7 @@ class MeteredModel:
             response = await self._model.get_response(
                 system_instructions=system_instructions, input=input, model_settings=model_settings, **rest
             )
-            meter.used(read_counts(response.usage))
+            meter.used(adapter_api.read_counts(response.usage))
         return response
 
     async def stream_response(
@@ -43,7 +43,7 @@ class MeteredModel:
                 async for event in stream:
                     usage = getattr(getattr(event, "response", None), "usage", None)
                     if usage is not None:
-                        meter.used(read_counts(usage))
+                        meter.used(adapter_api.read_counts(usage))
                     yield event
             finally:
                 if hasattr(stream, "aclose"):
