@@ -30,5 +30,6 @@ MESSAGES = (
     messages.QuietAppend(b"append"),
     recorded.SHORT_BEAT,
     *recorded.INTRODUCTIONS,
+    recorded.DECLARATIONS,
 )
 ENTRIES = (*(record for record, _ in EXAMPLES), *recorded.ENTRIES)

@@ -277,7 +277,6 @@ class Engine(Parts):
         # Periodic work that needs the right to act. A new cell owns no hash slots yet, and does none of it.
         if now < self.gate.until and self.ledger.slots.owned:
             self.deletions.tick()
-            self.expiry_notices.sample_once()
             self.replacements.tick()
             self.due_schedules.tick()
             self.deadlocks.tick()

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from actonce.mesh.discovery import Discovery
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
+from actonce.mesh.versions import Versions
 from actonce.mesh.views import Views
 from actonce.storage.ledger import Ledger
 
@@ -29,6 +30,14 @@ def is_retired(ledger: Ledger, peer: Peer) -> bool:
     journal = peer.metadata.journal if peer.metadata is not None else ""
     entry = ledger.state.departures.get(f"{peer.member.name}/{journal}")
     return entry is not None and entry.cause == "retired"
+
+
+def is_anyone_away(ledger: Ledger, membership: Membership, versions: Versions) -> bool:
+    """Whether a remembered replica is neither in this member's view nor retired, and so may return with old data."""
+    if ledger.read_only:
+        return False
+    present = {member.name for member in membership.view.members}
+    return bool(versions.remembered() - present - retired_names(ledger))
 
 
 class DepartedPeers:

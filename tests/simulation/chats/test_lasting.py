@@ -1,7 +1,7 @@
-"""A chat with `retention="forever"` stays whole. Without it there is a notice, and an empty chat leaves the list."""
+"""A served chat stays whole. With a retention of its own it expires, and an empty chat leaves the list."""
 
 import asyncio
-import logging
+from dataclasses import replace
 
 import pytest
 from tests.agents import new_agent
@@ -11,7 +11,6 @@ from tests.simulation.chats.keeping import PHOTO, make_agent, start
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
 from actonce import ConfigError
-from actonce.cli.show import status_lines
 from actonce.storage.retention import Retention
 
 DAY_S = 86_400
@@ -48,10 +47,13 @@ async def fill(user):
     return messages
 
 
-@pytest.mark.parametrize("retention", ["forever", None])
-def test_only_a_chat_that_is_kept_forever_is_whole_on_a_replaced_replica_after_400_days(retention):
+@pytest.mark.parametrize(
+    ("retention", "reminder_retention", "stays"),
+    [(None, None, True), ("forever", None, True), ("forever", "forever", True), ("7d", None, False)],
+)
+def test_a_chat_is_whole_on_a_replaced_replica_after_400_days(retention, reminder_retention, stays):
     async def scenario():
-        operator = await start("ab", settings=SOON, retention=retention, reminder_retention=retention)
+        operator = await start("ab", settings=SOON, retention=retention, reminder_retention=reminder_retention)
         lab = operator.lab
         messages = await fill(await person(operator))
         ada = await after_days(operator, 400)
@@ -61,28 +63,31 @@ def test_only_a_chat_that_is_kept_forever_is_whole_on_a_replaced_replica_after_4
         await lab.sure(lambda: lab.is_formed() and lab.converged() and not lab.lacking_blobs())
         lab.kill("a")
         ada.at = "b"
-        assert ((await reopen(ada, "1")).messages, await chats(ada)) == ((messages, ["1"]) if retention else ([], []))
+        assert ((await reopen(ada, "1")).messages, await chats(ada)) == ((messages, ["1"]) if stays else ([], []))
 
     run(scenario)
 
 
-async def is_whole_after_a_deploy_without_its_kinds():
-    operator = await start(settings=SOON)
+async def is_whole_after_a_deploy_without_its_kinds(retention="forever"):
+    options = {"retention": retention, "reminder_retention": retention}
+    operator = await start(settings=SOON, **options)
     messages = await fill(await person(operator))
-    operator.lab.program = renamed = make_agent(kind="assist")
+    operator.lab.program = renamed = make_agent(kind="assist", **options)
     del renamed.tasks["reminder"]
     await restart_after(operator.lab, 30)
-    operator.lab.program = make_agent()
+    operator.lab.program = make_agent(**options)
     return (await reopen(await after_days(operator, 0), "1")).messages == messages
 
 
-def test_a_deploy_that_renames_the_chat_and_removes_the_reminders_kind_loses_nothing():
-    assert run(is_whole_after_a_deploy_without_its_kinds)
+@pytest.mark.parametrize("retention", ["forever", None])
+def test_a_deploy_that_renames_the_chat_and_removes_the_reminders_kind_loses_nothing(retention):
+    assert run(is_whole_after_a_deploy_without_its_kinds, retention)
 
 
 def test_an_undeclared_kind_that_falls_back_to_the_default_is_caught(bug_patch):
     of_kind = Retention.of_kind
     bug_patch.setattr(Retention, "of_kind", lambda self, kind: of_kind(self, kind) * (kind in self._agent.tasks))
+    bug_patch.setattr(Retention, "_may_be_lasting_chat", lambda self, kind: kind in self.lasting.chats)
     assert not run(is_whole_after_a_deploy_without_its_kinds)
 
 
@@ -105,7 +110,7 @@ def test_a_mistaken_retention_is_refused_with_the_spelling_of_forever():
 
 def test_a_chat_is_listed_while_it_has_a_turn_memory_or_a_reminder():
     async def scenario():
-        operator = await start(settings=SOON, retention=None)
+        operator = await start(settings=SOON, retention="7d")
         ada = await person(operator)
         texts = {"said": "remind 1", "empty": "hi", "memory": "note", "empty too": "hi", "due": f"remind {90 * DAY_S}"}
         for chat, text in texts.items():
@@ -123,41 +128,25 @@ def test_a_chat_is_listed_while_it_has_a_turn_memory_or_a_reminder():
     run(scenario)
 
 
-async def notices(operator):
-    status = await operator.ask("GET /status")
-    assert (status["degraded"], (await operator.ask("GET /readyz"))["degraded"]) == ([], [])
-    assert [line for line in status_lines(status) if line.startswith("notice: ")] == [
-        f"notice: {notice}" for notice in status["notices"]
-    ]
-    return status["notices"]
-
-
-@pytest.mark.modes(guard="available")
-def test_chats_that_expire_by_default_get_a_notice_with_the_cure_also_after_a_restart(caplog):
+def test_a_chat_with_an_idle_time_does_not_outlast_its_memory():
     async def scenario():
-        operator = await start(retention=None)
-        await answer(operator, "hi", "of no user")
-        assert await notices(operator) == []
-        for _ in range(2):
-            await answer(await person(operator), "hi", "1")
-        (notice,) = await notices(operator)
-        assert "after 7 days" in notice
-        assert """`retention="forever"` on the task 'reply'""" in notice
-        await restart_after(operator.lab, 0)
-        assert await notices(operator) == [notice]
-        assert caplog.record_tuples == [("actonce.chats", logging.WARNING, notice)] * 2
+        operator = await start(settings=SOON, retention=None, reminder_retention=None)
+        tasks = operator.lab.program.tasks
+        tasks["reply"] = replace(tasks["reply"], conversation_idle_s=3 * DAY_S)
+        await fill(await person(operator))
+        ada = await after_days(operator, 30)
+        assert ((await reopen(ada, "1")).messages, await chats(ada)) == ([], [])
 
     run(scenario)
 
 
-@pytest.mark.parametrize(
-    ("retention", "reminder_retention", "noticed"),
-    [("forever", "forever", 0), ("7d", None, 0), ("forever", "7d", 0), ("forever", None, 1)],
-)
-def test_a_declared_retention_gets_no_notice_but_a_forgotten_reminder_does(retention, reminder_retention, noticed):
+def test_a_deleted_chat_leaves_no_row_behind_for_good():
     async def scenario():
-        operator = await start(retention=retention, reminder_retention=reminder_retention)
+        operator = await start(settings=SOON, retention=None, reminder_retention=None)
         await fill(await person(operator))
-        assert ["on the task 'reminder'" in notice for notice in await notices(operator)] == [True] * noticed
+        ada = await after_days(operator, 30)
+        assert await ada.ask("DELETE /chat/reply/1") == {"id": "1"}
+        await restart_after(operator.lab, 30)
+        assert (await operator.ask("GET /status"))["archive"]["tasks"] == 0
 
     run(scenario)

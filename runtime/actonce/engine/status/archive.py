@@ -9,8 +9,11 @@ from actonce.engine.status.progress import progress_text
 from actonce.engine.status.results import ArchiveStatus, CatchUpStatus
 from actonce.mesh.archive_sync import CatchUpProgress
 from actonce.storage.archive import Archive
-from actonce.storage.archive_rows import is_task_key, subject
+from actonce.storage.archive_rows import OPEN, is_task_key, subject
 from actonce.storage.expiry import has_unknown_pins
+from actonce.storage.ledger import Ledger
+from actonce.storage.retention import DEAD_LETTERS
+from actonce_crdt import ERASED, MOVED
 
 
 def status(archive: Archive, progress: CatchUpProgress | None) -> ArchiveStatus:
@@ -68,4 +71,27 @@ def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str
         yield (
             "the archive is incomplete: rows may have been lost when the journal was damaged. Finished tasks and "
             "memory may be missing here until a peer's archive has been read. Keep a peer reachable."
+        )
+
+
+def lasting_warnings(ledger: Ledger) -> Iterator[str]:
+    """For a disk that is nearly full: name the tasks that no waiting will remove."""
+    lasting = ledger.retention.lasting
+    tasks = dead_letters = messages = 0
+    for (kind, label), count in ledger.archive.head.rows.items():
+        if kind:
+            tasks += count
+        if label in DEAD_LETTERS and kind not in lasting.exempt:
+            dead_letters += count
+        elif kind in lasting.chats and label not in (OPEN, ERASED, MOVED):
+            messages += count
+    if dead_letters:
+        yield (
+            f"the disk is filling up, and {dead_letters:,} of its {tasks:,} archived tasks are dead letters, which do "
+            "not expire. Retry or drop them (`actonce dead list`), or give their kinds a `retention=`."
+        )
+    if messages:
+        yield (
+            f"the disk is filling up, and {messages:,} of its {tasks:,} archived tasks are messages of chats, which do "
+            "not expire. Delete chats (`actonce conversations delete`), or give their kinds a `retention=`."
         )

@@ -29,3 +29,7 @@ class Declarations(MessageBase, frozen=True, tag=14):
     """The kind of each declared schedule."""
     leases: Mapping[str, tuple[float, tuple[tuple[str, str, int, float], ...]]]
     """For each quota with `reclaim`: that time in seconds, and the key, unit, limit and window of each resource."""
+    lasting_chats: tuple[str, ...] = ()
+    """The served chats that stay until they are deleted."""
+    own_retention: tuple[str, ...] = ()
+    """The kinds that declare a retention, so that their dead letters expire."""
