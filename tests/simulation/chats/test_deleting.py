@@ -382,7 +382,7 @@ def test_a_user_token_finds_nothing_of_a_conversation_that_an_operator_has_delet
 async def start_shop():
     """A chat whose turns hand an order to a child, or charge a bank that never answers."""
     agent, shipped = new_agent("diary"), []
-    agent.chat("reply")
+    agent.chat("reply", manage=True)
 
     @agent.task("ship")
     async def ship(ctx, order):
@@ -442,5 +442,34 @@ def test_a_deletion_does_not_forget_a_payment_that_its_cancellation_has_put_in_d
         assert len(await operator.ask("GET /doubts")) == 1
         assert await status_of(operator, "POST /erasures/reply/ada", {}) == 200
         assert await operator.turns() == []
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("text", "shipments"), [("tea", ["tea"]), ("pay", [])])
+def test_a_users_deletion_waits_for_an_order_or_a_doubt_and_keeps_the_chat_until_then(text, shipments):
+    async def scenario():
+        operator, shipped = await start_shop()
+        ada = await person(operator)
+        await ada.send(text, conversation="shop")
+        await asyncio.sleep(1)
+        refusal = await ada.request("DELETE /chat/reply/shop")
+        assert (refusal.status, b"again later" in refusal.body, b"reply/" in refusal.body) == (409, True, False)
+        await asyncio.sleep(70)
+        assert (await chats(ada), shipped) == (["shop"], shipments)
+        assert await status_of(ada, "DELETE /chat/reply/shop") == (200 if shipments else 409)
+
+    run(scenario)
+
+
+def test_a_users_deletion_cancels_a_running_turn_with_its_child():
+    async def scenario():
+        operator, shipped = await start_shop()
+        ada = await person(operator)
+        await ada.send("browse", conversation="shop")
+        await asyncio.sleep(1)
+        assert await status_of(ada, "DELETE /chat/reply/shop") == 200
+        await asyncio.sleep(70)
+        assert (await chats(ada), shipped) == ([], [])
 
     run(scenario)

@@ -51,21 +51,23 @@ async def delete_conversation(call: Call, conversation: ConversationPath) -> Con
     if not deleted.found and not await paced(call.queries.chat_has_content(conversation)):
         raise Refused(404, f"no conversation {conversation!r} is known here")
     # The erasure comes last, because it would end the unfinished turns without their failure hooks.
-    await _check_nothing_is_unfinished(call, conversation)
+    if (work := await work_that_stays_unfinished(call, conversation)) is not None:
+        raise WrongState(
+            f"the turns of {conversation!r} are cancelled and its memory is deleted, but its messages and tokens "
+            f"remain, because {work}. Repeat the deletion once that has ended, or erase the conversation to drop it"
+        )
     await begin_erasure(call, conversation)
     return ConversationDeleted(conversation=conversation, cancelled=deleted.cancelled)
 
 
-async def _check_nothing_is_unfinished(call: Call, conversation: str) -> None:
-    """An order that a turn has handed to a child, or a payment in doubt, must not vanish with the messages."""
+async def work_that_stays_unfinished(call: Call, conversation: str) -> str | None:
+    """Describe what must not vanish with the messages, such as an order in a child or a payment in doubt."""
     deadline = anyio.current_time() + CHILDREN_END_S
     while (work := await paced(call.queries.unfinished_work(conversation))) is not None:
         if anyio.current_time() >= deadline:
-            raise WrongState(
-                f"the turns of {conversation!r} are cancelled and its memory is deleted, but its messages and tokens "
-                f"remain, because {work}. Repeat the deletion once that has ended, or erase the conversation to drop it"
-            )
+            return work
         await anyio.sleep(CHILDREN_POLL_S)
+    return None
 
 
 class ErasureStarted(ErasureStatus):

@@ -17,7 +17,7 @@ from actonce.server.http.places import by_handler
 from actonce.server.http.responses import Refused
 from actonce.server.http.route import Answer, Exempt, Route
 from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind
-from actonce.server.http.routes.erasure import begin_erasure
+from actonce.server.http.routes.erasure import begin_erasure, work_that_stays_unfinished
 from actonce.server.http.routes.tasks import ACCEPTED
 from actonce.server.http.routes.users import USER, enter_user, named_user, owner_in_request
 
@@ -48,6 +48,11 @@ async def delete_chat(call: Call, kind: ChatKind, conversation: ChatId) -> Delet
         return call.queries.is_indexed(stored_as) or await paced(call.queries.chat_has_content(stored_as))
 
     await _require_chat(call, kind, conversation, is_stored)
+    # The memory stays until the erasure, so that a chat whose deletion is refused is still listed, and whole.
+    async with call.confirming(call.queries.guard_of(kind), asks_first=True):
+        await call.command(partial(call.commands.delete_conversation, stored_as, keeps_memory=True))
+    if await work_that_stays_unfinished(call, stored_as) is not None:  # its description is for operators
+        raise Refused(409, "something that this chat has begun is not finished yet: delete the chat again later")
     await begin_erasure(call, stored_as)
     return DeletedChat(id=conversation)
 
