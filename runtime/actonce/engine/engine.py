@@ -127,7 +127,7 @@ class Engine(Parts):
         self.control.changed()
         self.voting.changed(list(self.ledger.tasks.resident))
         self.claims.changed(list(self.ledger.tasks.resident))
-        self.cancellations.changed(self.claims.open)
+        self.cancellations.changed(self.ledger.tasks.resident)
         self.messages.changed(list(self.turns.resident))
         self.corrector.changed(self.ledger.tasks.resident)
         self.dormancy.recover()
@@ -260,6 +260,7 @@ class Engine(Parts):
         self.pauses.tick()
         self.streams.tick()
         self.stream_readers.tick()
+        self.cancellations.tick()
         self.dormancy.tick()
         self.waits.tick()
         if is_active:

@@ -12,7 +12,7 @@ from itertools import takewhile
 
 from actonce.core.archive import OpenOrder, OpenTask
 from actonce.storage.archive import Archive
-from actonce.storage.archive_rows import OPEN, task_key
+from actonce.storage.archive_rows import OPEN, subject, task_key
 from actonce.storage.residency import Residency
 from actonce_crdt import Floor, State, Unfinished
 from actonce_crdt.horizon.state import passes
@@ -73,6 +73,14 @@ class DormantTasks:
         for task in own:
             self._archive.check_open(task_key(task))
         return [task for task in own if task in self]
+
+    def load_with_prefix(self, prefix: str) -> Iterator[None]:
+        """Load the dormant tasks whose ids begin with this text. Yields after each row, dormant or not."""
+        after_prefix = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+        for row in self._archive.rows_between(task_key(prefix), task_key(after_prefix)):
+            if row.state == OPEN:
+                self._residency.load(subject(row.key))
+            yield
 
     def damaged_turns(self, conversation: str) -> list[str]:
         """The unfinished turns of a conversation whose rows wait for a repair, as far as `turns` has found them."""

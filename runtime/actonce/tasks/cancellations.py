@@ -5,19 +5,24 @@
 
 Every replica derives these cancellations from the state, and the task's owner writes them. So none is lost when a
 replica dies, or when the task is claimed at the same moment.
+
+A child that waits may be dormant. So each replica that learns of a cancelled parent searches its archive for the
+children, and loads them. The parent stays in the document until all of them are cancelled, so a start searches again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from actonce.storage.ledger import Ledger
+from actonce.tasks.children import child_key_prefixes
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.turns.queues import TurnQueues, placement_key
 from actonce_crdt import Cancel, TaskState
 
 CANCELS_PER_PUMP = 128
+SEARCHED_PER_TICK = 128
 
 
 class Cancellations:
@@ -33,6 +38,14 @@ class Cancellations:
         """Parent -> its open, attached children, as an ordered set."""
         self._orphans: dict[str, None] = {}
         """The children whose parent was cancelled."""
+        self._searches: dict[str, Iterator[None]] = {}
+        """Each cancelled parent that may still have dormant children -> the search for them."""
+
+    def is_pending(self, task: str) -> bool:
+        """Whether a task must stay in RAM: it is an orphan, or a cancelled parent that may still have one."""
+        if task in self._orphans or task in self._searches:
+            return True
+        return task in self._children and cancels_children(self._ledger.task(task))
 
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new entries for these keys."""
@@ -47,6 +60,35 @@ class Cancellations:
                 self._detach(key)
             if key in self._children:
                 self._note_orphans(key, self._children[key])
+            if state is not None and state.done is not None and not state.done.ok:
+                self._search_if_cancelled(key)
+
+    def failures_read(self, tasks: list[str], were_dormant: frozenset[str]) -> None:
+        """Handle the failures that a peer has brought. They may have gone straight to the archive."""
+        for task in tasks:
+            self._search_if_cancelled(task)
+
+    def _search_if_cancelled(self, parent: str) -> None:
+        is_new = self._ledger.residency.has_dormant and parent not in self._searches
+        if is_new and cancels_children(self._ledger.task(parent)):
+            self._searches[parent] = self._load_children(parent)
+
+    def _load_children(self, parent: str) -> Iterator[None]:
+        for kind in sorted(self._ledger.dormant.kinds()):
+            for prefix in child_key_prefixes(parent):
+                yield from self._ledger.dormant.load_with_prefix(f"{kind}/{prefix}")
+
+    def tick(self) -> None:
+        """Load a bounded number of the dormant children of cancelled parents."""
+        if not self._searches:
+            return
+        for _ in range(SEARCHED_PER_TICK):
+            parent = next(iter(self._searches), None)
+            if parent is None:
+                break
+            if next(self._searches[parent], self) is self:
+                del self._searches[parent]
+        self._ledger.announce_loaded()
 
     def _note_orphans(self, parent: str, children: Iterable[str]) -> None:
         if cancels_children(self._ledger.task(parent)):

@@ -229,7 +229,6 @@ async def comes_after_a_turn(ctx):
         (comes_after_a_turn, "cannot come after"),
         (lambda ctx: ctx.spawn("job", None, after=["job/other"]), "cannot come after"),
         (lambda ctx: ctx.spawn("chat", {}, conversation=AWAY, after=[ctx.task]), "cannot come after"),
-        (lambda ctx: ctx.spawn("chat", {}, conversation=HERE, cancel_with_parent=True), "cancel_with_parent"),
         (lambda ctx: ctx.schedule("daily", "job", every="1d"), "stays in the home cell"),
         (lambda ctx: ctx.schedules(), "stays in the home cell"),
     ],
@@ -262,6 +261,48 @@ def test_children_of_one_slot_keep_their_terms():
         assert family.texts() == ["1", "2", "1", "2"]
 
     simulate(scenario)
+
+
+async def cancel_a_family(parent, child, *, is_split_first, is_child_cell_down=False):
+    """Return how the default child and the detached one have ended."""
+
+    async def handler(ctx):
+        for key, terms in {"default": {}, "detached": {"cancel_with_parent": False}}.items():
+            await ctx.spawn("chat", {"text": key, "work_s": 30}, key=key, conversation=child, **terms)
+        await ctx.sleep(500)
+
+    family = await Family(handler, settings=replace(EAGER_ARCHIVE, unload_after_s=0.5)).begin()
+    if is_split_first:
+        await family.split()
+    family.say(parent)
+    await anyio.sleep(5)
+    if not is_split_first:
+        await family.split()
+    far, near = family.owner(child), family.owner(parent)
+    if is_child_cell_down:
+        family.mesh_of(far).kill(far)
+    family.mesh_of(near).cancel(near, "chat/parent")
+    await anyio.sleep(3)
+    if is_child_cell_down:
+        family.mesh_of(near).restart(near)
+        family.mesh_of(far).start(far)
+    await anyio.sleep(80)
+    return [(await family.outcome(f"chat/chat/parent>{key}"))[0] for key in ("default", "detached")]
+
+
+@parted
+@pytest.mark.parametrize("is_split_first", [False, True])
+def test_a_cancellation_reaches_a_child_in_another_cell_and_holds_up_no_split(parent, child, is_split_first):
+    assert simulate(lambda: cancel_a_family(parent, child, is_split_first=is_split_first)) == [False, True]
+
+
+def test_a_cancellation_waits_for_the_cell_of_its_child_through_a_restart():
+    assert simulate(lambda: cancel_a_family(HERE, AWAY, is_split_first=True, is_child_cell_down=True)) == [False, True]
+
+
+def test_a_cancellation_that_stays_in_its_cell_is_caught(bug_patch):
+    bug_patch.setattr("actonce.features.cells.far_children.children_of", lambda view, task: [])
+    assert simulate(lambda: cancel_a_family(HERE, AWAY, is_split_first=True)) == [True, True]
 
 
 def test_schedules_of_no_conversation_run_at_home_with_the_memory():

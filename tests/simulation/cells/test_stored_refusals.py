@@ -54,11 +54,10 @@ def test_only_what_a_cell_would_refuse_is_found(settings):
             return [one.what for one in stored_refusals(engine, agent)]
 
         assert await found_after("chat", "ada") == await found_after("part", key="other") == []
-        memory, store, attached, after = await found_after("unfit")
+        memory, store, after = await found_after("unfit")
         assert memory.endswith("'counter' (by unfit/k), 'register' (by unfit/k), 'set' (by unfit/k) and 1 more names")
         assert store.startswith("LangGraph's store")
-        assert attached.startswith("tasks of 'chat' have cancel_with_parent")
         assert after.startswith("tasks of 'part' have after=")
-        assert await found_after("clean") == [attached, after]
+        assert await found_after("clean") == [after]
 
     run(scenario)

@@ -35,4 +35,4 @@ class TypedVerdicts:
     async def queue_others(self) -> None:
         """Make new turns of the consumed messages that were no answer."""
         for payload in self._others:
-            await self._ctx.spawn(self._sender.channel, payload)
+            await self._ctx.spawn(self._sender.channel, payload, cancel_with_parent=False)

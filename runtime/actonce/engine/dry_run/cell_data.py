@@ -85,10 +85,6 @@ def _faults(ledger: Ledger, agent: Agent, state: TaskState) -> Iterator[Refusal]
     if any(ledger.slot_of(other) != slot_of_task(state) for other in known_predecessors):
         cure = "give both the same conversation, key or parent, or use ctx.gather"
         yield Refusal("have after= with a task that may be in another cell", cure)
-    if state.policy is not None and state.policy.with_parent:
-        parent = ledger.task(task.parent)
-        if parent.task is not None and state.conversation not in ("", parent.conversation):
-            yield Refusal("have cancel_with_parent in another conversation", "use ctx.cancel, as in a failure hook")
     spec = agent.tasks.get(task.kind)
     needs_conversation = spec is not None and spec.conversation is not None
     if state.done is None and state.turn is None and needs_conversation:

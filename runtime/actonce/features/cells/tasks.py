@@ -21,6 +21,7 @@ from actonce.features.cells.services import CellServices
 from actonce.storage.retention import to_stamp
 from actonce.storage.scopes import scope_of
 from actonce.storage.slots import ALL_SLOTS, slot_of_task
+from actonce.tasks.cancellations import attached_to
 from actonce.tasks.intake.inbox import Submitted, check_kind, task_id
 from actonce.tasks.readiness import Terms
 from actonce_crdt import TaskState, is_moved, stamp_wall_s
@@ -180,6 +181,13 @@ async def cancel_task(services: CellServices, task: str) -> str:
         return ""
     answer: str | ActonceError = await services.ask(partial(services.cancel, task))
     return raise_if_error(answer)  # while the ending is unknown, the call is repeated
+
+
+@Relayed
+async def cancel_if_attached(services: CellServices, task: str) -> None:
+    """Cancel the child of a cancelled task, unless it outlives its parent."""
+    if attached_to(await _state(services, task)):
+        await cancel_task.function(services, task)
 
 
 async def locate(services: CellServices, name: str, *, is_digest: bool = False) -> Location | None:

@@ -22,6 +22,7 @@ from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.model.outages import outage_of
 from actonce.storage.ledger import Ledger
+from actonce.tasks.cancellations import Cancellations
 from actonce.tasks.claiming.alarms import Alarms
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.executor import Executor
@@ -70,6 +71,7 @@ class Dormancy:
         claims: Claims,
         executor: Executor,
         turns: TurnQueues,
+        cancellations: Cancellations,
     ) -> None:
         self._world = world
         self._settings = settings
@@ -77,6 +79,7 @@ class Dormancy:
         self._claims = claims
         self._executor = executor
         self._turns = turns
+        self._cancellations = cancellations
         self._deadlines: dict[str, _Deadlines] = {}
         self._retries = Alarms[str]()
         """When to try again to unload a task. These alarms are on the monotonic clock."""
@@ -201,5 +204,7 @@ class Dormancy:
 
     def _is_in_use(self, task: str) -> bool:
         if outage_of(self._ledger.task(task)) is not None:  # reports count only resident tasks
+            return True
+        if self._cancellations.is_pending(task):
             return True
         return self._executor.has(task) or task in self.pinned or self._ledger.is_blocked(task)

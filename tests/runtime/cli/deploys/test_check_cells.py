@@ -91,7 +91,6 @@ def test_all_that_a_cell_would_refuse_is_named_at_once(tmp_path):
             "tasks of 'writer' use it, such as writer/1 ('facts')",
             "a call has asked for 400 of llm/tokens, and a cell's share would be 250",
             "have written 'facts' (by writer/1), 'visits' (by writer/1)",
-            "tasks of 'chat' have cancel_with_parent in another conversation",
             "tasks of 'limited' have after= with a task that may be in another cell",
         ]
         found = refused(shop, "--cells=3")
