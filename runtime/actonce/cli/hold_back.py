@@ -22,6 +22,7 @@ import anyio.to_thread
 from actonce.cli.client import Client
 from actonce.cli.failure import Failure
 from actonce.engine.commands import Commands
+from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.engine.status.states import OPEN_STATES
 from actonce.model.agent import Agent
@@ -29,6 +30,8 @@ from actonce.model.sources import POLLER
 from actonce.server.replica import Replica
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite.high_water_mark import sync_folder
+from actonce.tasks.cancellations import attached_to
+from actonce_crdt import TaskState
 
 
 class Held(TypedDict):
@@ -65,11 +68,10 @@ async def _hold_back(agent: Agent, name: str, data: Path) -> list[Held]:
             raise Failure(f"this is a backup of the cell {cell!r}: import it without --hold-back")
         await replica.settled()
         now = await replica.inspect(lambda engine: Queries(engine).wall())
-        for task in await _unfinished_tasks(replica):
-            if not await _still_waits(replica, task, now):
-                await _write_cancellation(replica, task["task"])
-                command = ["actonce", "dead", "retry", task["task"]]
-                held.append(Held(what=f"cancelled a task of {task['submitted']}", command=shlex.join(command)))
+        for task in await _tasks_to_cancel(replica, now):
+            await _write_cancellation(replica, task["task"])
+            command = ["actonce", "dead", "retry", task["task"]]
+            held.append(Held(what=f"cancelled a task of {task['submitted']}", command=shlex.join(command)))
         for schedule in [one async for one in _overdue_schedules(replica, now)]:
             await replica.pause_schedule(schedule["name"], conversation=schedule["conversation"])
             owner = [f"--conversation={schedule['conversation']}"] if schedule["conversation"] else []
@@ -77,6 +79,30 @@ async def _hold_back(agent: Agent, name: str, data: Path) -> list[Held]:
             what = f"paused the {schedule['kind']} {json.dumps(schedule['payload'], default=repr)}"
             held.append(Held(what=f"{what}, due at {schedule['next']}", command=shlex.join(command)))
     return held
+
+
+async def _tasks_to_cancel(replica: Replica, now: float) -> list[dict[str, Any]]:
+    """List the tasks that may have run, each behind the children that end with it, which must be retried first."""
+    unfinished = await _unfinished_tasks(replica)
+    children: dict[str, list[dict[str, Any]]] = {}
+    for task in unfinished:
+        state = await replica.inspect(partial(_task_state, task["task"]))
+        children.setdefault(attached_to(state), []).append(task)
+    chosen: dict[str, dict[str, Any]] = {}
+
+    def choose(task: dict[str, Any]) -> None:
+        for child in children.pop(task["task"], ()):
+            choose(child)
+        chosen[task["task"]] = task
+
+    for task in unfinished:
+        if not await _still_waits(replica, task, now):
+            choose(task)
+    return list(chosen.values())
+
+
+def _task_state(task: str, engine: Engine) -> TaskState:
+    return Queries(engine).task_state(task)
 
 
 async def _write_cancellation(replica: Replica, task: str) -> None:

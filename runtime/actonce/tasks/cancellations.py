@@ -93,6 +93,9 @@ class Cancellations:
     def _note_orphans(self, parent: str, children: Iterable[str]) -> None:
         if cancels_children(self._ledger.task(parent)):
             self._orphans.update(dict.fromkeys(children))
+        elif self._orphans:  # an operator may have retried the parent before these were cancelled
+            for child in children:
+                self._orphans.pop(child, None)
 
     def _detach(self, child: str) -> None:
         parent = self._parents.pop(child)

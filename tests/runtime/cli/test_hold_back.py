@@ -3,6 +3,7 @@
 import json
 import shlex
 import sys
+import threading
 import time
 from functools import partial
 from types import SimpleNamespace
@@ -78,6 +79,26 @@ async def test_what_may_have_run_in_the_two_hours_since_a_backup_waits_for_its_c
         assert [await replica.status(task) for task in ("work/now", "work/3h")] == ["cancelled", "held"]
         await actonce(*cures[-1], f"--at={replica.address}")
         assert await replica.handle("work/now").result(WAIT_S) == "done"
+
+
+async def test_a_waiting_child_that_ends_with_its_parent_gets_a_command_before_that(agent, monkeypatch):
+    @agent.task("order")
+    async def order(ctx, _):
+        await ctx.spawn("work", "done", key="attached", delay="3h", cancel_with_parent=True)
+        await ctx.spawn("work", "done", key="reminder", delay="3h")
+        spawned.set()
+        await ctx.sleep("1h")
+
+    spawned = threading.Event()
+    async with Replica(agent, name="a", data="old", listen="127.0.0.1:0", new=True) as replica:
+        await replica.submit("order", None, key="1")
+        assert await anyio.to_thread.run_sync(spawned.wait, WAIT_S)
+        await replica.control("pause", kind="work")
+        saved = await actonce("journal", "backup", "-", "--data=old", f"--if-ready={replica.address}")
+    monkeypatch.setattr(time, "time", lambda now=time.time: now() + 2 * 3600)
+    imported = await actonce(*IMPORT, "--json", stdin=saved.stdout_bytes)
+    held = [shlex.split(one["command"])[-1] for one in json.loads(imported.stdout)["held_back"]]
+    assert held == ["work/order/1>attached", "order/1"]
 
 
 async def test_an_import_that_fails_leaves_no_journal(backup, tmp_path, monkeypatch):

@@ -6,7 +6,7 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.waits.waiting import ARCHIVING, DAY_S, Desk, are_dormant, compact, put_to_disk
 
-from actonce import NonRetryable
+from actonce import NonRetryable, WrongState
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.world import nothing
 from actonce.engine.commands import Commands
@@ -179,5 +179,28 @@ def test_a_stored_child_keeps_its_setting_when_its_parent_replays_the_spawn():
         await desk.sure(lambda: desk.engine("a").ledger.task(child("#2", "old/k")).task)
         desk.cancel("a", "old/k")
         assert await posted_after_a_week(desk) == ["stored"]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("command", "posted"), [("retry", ["plain"]), ("drop", [])])
+def test_the_retry_of_a_cancelled_order_waits_for_a_decision_on_its_child(command, posted):
+    async def scenario():
+        desk = await open_desk()
+        desk.put("order", {"children": {"plain": {}, "unwanted": {}}})
+        await put_to_disk(desk, child("plain"), child("unwanted"))
+        desk.cancel("a", child("unwanted"))
+        await desk.outcome(child("unwanted"))
+        desk.cancel("a", "order/k")
+        await desk.outcome(child("plain"))
+        await asyncio.sleep(1)
+        commands = Commands(desk.engine("a"))
+        with pytest.raises(WrongState, match=r"child 'charge/order/k>plain'.*--accept-differences"):
+            commands.retry("order/k", nothing)
+        getattr(commands, command)(child("plain"), nothing)
+        commands.retry("order/k", nothing)
+        await asyncio.sleep(3)
+        desk.skip_time(10 * DAY_S)
+        assert (await desk.outcome("order/k"), await posted_after_a_week(desk)) == (None, posted)
 
     run(scenario)
