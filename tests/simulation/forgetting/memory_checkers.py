@@ -46,7 +46,7 @@ def all_forgotten(cluster: Cluster) -> Iterator[str]:
         state = whole_state(engine)
         document = engine.ledger.document
         waiting = {key for key in state.tasks if key in state.late or not _is_settled(state, key)}
-        left = [task for task in state.tasks if task not in waiting]
+        left = sorted(state.tasks.keys() - waiting - _dead_letters_with_their_needs(state))
         if left:
             yield f"{engine.me.name} still remembers {len(left)} tasks, such as {left[0]}"
         entries = document.entry_count - len(waiting) * len(document.logs()) * 8
@@ -64,6 +64,17 @@ async def until_all_forgotten(cluster: Cluster, limit_s: float) -> bool:
         if not any(all_forgotten(cluster)):
             return True
     return False
+
+
+def _dead_letters_with_their_needs(state: State) -> set[str]:
+    """The dead letters, the tasks that they come after, and the children of those that can be retried."""
+    failed = {key: one for key, one in state.tasks.items() if one.task and one.done and not one.done.ok}
+    kept = {key for key, one in failed.items() if one.done.how in ("", "aside")}
+    kept |= {other for key in kept for other in failed[key].task.after}
+    parents = {key: one.task.parent for key, one in state.tasks.items() if one.task}
+    while children := {key for key, parent in parents.items() if parent in kept and parent in failed} - kept:
+        kept |= children
+    return kept
 
 
 def _is_settled(state: State, task: str) -> bool:

@@ -35,6 +35,8 @@ class Alarms[Key: Hashable]:
     def discard(self, key: Key) -> None:
         """Remove the alarm of `key`, if it has one."""
         self._deadlines.pop(key, None)
+        if not self._deadlines:
+            self._heap.clear()  # a stale key may hold a whole run in RAM
 
     def pop_due(self, wall_ms: float) -> list[Key]:
         """Remove and return the keys whose time has come, earliest first."""
