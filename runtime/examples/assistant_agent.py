@@ -64,7 +64,7 @@ async def use_tool(ctx: Context, message: Message) -> str | None:
         case ["drop", *words] if words:
             return "Dropped." if await ctx.unschedule(" ".join(words)) else "There is no such reminder."
         case ["research", *topics] if topics:
-            spawns = [ctx.spawn("research", Message(message.user, one), cancel_with_parent=True) for one in topics]
+            spawns = [ctx.spawn("research", Message(message.user, one)) for one in topics]
             jobs = await asyncio.gather(*spawns)
             return " ".join(await ctx.gather(*jobs))
     return None

@@ -63,7 +63,7 @@ async def use_tool(ctx: Context, call: dict[str, Any]) -> dict[str, Any]:
     return result
 
 
-@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")
+@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt")
 async def reply(ctx: Context, message: dict[str, Any]) -> str:
     history = ctx.conversation.list("messages")
     turn: list[dict[str, Any]] = [{"role": "user", "content": message["text"]}]

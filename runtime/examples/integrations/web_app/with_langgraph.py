@@ -21,7 +21,7 @@ READS = ["find_order"]  # your tools that are safe to repeat; each other tool ne
 assistant = durable(graph, reads=READS, stream=True, approve=True, quota=QUOTA)
 
 
-@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")
+@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt")
 async def reply(ctx: Context, message: dict[str, Any]) -> Any:
     state = await assistant.ainvoke({"messages": [("user", message["text"])]})
     return state["messages"][-1].text

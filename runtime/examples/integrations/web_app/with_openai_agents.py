@@ -20,7 +20,7 @@ declare_limit(agent)
 READS = ["find_order"]  # your tools that are safe to repeat; each other tool needs @effect
 
 
-@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")
+@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt")
 async def reply(ctx: Context, message: dict[str, Any]) -> Any:
     session = ConversationSession()
     earlier = await session.get_items()

@@ -25,6 +25,6 @@ agent.chat("reply", manage=True, interrupt_approvals=True)
 declare_limit(agent)
 
 
-@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt", retention="forever")
+@agent.task("reply", conversation=lambda m: m["chat"], retry_for="2h", on_changed="adapt")
 async def reply(ctx: Context, message: dict[str, Any]) -> Any:
     return (await assistant.run(message["text"])).output
