@@ -102,7 +102,7 @@ class Messages:
             return None
         sent_ms = int(stamp_wall_s(self._turns[first].stamp) * 1000)
         consume = partial(self._commits.commit, run, partial(self._consume, first), nothing)
-        return Wakeup(value=first, sent_ms=sent_ms, commit=consume)
+        return Wakeup(value=first, sent_ms=sent_ms, stamp=self._turns[first].stamp, commit=consume)
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         queued = self._queued_since(task, posts=condition.mark)

@@ -14,7 +14,8 @@ from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.intake.inbox import Inbox
-from actonce_crdt import Condition, Json, is_moved, pack_value, stamp_wall_s
+from actonce_crdt import Condition, Json, is_moved, pack_value
+from actonce_crdt.stamps import COUNTER_BITS
 
 
 def name_of_gather(tasks: Iterable[str]) -> str:
@@ -52,8 +53,8 @@ class TaskEnds:
         run.gathered.update(dict.fromkeys(wait.tasks))  # so they are retained while the handler is unloaded
         if self._last_unfinished(run, wait) is not None:
             return None
-        ready_ms = max((self._ended_ms(run, task) or 0 for task in wait.tasks), default=0)
-        return Wakeup(value=[wait.name], sent_ms=ready_ms)
+        stamp = max((self._stamp_of_end(run, task) or 0 for task in wait.tasks), default=0)
+        return Wakeup(value=[wait.name], sent_ms=stamp >> COUNTER_BITS, stamp=stamp)
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         """If the awaited task has moved to another cell, this wakes the handler too, which then asks there."""
@@ -65,17 +66,19 @@ class TaskEnds:
     def _last_unfinished(self, run: Run, wait: OpenWait) -> int | None:
         for index in reversed(range(len(wait.tasks))):
             task = wait.tasks[index]
-            if self._ended_ms(run, task) is None:
+            if self._stamp_of_end(run, task) is None:
                 if self._inbox.outcome(task) is None:  # otherwise it has moved, and its stub will never change
                     self._watch(task, waiter=run.task)
                 return index
         return None
 
-    def _ended_ms(self, run: Run, task: str) -> int | None:
+    def _stamp_of_end(self, run: Run, task: str) -> int | None:
         state = self._ledger.task(task)
-        if state.done is None or is_moved(state):
-            return run.ended_elsewhere.get(task)
-        return int(stamp_wall_s(state.done.stamp) * 1000)
+        if state.done is not None and not is_moved(state):
+            return state.done.stamp
+        # Another cell tells only the millisecond. Its last stamp comes after the signals that the task has sent in it.
+        ended_ms = run.ended_elsewhere.get(task)
+        return None if ended_ms is None else ((ended_ms + 1) << COUNTER_BITS) - 1
 
     def _watch(self, task: str, *, waiter: str) -> None:
         if task not in self._waiters:
