@@ -6,10 +6,12 @@ from pathlib import Path
 
 import click
 
-from actonce.cli.client import Client
+from actonce.cli.client import BrokenOff, Client, Refused
+from actonce.cli.failure import Failure
 from actonce.cli.options import cell_option, client_options, parse_json
 from actonce.cli.show import print_json
 from actonce.core.errors import ActonceError
+from actonce.core.signal_names import GENERATED
 
 
 @click.command(epilog="Example: actonce signal refund/order-7 approval true")
@@ -36,14 +38,15 @@ def signal(
     early is kept until the handler waits for it. `actonce tasks --waiting-for signal` lists the tasks that wait.
     If the task is waiting for another name, a notice on stderr says so.
 
-    Without --key, a signal that equals the previous one is a repeat, unless the task is waiting for NAME again.
+    Without --key, each command sends a new signal. If it is unknown whether that has arrived, the error names the
+    --key with which to repeat it.
 
     An approval takes true or false. Unless it is the task's first question of that name, it also needs --question.
     """
     parsed = parse_json(value, "VALUE")
     client = Client(at, secret_file)
     awaited = awaited_names(client, task, "signal")  # first, because this signal may move the task to its next wait
-    is_new = client.signal(task, name, parsed, key=key, question=question)
+    is_new = _send(client, task, name, parsed, key=key, question=question)
     if as_json:
         print_json({"task": task, "name": name, "new": is_new})
     elif is_new:
@@ -59,6 +62,20 @@ def signal(
             f"This signal is kept, and counts only if the handler waits for {name!r} later.",
             err=True,
         )
+
+
+def _send(client: Client, task: str, name: str, value: object, *, key: str | None, question: str | None) -> bool:
+    """Return whether the signal is new."""
+    if key is not None or question is not None:
+        return client.signal(task, name, value, key=key, question=question)
+    key = GENERATED + client.router.network.new_key()
+    try:
+        client.signal(task, name, value, key=key)
+    except (BrokenOff, Refused) as error:
+        if isinstance(error, BrokenOff) or error.in_doubt:
+            raise Failure(f"{error}. The signal may have arrived: repeat it with --key {key}") from None
+        raise
+    return True
 
 
 def awaited_names(client: Client, task: str, wait_type: str) -> list[str]:

@@ -22,6 +22,8 @@ REPLIES: Final = (ANSWER, REFUSAL, CLOSURE)
 
 FROM_HANDLER: Final = ">"
 """Begins the id of a signal that a handler has sent without a key."""
+GENERATED: Final = "auto~"
+"""Begins the request id that a client or a replica gives to a signal without a key."""
 
 _MEANINGS: Final = {
     CALL: "call",
@@ -34,6 +36,11 @@ _MEANINGS: Final = {
 def is_plain_signal(stored_name: str) -> bool:
     """Whether it is neither a call nor a reply."""
     return stored_name[:1] not in _MEANINGS
+
+
+def is_request_id(key: object) -> bool:
+    """Whether a key is a generated request id. An error names that as the key with which to repeat its signal."""
+    return isinstance(key, str) and key.startswith(GENERATED)
 
 
 def sender_key(signal_id: str) -> str:

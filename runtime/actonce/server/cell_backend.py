@@ -34,9 +34,6 @@ class CellBackend(LocalBackend):
     def _remote(self, to: Elsewhere) -> HttpBackend:
         return self._queries.cell().calls.backend(to.cell)
 
-    def request_id(self) -> str | None:
-        return self._queries.new_id() if self._is_cell else None
-
     async def call(self, call: RouteCall) -> Any:
         try:
             return await super().call(call)

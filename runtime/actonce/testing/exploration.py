@@ -18,7 +18,6 @@ from typing import Any
 
 from actonce.core.errors import ConfigError
 from actonce.model.agent import Agent
-from actonce.testing.equal_signals import describe_equal_signals
 from actonce.testing.faults import DEFAULT_KINDS, Fault, check_kinds, list_faults, parse_fault
 from actonce.testing.harness import Harness
 from actonce.testing.progress import without_libraries
@@ -47,8 +46,6 @@ class Exploration:
     """The trials in which a person had to say whether an action had happened, or how a retried task goes on."""
     left_out: dict[str, list[str]]
     """By trial, a line for each action that a successful rerun has left out, as it does if a key has changed."""
-    risks: list[str]
-    """A line for each signal that counts only because the scenario sends it when the agent is at rest."""
 
     def __str__(self) -> str:
         needed = f"{len(self.needed_operator)} needed an operator: {', '.join(self.needed_operator)}"
@@ -59,7 +56,7 @@ class Exploration:
         if self.left_out:
             trial, lines = next(iter(self.left_out.items()))
             parts.append(f'{len(self.left_out)} left out a side effect, as in "{trial}": {lines[0]}')
-        return "; ".join([*parts, *self.risks])
+        return "; ".join(parts)
 
 
 def explore(
@@ -75,10 +72,10 @@ def explore(
     """Run `scenario(bot)` on three replicas: twice without a fault, and then once for each fault at each point.
 
     Each run gets a new `Harness`, but all runs and replicas share the test's global variables. A pass prints and
-    returns its `trials`, its `takeovers`, the trials that `needed_operator`, the side effects that replays `left_out`,
-    and the `risks` of signals that would be ignored if they came earlier.
+    returns its `trials`, its `takeovers`, the trials that `needed_operator`, and the side effects that replays
+    `left_out`.
 
-    The last three fail no trial. To forbid one, write `assert not explore(agent, scenario).left_out`. The list
+    The last two fail no trial. To forbid one, write `assert not explore(agent, scenario).left_out`. The list
     `left_out` also names a side effect that was made again because its key had changed.
 
     Each trial has one of these faults, which hits the replica that runs the task:
@@ -132,7 +129,6 @@ def explore(
     takeovers = 0
     needed_operator = []
     left_out = {}
-    risks: set[str] = set()
     with closing(TrialLoop()) as loop:
         durations: dict[str, float] = {}
         run = partial(_run, agent, scenario, loop, options, durations)
@@ -150,8 +146,7 @@ def explore(
                 needed_operator.append(str(fault))
             if trial.left_out:
                 left_out[str(fault)] = trial.left_out
-            risks.update(describe_equal_signals(trial.signals))
-    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator, left_out, sorted(risks))
+    exploration = Exploration([str(fault) for fault in chosen], takeovers, needed_operator, left_out)
     print(f"explore: {exploration}")
     return exploration
 

@@ -341,23 +341,17 @@ def test_a_harness_can_crash_before_a_raise_but_does_not_list_that_point(run_age
     assert (bot.submit("job").state, runs, bot.points) == ("failed", [1, 1], [])
 
 
-@pytest.mark.parametrize(
-    ("second", "is_named"), [({"value": "yes"}, True), ({"value": "no"}, False), ({"value": "yes", "key": 2}, False)]
-)
-def test_a_signal_that_would_be_ignored_while_the_handler_works_is_named(second, is_named):
+def test_equal_signals_count_once_each_through_every_fault():
     async def job(ctx, _):
-        await ctx.wait_for("vote")
-        await ctx.wait_for("vote")
+        votes = [await ctx.wait_for("vote"), await ctx.wait_for("vote")]
+        return votes, (await ctx.first(third=ctx.wait_for("vote"), none=ctx.sleep("1m")))[0]
 
     def scenario(bot):
         task = bot.submit("job")
-        task.signal("vote", "yes")
-        task.signal("vote", **second)
-        task.result()
+        assert [task.signal("vote", "yes"), task.signal("vote", "yes")] == [True, True]
+        assert task.result(within="1h") == [["yes", "yes"], "none"]
 
-    found = explore(one_task(job), scenario, only="crash before return job")
-    assert len(found.risks) == is_named
-    assert ("gets the signal 'vote' twice" in str(found)) == is_named
+    assert explore(one_task(job), scenario, faults=["crash", "cut"]).trials
 
 
 def test_a_signal_just_after_a_healed_cut_is_delivered_before_the_call_returns():

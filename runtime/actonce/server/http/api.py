@@ -274,5 +274,6 @@ async def _run_handler(call: Call, arguments: dict[str, Any]) -> object:
         raise
     except NotSettled as error:
         if type(error) in (NotSettled, CutOff):  # its other subclasses have causes of their own
-            raise type(error)(call.with_ways_on(error)) from None
+            why = "; ".join(filter(None, [str(error), call.visit.advice]))
+            raise type(error)(call.with_ways_on(why)) from None
         raise

@@ -99,7 +99,8 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
         if waiting.cancelled_caught:
             raise NotSettled("the client has closed its connection")
     except GaveUp as gave_up:
-        raise NotSettled(f"cell {to.cell}: {public_error(gave_up, advice='see whether it was')}") from None
+        advice = visit.advice or "see whether it was"
+        raise NotSettled(f"cell {to.cell}: {public_error(gave_up, advice=advice)}") from None
     headers = {name: value for name, value in answer.headers.items() if name not in _OF_CONNECTION}
     if answer.stream is None:
         return HttpResponse(answer.status, answer.value, headers)

@@ -46,6 +46,8 @@ class Visit:
         self.cell = queries.cell()
         self.slots = self.cell.slots
         self.is_repeatable = True
+        self.advice = ""
+        """How to repeat the request after an unknown result, if its sender cannot know that."""
         self.hop = Hop()
         self.slot: int | None = None
         self.wait_until = math.inf
