@@ -35,8 +35,9 @@ def signal(
     """Send a signal to a task.
 
     `ctx.wait_for(NAME)` in the task's handler returns VALUE, which is JSON and defaults to null. A signal that comes
-    early is kept until the handler waits for it. `actonce tasks --waiting-for signal` lists the tasks that wait.
-    If the task is waiting for another name, a notice on stderr says so.
+    early is kept until the handler waits for it, and a dead letter keeps one for its retry, unless it answers a
+    question. `actonce tasks --waiting-for signal` lists the tasks that wait. If the task is waiting for another name,
+    a notice on stderr says so.
 
     Without --key, each command sends a new signal. If it is unknown whether that has arrived, the error names the
     --key with which to repeat it.

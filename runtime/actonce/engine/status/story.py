@@ -18,7 +18,7 @@ from actonce.core.signal_names import ANSWER, CLOSURE, REFUSAL, describe
 from actonce.core.sink import SINK_PREFIX
 from actonce.core.times import moment
 from actonce.engine.engine import Engine
-from actonce.engine.status import quotas
+from actonce.engine.status import quotas, waits
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.diagnostics import Diagnoses
 from actonce.engine.status.results import StoryLine
@@ -129,7 +129,8 @@ def story(engine: Engine, task: str) -> Steps[list[StoryLine]]:
         Line(at_unix_s=at, replica=engine.me.name, text=text, routine=Routine("wait", "for a quota"))
         for at, text in quotas.waits(engine, task)
     ]
-    lines = sorted([*narrator.lines, *quota_waits], key=lambda line: line.at_unix_s)
+    unread = [Line(at_unix_s=at, replica=engine.me.name, text=text) for at, text in waits.unread(engine, task)]
+    lines = sorted([*narrator.lines, *quota_waits, *unread], key=lambda line: line.at_unix_s)
     told = []
     for line in shortened(line for line in lines if line.text):
         told.append(line.shown())
