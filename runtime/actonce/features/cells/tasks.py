@@ -166,7 +166,7 @@ async def read_end_ms(services: CellServices, task: str) -> int | None:
 
 @Relayed
 async def signal_task(services: CellServices, request: SignalRequest) -> bool:
-    """As `Context.signal`. It returns once the signal is on disk, and one peer has it."""
+    """As `Context.signal`. It returns once the signal is on disk, and the members of this cell have it."""
     await _state(services, request.task)
     send = partial(services.signals.send_for_handler, request.task, request.name, request.id, request.value)
     is_sent: bool | ActonceError = await services.ask(send)

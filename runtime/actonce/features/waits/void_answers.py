@@ -46,6 +46,8 @@ def void_among(view: State, named: Sequence[Signal]) -> set[str]:
     for step in view.steps_of(named[0].task) if named else ():
         if step.name.startswith(named[0].name) and read_note(step)[:2] == (Note.VOIDED, named[0].name):
             voided = msgspec.convert(unpack_value(step.result), _Voided)
+            # The answer's own stamp may be ahead of the note's, if a replica's clock is far ahead.
+            void.update(one.id for one in named if one.stamp == voided.since)
             since = (one for one in named if one.stamp >= voided.since)
             void.update(one.id for one in since if one.stamp < step.stamp or _is_before(one, view, voided.post))
         elif step.name.startswith(VOID_ANSWER):
