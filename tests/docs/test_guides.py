@@ -196,25 +196,12 @@ def test_a_repeated_call_counts_once(run_agent):
     assert task.result() == 30
 
 
-@pytest.mark.slow
-def test_the_successor_goes_on_with_the_loop_once(run_agent):
-    example = load("guide/waits")
-    fetch_news = example["fetch_news"]
-    fetched = []
-
-    async def fetch(cursor):
-        fetched.append(cursor)
-        return await fetch_news(cursor)
-
-    fetch_news.__globals__["fetch_news"] = fetch
-    bot = run_agent(example["agent"], timeout=None)
-    first = bot.submit("watch", 0)
-    bot.skip("50.5h")
+def test_an_account_counts_each_deposit_once(run_agent):
+    bot = run_agent(load("guide/waits")["agent"])
+    deposit = {"account": "ada", "euros": 5}
+    assert bot.submit("deposit", deposit, key=1).result() == 5
     bot.crash()
-    bot.skip("51h")
-    second = bot.task(first.result())
-    assert {task.id for task in bot.tasks("watch")} == {first.id, second.id, second.result()}
-    assert fetched == list(range(102))
+    assert [bot.submit("deposit", deposit, key=key).result() for key in (1, 2)] == [5, 10]
 
 
 # Conversations and memory

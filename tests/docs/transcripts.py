@@ -124,8 +124,7 @@ class Session:
                 self.submit(kind, *" ".join(rest).split(" --"))
             case ["signal", name, *value]:
                 try:
-                    if not self.tasks[0].signal(name, json.loads(" ".join(value))):
-                        self.write("ignored as a repeat")
+                    self.tasks[0].signal(name, json.loads(" ".join(value)))
                 except WrongState:
                     self.write("refused")
             case [duration, "later"]:

@@ -1,4 +1,4 @@
-"""Tells the author of a sleeping loop that it needs a successor, because each wake-up replays all its rounds."""
+"""Tells the author of a sleeping loop that it needs an end, because each wake-up replays all its rounds."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from actonce_crdt import Note, read_note
 RECORDS_MAX = 1_000
 ADVICE = (
     f"each wake-up replays its more than {RECORDS_MAX:,} records of steps and waits. If it is a loop, "
-    'see "Hand over to a successor" in guide/waits.md of the manual'
+    'see "Work without an end" in guide/waits.md of the manual'
 )
 
 log = logging.getLogger("actonce.handlers")
