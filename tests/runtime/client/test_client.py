@@ -158,7 +158,7 @@ async def test_a_stream_carries_any_value(replica):
 
 async def test_signals(client):
     handle = await client.submit("ask", 2, delay="1h")
-    assert [await handle.signal("answer", b"\xff") for _ in range(2)] == [True, False], "a double click is one"
+    assert [await handle.signal("answer", b"\xff") for _ in range(2)] == [True, True]
     handle = await client.submit("ask", 2)
     assert await client.signal(handle.id, "answer", b"\xff", key=1)
     with pytest.raises(actonce.KeyReused):
@@ -201,7 +201,7 @@ async def test_a_signal_whose_answer_is_lost_is_delivered_once(replica, question
     async with await asyncio.start_server(lose_the_answer, "127.0.0.1") as lossy:
         addresses = [f"http://127.0.0.1:{lossy.sockets[0].getsockname()[1]}", replica.address]
         async with Client(addresses, secret=SECRET) as client:
-            assert not await client.signal(handle.id, "answer", "yes")
+            assert await client.signal(handle.id, "answer", "yes")
             if questions == 2:
                 assert await client.signal(handle.id, "answer", "no")
     assert await handle.result(WAIT_S) == ["yes", "no"][:questions]

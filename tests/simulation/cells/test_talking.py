@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import re
 from dataclasses import replace
 from urllib.parse import quote
 
@@ -20,7 +21,9 @@ from actonce.core.cells import HOME_SLOT, slot_of
 from actonce.core.errors import KeyReused, NoSuchTask, NotSettled, WrongState
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.cells import calls
+from actonce.features.waits.signals import Signals
 from actonce.lab.sim.cluster import simulate
+from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import OLDEST_VERSION
 
 
@@ -210,6 +213,24 @@ def test_a_split_moves_attributes_answers_and_open_calls(settings):
         assert shop.holders("secret-label") == shop.holders("secret-item") == ["d", "e"]
 
     run(scenario, answer_late, split=False, settings=settings)
+
+
+def test_a_forwarded_signal_whose_answer_is_lost_counts_once(monkeypatch):
+    async def scenario(shop):
+        cart = await shop.submit("cart", AWAY)
+        body = {"task": cart.id, "name": "gift", "value": "tea"}
+        with monkeypatch.context() as patch:
+            patch.setattr(Signals, "_when_all_have_it", lambda self, reply: None)
+            patch.setattr(Confirmations, "when_read", lambda self, reply: None)
+            lost = await shop.http("a", "POST /signal", body)
+        assert lost.status == 503
+        [key] = set(re.findall(r"key='(.+?)'", lost.json["error"]))
+        assert await cart.signal("gift", "tea", key=key) is False
+        assert await cart.signal("gift", "tea") is True
+        await cart.signal("pay")
+        assert await cart.result() == ["tea", "tea"]
+
+    run(scenario)
 
 
 # Handlers

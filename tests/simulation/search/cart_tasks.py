@@ -3,7 +3,7 @@
 import asyncio
 import json
 
-from tests.simulation.search.carts import ENDED, REFUSED, is_for_sale
+from tests.simulation.search.carts import ENDED, REFUSED, SCANS, is_for_sale
 
 from actonce.engine.queries import Queries
 
@@ -32,13 +32,16 @@ class CartTasks:
             mesh.note(f"{world.name} begins the cart")
             ctx.set_attributes(stage="open", size=0)
             packer = await ctx.spawn("packer", None, attributes={"cart": ctx.task})
-            lines = []
+            lines, scans = [], []
             while True:
                 idle = {"idle": ctx.sleep(drawn.idle_s)} if drawn.idle_s else {}
-                name, call = await ctx.first(add=ctx.next_call("add"), close=ctx.wait_for("close"), **idle)
+                scanned = {side: ctx.wait_for(side) for side in ("left", "right")}
+                name, call = await ctx.first(add=ctx.next_call("add"), close=ctx.wait_for("close"), **scanned, **idle)
                 if name == "close":
                     break
-                if name == "idle":
+                if name in scanned:
+                    scans.append(name)
+                if name != "add":
                     continue
                 if not is_for_sale(call.value):
                     await call.refuse("not for sale")
@@ -56,7 +59,7 @@ class CartTasks:
             await ctx.signal(packer, "piece", None)
             _, [packed] = await ctx.first(packed=ctx.gather(packer), late=ctx.sleep("1d"))
             ctx.set_attributes(stage="packed")
-            return {"lines": lines, "packed": packed}
+            return {"lines": lines, "packed": packed, "scans": scans}
 
         @agent.task("packer")
         async def packer(ctx, _):
@@ -73,11 +76,19 @@ class CartTasks:
         await users.send_task("cart", "cart", attributes={"customer": "ada"})
         watcher = self.mesh.in_background(self.watch_sizes())
         shopping = asyncio.gather(*map(self.shop, self.cart.customers))
-        await (shopping if self.cart.closes_after_s is None else asyncio.sleep(self.cart.closes_after_s))
+        is_due = shopping if self.cart.closes_after_s is None else asyncio.sleep(self.cart.closes_after_s)
+        await asyncio.gather(is_due, self.scan())
         await users.send_signal(TASK, "close")
         await shopping
         await users.until_told("cart")
         watcher.cancel()
+
+    async def scan(self):
+        """As a client does, repeat each signal at any member, with the same request id."""
+        for number, side in enumerate(SCANS):
+            body = {"task": TASK, "name": side, "request_id": f"scan-{number}"}
+            while not await self.mesh.post(self.mesh.rng.choice(self.mesh.names), "/signal", body):  # noqa: ASYNC110
+                await asyncio.sleep(RESEND_S)
 
     async def shop(self, wishes):
         for pause_s, item in wishes:

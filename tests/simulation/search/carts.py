@@ -2,6 +2,8 @@
 
 A cart takes calls in a `ctx.first`, prices each item in a step, signals it to a packer, and shows its size as an
 attribute. Each call of the model gives another price, so an answer shows which run has given it.
+
+Meanwhile, a scanner sends it signals without keys or values. It must get each once, and in their order.
 """
 
 import random
@@ -11,6 +13,7 @@ from tests.simulation.search.evidence import Difference
 
 REFUSED = "refused"
 ENDED = "ended"
+SCANS = ["right", "right", "left"]
 
 
 @dataclass(frozen=True)
@@ -60,6 +63,8 @@ def judge_cart(evidence):
         yield Difference("call served twice", f"{items}")
     if packed != ["piece"] * len(items):
         yield Difference("signals", f"the packer got {packed} for {items}")
+    if results[0][1]["scans"] != SCANS:
+        yield Difference("scans", f"the cart got {results[0][1]['scans']} for {SCANS}")
     for item, replies in evidence.replies.items():
         if item in items:
             expected = [lines[: items.index(item) + 1]]

@@ -137,9 +137,9 @@ def test_an_answer_after_the_only_question_is_refused():
     with shop(refunds) as bot:
         task = bot.submit("refunds", None)
         task.signal("approval", True)
-        assert not task.signal("approval", True)
-        with pytest.raises(WrongState, match="is not open"):
-            task.signal("approval", False)
+        for answer in (True, False):
+            with pytest.raises(WrongState, match="is not open"):
+                task.signal("approval", answer)
 
 
 @pytest.mark.parametrize("names_id", [False, True])

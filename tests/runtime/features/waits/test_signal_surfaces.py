@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import threading
 from dataclasses import replace
 
@@ -10,9 +11,10 @@ import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
 
-from actonce import LAN, NoSuchTask, Replica, WrongState
+from actonce import LAN, Client, NoSuchTask, NotSettled, Replica, WrongState
 from actonce.cli.main import commands
 from actonce.core.http_protocol import http_token
+from actonce.features.waits.signals import Signals
 
 pytestmark = pytest.mark.anyio
 
@@ -104,9 +106,59 @@ async def test_the_cli_gives_a_notice_if_the_task_waits_for_another_name(replica
     assert (misspelled.exit_code, misspelled.stdout) == (0, "sent 'aproval' to approve/1\n")
     assert misspelled.stderr.startswith("notice: approve/1 is waiting for 'approval', not for 'aproval'.")
     repeated = await cli(replica, "signal", handle.id, "aproval", "true", "--json")
-    assert json.loads(repeated.stdout) == {"task": handle.id, "name": "aproval", "new": False}
+    assert json.loads(repeated.stdout) == {"task": handle.id, "name": "aproval", "new": True}
     assert repeated.stderr == misspelled.stderr
     assert (await cli(replica, "signal", handle.id, "approval", "true")).stderr == ""
+
+
+@pytest.mark.parametrize("sender", ["replica", "client", "command"])
+async def test_an_unknown_result_names_the_key_with_which_the_signal_counts_once(sender, tmp_path, monkeypatch):
+    agent = new_agent("depot")
+
+    @agent.task("load")
+    async def load(ctx, _):
+        parcels = 0
+        while (await ctx.first(parcel=ctx.wait_for("parcel"), end=ctx.wait_for("end")))[0] == "parcel":
+            parcels += 1
+        return parcels
+
+    async def scan(key=None):
+        """Return the error, if there is one."""
+        if sender == "command":
+            return (await cli(replica, "signal", handle.id, "parcel", *(["--key", key] if key else []))).stderr
+        try:
+            await (replica if sender == "replica" else client).signal(handle.id, "parcel", key=key)
+        except NotSettled as error:
+            return str(error)
+        return ""
+
+    send = Signals.send
+
+    def lose_the_result(self, *, reply, **request):
+        send(self, reply=lambda is_new: reply(NotSettled("the result is unknown")), **request)
+
+    async with (
+        Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica,
+        Client(replica.address, timeout_s=1) as client,
+    ):
+        handle = await replica.submit("load", None)
+        with monkeypatch.context() as patch:
+            patch.setattr(Signals, "send", lose_the_result)
+            [key] = set(re.findall(r"auto~\w+", await scan()))
+        assert [await scan(key), await scan()] == ["", ""]
+        await handle.signal("end")
+        assert await handle.result(WAIT_S) == 2
+
+
+async def test_the_story_names_a_signal_that_was_never_read(replica):
+    handle = await replica.submit("approve", None, key="1")
+    await handle.signal("aproval", True)
+    await handle.signal("approval", False)
+    await handle.result(WAIT_S)
+    async with httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False, timeout=WAIT_S) as client:
+        story = (await client.get(f"/explain/{handle.id}?plain=1")).json()["plain_story"]
+    assert story[-1]["text"] == "the task has ended without reading signal 'aproval'"
+    assert story[-1]["text"] in (await cli(replica, "explain", handle.id)).output
 
 
 async def test_a_token_that_may_not_read_still_sends_a_signal(tmp_path):
