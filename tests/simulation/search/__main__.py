@@ -26,7 +26,7 @@ import sys
 from collections import Counter
 from dataclasses import replace
 from functools import partial
-from multiprocessing import Pool
+from multiprocessing import get_context
 from pprint import pformat
 
 from tests.simulation import search
@@ -148,7 +148,8 @@ def search_program(arguments, seed):
 def search_programs(arguments):
     totals = Counter()
     seeds = range(arguments.first, arguments.first + arguments.count)
-    with Pool(arguments.jobs, initializer=prepare_worker, maxtasksperchild=20) as pool:
+    forking = get_context("fork")  # a worker of another start method cannot import the `__main__` of a package
+    with forking.Pool(arguments.jobs, initializer=prepare_worker, maxtasksperchild=20) as pool:
         for lines, counts in pool.imap(partial(search_program, arguments), seeds):
             totals.update(counts)
             for line in lines:
