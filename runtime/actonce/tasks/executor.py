@@ -398,7 +398,7 @@ class Executor:
         state = self._ledger.tasks.resident[task]
         if run is None:
             return
-        if task in self.committing:
+        if task in self.committing and not self._commits.is_queued(run):
             return  # either its outcome is proposed already, or `_attempt` will find the cancellation
         if not self._commits.proposes(run.spec):
             self._stop(task)  # first, so that no effect leaves once the outcome has taken it for unsent
