@@ -72,7 +72,7 @@ class CancelAnswers:
             finish(state_after_cancellation(done))
 
         def all_have_read() -> None:
-            is_proposed = any(staged.outcome for staged in due_proposals(self.ledger.state, task))
+            is_proposed = self._has_proposed_outcome(task)
             if not is_proposed and self.ledger.task(task).done is None and not self._is_holder_absent(task):
                 finish("cancelled")
 
@@ -82,6 +82,13 @@ class CancelAnswers:
         waits.callback(self.confirmations.when_rivals_known(all_have_read))
         waits.callback(self.world.call_later(self.membership.settings.submit_timeout_s * WAIT_SHARE, give_up).cancel)
         waits.callback(self.inbox.result(task, ended))
+
+    def _has_proposed_outcome(self, task: str) -> bool:
+        """A message can also get its outcome from the turn during which it came, by `ctx.next_message`."""
+        turn = self.ledger.task(task).turn
+        proposers = [task, turn.during] if turn is not None and turn.during else [task]
+        proposals = (staged for proposer in proposers for staged in due_proposals(self.ledger.state, proposer))
+        return any(type(record) is Done and record.key == task for staged in proposals for record in staged.records)
 
     def _is_holder_absent(self, task: str) -> bool:
         """Whether a process that is no longer in play has a grant for the task, and has not given it up."""
