@@ -36,6 +36,10 @@ def done(author: str, epoch: int, stamp: int, how: str = "") -> Done:
     return Done(TASK, stamp, author, epoch, not how, pack_value(author), how)
 
 
+def failure(author: str, epoch: int, stamp: int) -> Done:
+    return Done(TASK, stamp, author, epoch, False, pack_value("it has failed"))
+
+
 def intent(author: str, epoch: int, stamp: int) -> Intent:
     return Intent(EFFECT, stamp, author, TASK, epoch, "room", NOTHING)
 
@@ -60,7 +64,9 @@ FOUND = (*TAKEN_OVER, intent("b", 4, 21), doubt("b", 4, 22, "found"), receipt("b
 RESENT = (*TAKEN_OVER, intent("b", 4, 21), doubt("b", 4, 22, "resent"), receipt("b", 4, 22), done("b", 4, 23))
 SKIPPED = (*TAKEN_OVER, intent("b", 4, 21), doubt("b", 4, 22, "skipped"), done("b", 4, 23))
 BOTH = (*ONCE, claim("b", 3, 10), intent("b", 3, 11), receipt("b", 3, 12), done("b", 3, 13))
-AGAIN = (claim("a", 3, 10), done("a", 3, 11), Reopen(TASK, 12, "a", 3, 1, 0), claim("b", 4, 13), done("b", 4, 14))
+AGAIN = (claim("a", 3, 10), failure("a", 3, 11), Reopen(TASK, 12, "a", 3, 1, 0), claim("b", 4, 13), done("b", 4, 14))
+RETRIED_TWICE = (failure("a", 3, 11), failure("b", 4, 14), Reopen(TASK, 15, "a", 4, 2, 0), done("c", 5, 17))
+"""Compaction has discarded the first retry."""
 CUT_SHORT = (*ONCE, claim("b", 2, 10), intent("b", 2, 11))
 SENT_AGAIN = (claim("a", 3, 10), intent("a", 3, 11), doubt("a", 3, 12, "refused"), doubt("a", 3, 13, "sending"))
 
@@ -80,6 +86,10 @@ SENT_AGAIN = (claim("a", 3, 10), intent("a", 3, 11), doubt("a", 3, 12, "refused"
         ((*SENT_AGAIN, receipt("a", 3, 14), done("a", 3, 15)), False, [], [], []),
         ((*SENT_AGAIN, claim("b", 4, 20)), False, [], ["refused", "sending"], ["a"]),
         (AGAIN, False, [], [], []),
+        (RETRIED_TWICE, False, [], [], []),
+        ((*RETRIED_TWICE, failure("c", 4, 14)), True, [], [], []),
+        ((*RETRIED_TWICE, done("c", 2, 9)), True, [], [], []),
+        ((*RETRIED_TWICE, failure("b", 6, 18)), True, [], [], []),
         ((*AGAIN, claim("b", 3, 10), done("b", 3, 11)), True, [], [], []),
         ((claim("a", 3, 10), done("a", 3, 11), done("b", 0, 12, "skipped")), False, [], [], []),
         ((claim("a", 3, 10, "b"), intent("b", 3, 11), receipt("b", 3, 12), done("b", 3, 13)), False, [], [], []),

@@ -31,6 +31,8 @@ import heapq
 import json
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
+from itertools import combinations
+from operator import attrgetter
 from typing import Any
 
 from actonce.core.values.typed import json_default, to_json
@@ -218,18 +220,19 @@ def _why_twice(state: State, task: str, history: list[Record]) -> list[str]:
 
 
 def _rival_outcomes(history: list[Record]) -> list[str]:
-    """Describe the outcomes that several handlers reached. Two outcomes with a retry between them are no rivals."""
-    retry_epochs = [record.epoch for record in history if isinstance(record, Reopen)]
-    finishers_by_retries: dict[int, set[Process]] = {}
-    for record in history:
-        if isinstance(record, Done) and not record.how:  # with a `how`, it was not the handler that ended the task
-            retries_before = sum(record.epoch > epoch for epoch in retry_epochs)
-            finishers_by_retries.setdefault(retries_before, set()).add(_process(record))
-    return [
-        f"outcomes of {_names(finishers)}"
-        for _, finishers in sorted(finishers_by_retries.items())
-        if len(finishers) > 1
-    ]
+    """Describe the outcomes that several handlers reached. Two outcomes with a retry between them are no rivals.
+
+    Compaction keeps only the latest retry. So any failure before that one may have had a retry of its own.
+    """
+    last_retry_epoch = max((record.epoch for record in history if isinstance(record, Reopen)), default=-1)
+    # With a `how`, it was not the handler that ended the task.
+    outcomes = [record for record in history if isinstance(record, Done) and not record.how]
+    finishers: set[Process] = set()
+    for earlier, later in combinations(sorted(outcomes, key=attrgetter("epoch")), 2):
+        may_have_retry_between = not earlier.ok and earlier.epoch <= last_retry_epoch and earlier.epoch < later.epoch
+        if not may_have_retry_between:
+            finishers |= {_process(earlier), _process(later)}
+    return [f"outcomes of {_names(finishers)}"] if len(finishers) > 1 else []
 
 
 def _late_work(history: list[Record]) -> list[str]:
