@@ -6,10 +6,10 @@ from unittest.mock import AsyncMock
 
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
+from tests.simulation.history.bugs import answer_before_the_cancellation_is_stored
 
 from actonce import CallableSink
 from actonce.tasks.cancel_answers import state_after
-from actonce.tasks.commands import TaskCommands
 
 COMMIT_S = 0.08
 CHILDREN = 8
@@ -54,20 +54,6 @@ def test_a_handler_is_told_the_state_in_which_its_child_ends():
     answers, endings = run(parents_cancel_children_that_are_ending)
     assert answers == endings
     assert set(endings) == {"done", "cancelled"}
-
-
-def answer_before_the_cancellation_is_stored(patch):
-    """The answer waits for the clock at the time of the write. That is too early if the entry is only proposed."""
-    write_cancellation = TaskCommands.write_cancellation
-
-    def hasty(self, task):
-        answer = write_cancellation(self, task)
-        if self.ledger.task(task).done is not None:
-            return answer
-        clock = self.ledger.next_clock
-        return lambda reply: self.inbox.when_kept(clock, partial(self.answers.answer, task, reply))
-
-    patch.setattr(TaskCommands, "write_cancellation", hasty)
 
 
 def test_an_answer_before_the_cancellation_is_stored_is_caught(bug_patch):

@@ -7,15 +7,16 @@
     python -m tests.simulation.search 1 100 --cart        # calls, ctx.first, signals from a handler and attributes
     python -m tests.simulation.search 1 100 --wallet      # writes that a failure keeps, with deploys and retries
     python -m tests.simulation.search 1 100 --quirks      # services that invite a wrong guess, as with a 408
+    python -m tests.simulation.search 1 100 --slow-disks  # commits of up to 150 ms, and races with ctx.cancel
 
 A seed gives a program of three turns, and a setup. Trial 0 has no faults, and lists the *points*: the journal appends
 and outside calls of all replicas, and the statements of a chore. Each other trial repeats that run up to one point, and
 has its first fault there. So a trial's number may mean another fault once the runtime writes differently.
 
-    Drawn    programs.py, chores.py, carts.py, wallets.py, setups.py, plans.py
+    Drawn    programs.py, chores.py, carts.py, wallets.py, races.py, setups.py, plans.py
     Played   mesh.py, with agents.py, chore_tasks.py, cart_tasks.py, wallet_tasks.py, services.py, users.py,
              operators.py and faults.py
-    Judged   evidence.py, by oracle.py with plain_memory.py, promises.py, items.py, carts.py and wallets.py;
+    Judged   evidence.py, by oracle.py with plain_memory.py, promises.py, items.py, races.py, carts.py and wallets.py;
              known.py names known faults
     Run      trials.py, and at less cost for the command, forking.py
 

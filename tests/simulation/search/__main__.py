@@ -14,6 +14,8 @@ Beyond that, `oracle.py`, `promises.py` and `items.py` judge only what services 
 `--uneven` adds far members, `may_lag` and large values. It also removes and adds a voter, or deploys code that adds or
 removes the guard. Such a deploy meets only crashes, and is judged only by repeated actions and convergence.
 
+`--slow-disks` gives some or all members commits of up to 150 ms, and adds parents that cancel a child as it ends.
+
 `known.py` lists the faults that are not fixed yet. Delete a fault there when you fix it: its strict expected failure in
 `test_search.py` then becomes an ordinary test. Add a handler that went wrong to `test_stories.py`.
 """
@@ -50,20 +52,15 @@ def parse_arguments():
     parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
     parser.add_argument("--wallet", action="store_true", help="draw orders that fail, are cancelled and are retried")
     parser.add_argument("--quirks", action="store_true", help="give the services quirks that invite a wrong guess")
+    parser.add_argument("--slow-disks", action="store_true", help="add slow commits, and races with ctx.cancel")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="repeat and print this trial of the first program")
     return parser.parse_args()
 
 
 def subject_of(arguments, seed):
-    return Subject.draw(
-        seed,
-        members=arguments.members,
-        uneven=arguments.uneven,
-        cart=arguments.cart,
-        quirks=arguments.quirks,
-        wallet=arguments.wallet,
-    )
+    names = ("members", "uneven", "cart", "wallet", "quirks", "slow_disks")
+    return Subject.draw(seed, **{name: getattr(arguments, name) for name in names})
 
 
 def command_for(arguments, seed, number):
@@ -80,6 +77,8 @@ def command_for(arguments, seed, number):
         words.append("--wallet")
     if arguments.quirks:
         words.append("--quirks")
+    if arguments.slow_disks:
+        words.append("--slow-disks")
     return " ".join(words)
 
 

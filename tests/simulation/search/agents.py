@@ -51,7 +51,7 @@ def load(mesh, world):
 
     def wait_for(action, timeout):
         """A program that insists on an action needs the time for its round trips."""
-        return asyncio.wait_for(action, timeout and timeout + 2 * ROUND_TRIPS_MAX * sum(mesh.setup.delays_s.values()))
+        return asyncio.wait_for(action, timeout and timeout + 2 * ROUND_TRIPS_MAX * mesh.setup.one_way_s)
 
     def caught(error):
         mesh.operator.spared.add(f"turn{mesh.turn}")
@@ -89,6 +89,8 @@ def make_agent(mesh, world):
         mesh.cart_tasks.declare(agent, world, handlers["ask"])
     if program.wallet:
         mesh.wallet_tasks.declare(agent, world)
+    if program.races:
+        mesh.race_tasks.declare(agent, world)
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None
 
     async def run_turn(number, ctx):

@@ -123,6 +123,11 @@ class Evidence:
         return earlier + self.results[key]
 
 
+def state_of(result):
+    """Name a task's `(ok, value)` as the answer to a cancellation does."""
+    return "cancelled" if result == CANCELLED else "done" if result[0] else "failed"
+
+
 def hook_word(task, word):
     """Return what a hook announces. It tells two failures of one turn apart."""
     return re.sub(r"[\s~]", "_", f"{word}:{task}")

@@ -16,6 +16,7 @@ from tests.simulation.search.chores import READS
 from tests.simulation.search.evidence import COMMON_NAMES, PRIVATE_NAMES, Evidence, FinalState
 from tests.simulation.search.faults import Faults
 from tests.simulation.search.operators import Operator
+from tests.simulation.search.races import RaceTasks
 from tests.simulation.search.services import Services
 from tests.simulation.search.setups import WITNESS
 from tests.simulation.search.users import Users
@@ -46,6 +47,7 @@ SETTINGS = Settings(
 """Short times, since idle heartbeats cost CPU time. A post is tried until it arrives."""
 EARLY_ARCHIVE = replace(SETTINGS, compact_after_entries=4, archive_after_s=0.05, compact_absent_after_s=1.0)
 INLINE_BYTES_MAX = 8
+QUICKEST_COMMIT_S = 0.005
 LIMIT_S = 60.0
 FLAKY_LIMIT_S = 240.0
 """The breaker of a failing sink waits longer each time."""
@@ -79,6 +81,7 @@ class Mesh(Lab):
         self.chore_tasks = ChoreTasks(self)
         self.cart_tasks = CartTasks(self)
         self.wallet_tasks = WalletTasks(self)
+        self.race_tasks = RaceTasks(self)
         self.changes = Changes(self)
         self.network.slow_peers_s |= setup.delays_s
         self.lagging = setup.lagging
@@ -143,6 +146,8 @@ class Mesh(Lab):
         """Run the program, fill in the evidence, and return whether all tasks have finished."""
         await self.form()
         await self.sure(lambda: all(map(self.has_full_roster, self.live())))
+        for name, commit_s in self.setup.commit_s.items():
+            self.nodes[name].disk.sync_s = (QUICKEST_COMMIT_S, commit_s)
         operator = self.loop.create_task(self.operator.settle_doubts())
         has_finished = True
         try:
@@ -177,7 +182,8 @@ class Mesh(Lab):
         self.faults.is_armed = True
         if self.setup.changes_roster or self.setup.deployed_guard:
             self.in_background(self.changes.run())
-        await asyncio.gather(self.run_turns(), self.chore_tasks.run(), self.cart_tasks.run(), self.wallet_tasks.run())
+        extras = (self.chore_tasks, self.cart_tasks, self.wallet_tasks, self.race_tasks)
+        await asyncio.gather(self.run_turns(), *(tasks.run() for tasks in extras))
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)
         await self.wait(lambda: all(work.done() for work in self.background))

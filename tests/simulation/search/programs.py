@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 from tests.simulation.search.carts import Cart
 from tests.simulation.search.chores import Chore, draw_chore
+from tests.simulation.search.races import Race
 from tests.simulation.search.setups import SERVICES
 from tests.simulation.search.wallets import Wallet
 
@@ -160,6 +161,7 @@ class Program:
     targets: tuple[str, ...] = ()
     """The keys of waiting tasks that a turn may cancel."""
     bystanders: tuple[Bystander, ...] = ()
+    races: tuple[Race, ...] = ()
     chore: Chore | None = None
     cart: Cart | None = None
     """A program with a cart has nothing else."""

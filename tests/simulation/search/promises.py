@@ -3,7 +3,8 @@
 from collections import Counter
 from itertools import combinations
 
-from tests.simulation.search.evidence import CANCELLED, KEY_PREFIX, Difference
+from tests.simulation.search.evidence import KEY_PREFIX, Difference, state_of
+from tests.simulation.search.races import check_races
 
 
 def broken_promises(program, evidence):
@@ -11,6 +12,7 @@ def broken_promises(program, evidence):
         *(Difference("false failure", text) for text in evidence.false_failures),
         *(Difference("minority's answer", text) for text in evidence.minority_answers),
         *check_cancellation(evidence),
+        *check_races(program, evidence),
         *check_retries(evidence),
         *(count_hooks(program, evidence) if program.has_hook else ()),
         *check_undoing(evidence),
@@ -30,8 +32,7 @@ def check_cancellation(evidence):
     asked = evidence.cancellation
     if asked is None or asked.state is None:
         return
-    results = evidence.all_results(asked.key)
-    states = ["cancelled" if result == CANCELLED else "done" if result[0] else "failed" for result in results]
+    states = [state_of(result) for result in evidence.all_results(asked.key)]
     if asked.state not in states:
         yield Difference("false answer", f"{asked.member} called {asked.key} {asked.state}, and it is {states[-1]}")
 

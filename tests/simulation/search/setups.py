@@ -46,6 +46,8 @@ class Setup:
     """Whether a long wait unloads its handler."""
     delays_s: dict[str, float] = field(default_factory=dict)
     """The further delay of each frame from and to a far member."""
+    commit_s: dict[str, float] = field(default_factory=dict)
+    """The longest commit of each member with a slow disk."""
     lagging: str = ""
     """The members with `Settings.may_lag`."""
     has_blobs: bool = False
@@ -58,6 +60,11 @@ class Setup:
     def blind_sinks(self):
         """The names of the sinks whose lookups always miss."""
         return [name for name, service in self.services.items() if service.quirk is Quirk.FINDS_NOTHING]
+
+    @property
+    def one_way_s(self):
+        """How much longer than usual it can take until an entry is on another member's disk."""
+        return sum(self.delays_s.values()) + max(self.commit_s.values(), default=0)
 
     @property
     def is_pair(self):
@@ -108,6 +115,14 @@ def make_quirky(setup, seed):
     rng = random.Random(f"quirks/{seed}")
     services = {name: with_quirk(service, rng.choice(list(Quirk))) for name, service in setup.services.items()}
     return replace(setup, services=services, is_flaky=True)
+
+
+def with_slow_disks(setup, seed):
+    """Let the commits of some or all members take as long as on a busy or a networked volume."""
+    rng = random.Random(f"disks/{seed}")
+    members = setup.members
+    slow = members if rng.random() < 0.5 else rng.sample(members, rng.randint(1, len(members)))
+    return replace(setup, commit_s={name: rng.choice((0.03, 0.08, 0.08, 0.15)) for name in slow})
 
 
 def make_uneven(setup, seed):

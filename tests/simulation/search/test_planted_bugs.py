@@ -2,6 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
+from tests.simulation.history.bugs import answer_before_the_cancellation_is_stored
 from tests.simulation.search.plans import Heal, Kind, Place
 from tests.simulation.search.services import ServiceSink
 from tests.simulation.search.trials import Subject, new_among
@@ -101,6 +102,16 @@ def test_a_quorum_that_is_one_too_small_is_caught(catch, bug_patch):
     bug_patch.setattr(Majority, "_count_kept", lambda *given: kept(*given) + 1)
     bug_patch.setattr(Majority, "is_kept_by", lambda *given: True)
     catch(6, shows_bug)
+
+
+@pytest.mark.slow
+def test_an_answer_to_a_handler_before_its_cancellation_is_stored_is_caught(catch, bug_patch):
+    def shows_bug(seed):
+        subject = Subject.draw(seed, members="abc", slow_disks=True)
+        return "false answer" in wrong_kinds(subject, [subject.without_faults])
+
+    answer_before_the_cancellation_is_stored(bug_patch)
+    catch(3, shows_bug)
 
 
 def kinds_on_one_replica(seed, place):

@@ -58,6 +58,11 @@ def test_far_members_large_values_and_changes_of_the_mesh_break_no_promise(seed)
     assert search(seed, 2, uneven=True) == []
 
 
+@pytest.mark.seeds(slow=[810009], release=range(1, 6), soak=range(6, 200))
+def test_slow_disks_break_no_promise(seed):
+    assert search(seed, 2, slow_disks=True) == []
+
+
 @pytest.mark.seeds(quick=[5], soak=range(6, 100))
 def test_crashes_of_a_lone_replica_break_no_promise(seed):
     assert search(seed, 4, members="a") == []

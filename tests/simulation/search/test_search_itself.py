@@ -57,6 +57,13 @@ def test_each_kind_of_forged_evidence_is_named(subject):
         assert kinds_after(subject, forge) == {kind}
 
 
+def test_a_race_whose_child_ends_otherwise_than_its_parent_was_told_is_named():
+    subject = Subject.draw(7, members="a", slow_disks=True)
+    assert kinds_after(subject) == set()
+    forged = {"race0": [(True, ["booking", "cancelled"])], "child of race0": [(True, "booked")]}
+    assert kinds_after(subject, lambda evidence: evidence.results.update(forged)) == {"false answer"}
+
+
 def test_each_failure_needs_one_hook(subject):
     hook = Hook("turn/turn0", "turn0:error", (), 0)
     assert "missing hook" in kinds_after(subject, lambda evidence: evidence.hooks.clear())

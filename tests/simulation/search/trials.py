@@ -17,8 +17,9 @@ from tests.simulation.search.oracle import judge_history
 from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans, without_cuts
 from tests.simulation.search.programs import Generator, Program
 from tests.simulation.search.promises import broken_promises, compare_replicas, repeated_actions
+from tests.simulation.search.races import draw_races
 from tests.simulation.search.services import ASSUMED_LAG_S
-from tests.simulation.search.setups import draw_setup, make_quirky, make_uneven
+from tests.simulation.search.setups import draw_setup, make_quirky, make_uneven, with_slow_disks
 from tests.simulation.search.wallets import draw_wallet, judge_wallet
 
 from actonce.core import sink
@@ -56,13 +57,16 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, uneven=False, cart=False, quirks=False, wallet=False):
+    def draw(cls, seed, *, members=None, uneven=False, cart=False, wallet=False, quirks=False, slow_disks=False):
         program = Program(cart=draw_cart(seed)) if cart else Generator(seed).program()
         if wallet:
             program = Program(wallet=draw_wallet(seed))
         setup = draw_setup(seed, members=members)
         if quirks:
             setup = make_quirky(setup, seed)
+        if slow_disks:
+            setup = with_slow_disks(setup, seed)
+            program = program if cart else replace(program, races=draw_races(seed, max(setup.commit_s.values())))
         return cls(program, make_uneven(setup, seed) if uneven else setup, seed)
 
     @cached_property
@@ -125,7 +129,7 @@ class Subject:
         """Run a chore alone, with nothing that would make it run again."""
         program = Program(chore=replace(chore, error_at=None, outage_at=None))
         alone = replace(self.setup, members="a", lagging="", changes_roster=False, is_flaky=False, unloads=False)
-        calm = Subject(program, alone).without_faults
+        calm = Subject(program, replace(alone, commit_s={})).without_faults
         assert not calm.breakdowns, calm.breakdowns
         assert calm.evidence.results["chore"][0][0], calm.log
         return items.count_items(calm.evidence)
