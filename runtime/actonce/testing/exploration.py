@@ -94,6 +94,8 @@ def explore(
     - "repair": The task fails after an operation, as through a bug, and an operator retries it at once. No `except`
       clause, failure hook or other task sees that failure. If the retry asks the operator about a side effect, the
       trial ends there, and counts as one that needed an operator.
+    - "disk": The replica's disk stalls for a moment. Then each commit takes 5 to 80 ms, there and perhaps on other
+      replicas. It is tried at the first point, and before each `ctx.cancel`.
     - "cancel": The task is cancelled.
 
     The agent keeps its guards, but the other limits of `Harness` apply, and so do these:
@@ -110,9 +112,9 @@ def explore(
 
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
-        faults: the kinds to try: by default "crash", "cut", "offline", "fail", "slow", "rerun" and "repair". With
-            "cancel", the scenario must accept a cancelled task too.
-        sample: run only this many trials, drawn by `seed`.
+        faults: the kinds to try: by default "crash", "cut", "offline", "fail", "slow", "rerun", "repair" and "disk".
+            With "cancel", the scenario must accept a cancelled task too.
+        sample: run only this many trials, drawn by `seed`. Those of "disk" are taken last.
         seed: for the sample, and as in `Harness`.
         only: run just this trial, such as "crash during post room", and keep its log.
         options: those of `Harness`, such as `sinks` or `strict`.
@@ -137,7 +139,7 @@ def explore(
             with _muted_log(), suppress(AssertionError):  # this run only measures the calls
                 run(None)
         if sample is not None and sample < len(chosen):
-            chosen = random.Random(seed).sample(sorted(chosen), sample)
+            chosen = _draw_sample(chosen, sample, seed)
         for fault in _with_progress(chosen):
             with _muted_log() if only is None else nullcontext():
                 trial = run(fault)
@@ -189,6 +191,13 @@ def _find_faults(run: Callable[[Fault | None], Trial], kinds: list[str]) -> list
     return found
 
 
+def _draw_sample(faults: list[Fault], count: int, seed: int) -> list[Fault]:
+    """Slow disks only fill up a sample: they try the runtime's own waits more than a program's handling of faults."""
+    others = sorted(fault for fault in faults if fault.kind != "disk")
+    drawn = random.Random(seed).sample(others, min(count, len(others)))
+    return [*drawn, *(fault for fault in faults if fault.kind == "disk")][:count]
+
+
 def _run(
     agent: Agent,
     scenario: Callable[[Harness], object],
@@ -202,6 +211,7 @@ def _run(
     try:
         with bot:
             returned = scenario(bot)
+            bot.trial.cancel_answers.check(agent)
     except RepairStopped, CannotBeSlow:
         return bot.trial
     except Exception as error:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from actonce.core.errors import ConfigError
 from actonce.testing.points import Points
 
-DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "slow", "rerun", "repair")
+DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "slow", "rerun", "repair", "disk")
 KINDS = (*DEFAULT_KINDS, "cancel")
 
 
@@ -30,7 +30,7 @@ class Fault(NamedTuple):
         moment, operation, *_ = self.point.split()
         if self.kind in ("fail", "slow"):
             return True
-        if operation not in ("post", "effect"):
+        if self.kind == "disk" or operation not in ("post", "effect"):
             return False
         return moment == "during" or (moment == "before" and self.kind not in ("cut", "rerun"))
 
@@ -63,7 +63,10 @@ def list_faults(
     `actions` are the points before those posts and effects that have returned.
     """
     at_record, at_call = set(points), set(calls)
-    own_points = {"slow": actions, "repair": repairs}
+    # A disk stays slow, so one trial covers the whole scenario. Slow commits also shift its races, so each
+    # cancellation gets a trial in which it begins on time.
+    cancellations = [point for point in points[1:] if point.startswith("before step ctx.cancel")]
+    own_points = {"slow": actions, "repair": repairs, "disk": [*points[:1], *cancellations]}
     for kind in kinds:
         if kind in own_points:
             yield from (Fault(kind, point) for point in own_points[kind])

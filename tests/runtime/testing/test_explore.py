@@ -78,11 +78,11 @@ async def idle(ctx, _):
 @pytest.mark.slow
 def test_a_guarded_order_passes_every_trial(capsys):
     found = Shop().explore()
-    assert len(set(found.trials)) == 3 * 16 + 7 + 3 + 6 + 4
+    assert len(set(found.trials)) == 3 * 16 + 7 + 3 + 6 + 4 + 1
     assert found.takeovers >= 48
     assert "crash during effect charge" in found.needed_operator
     assert all(trial.endswith("effect charge") for trial in found.needed_operator)
-    summary = f"explore: 68 trials passed, with {found.takeovers} takeovers; 11 needed"
+    summary = f"explore: 69 trials passed, with {found.takeovers} takeovers; 11 needed"
     assert capsys.readouterr().out.startswith(summary)
 
 

@@ -90,7 +90,7 @@ def test_the_earlier_faults_can_be_chosen_without_it():
         bot.submit("job")
 
     earlier = explore(agent, scenario, faults=EARLIER_FAULTS).trials
-    assert explore(agent, scenario).trials == [*earlier, "repair after post room"]
+    assert explore(agent, scenario).trials == [*earlier, "repair after post room", "disk before post room"]
 
 
 def test_a_handler_without_an_operation_has_nothing_to_repair():
