@@ -16,6 +16,7 @@ from typing import Annotated, Any, Literal
 
 import anyio
 
+import actonce
 from actonce import ActonceError, Client, ConfigError, NoSuchTask, WrongState, __version__, to_json
 from actonce.engine.handler import adapter_api
 from actonce.integrations.extras import needs_extra
@@ -146,13 +147,14 @@ class _Tools:
         deadline = anyio.current_time() + wait_s
         while True:
             try:
-                result = await self._client.result(task, min(POLL_S, max(0.0, deadline - anyio.current_time())))
+                left_s = max(0.0, deadline - anyio.current_time())
+                result = await self._client.result(task, min(POLL_S, left_s), returns=actonce.Json)
             except TimeoutError:
                 explanation = await self._explain(task)
             else:
                 return {"task": task, "finished": True, "result": result}
             if explanation["state"] in ("done", "failed"):  # it ended between the two requests
-                result = await self._client.result(task, WAIT_S)
+                result = await self._client.result(task, WAIT_S, returns=actonce.Json)
                 return {"task": task, "finished": True, "result": result}
             waits = explanation.get("waiting_for", [])
             if anyio.current_time() >= deadline or any(wait["type"] != "sleep" for wait in waits):

@@ -204,15 +204,15 @@ async def _run(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> str:
     result = await tool(ctx, **(untyped if signature.expected is _Arguments else vars(values)))
     adapter_api.pass_on(ctx, result)
     if adapter_api.is_unknown(result):
-        return CONFIRMED
+        result = adapter_api.told_to_model(result, CONFIRMED)
     return result if isinstance(result, str) else _JSON.dump_json(result, fallback=_in_place_of).decode()
 
 
-def _in_place_of(value: object) -> str:
+def _in_place_of(value: object) -> object:
     """Return what the model reads for a part of a result that has no JSON form."""
     if not adapter_api.is_unknown(value):
         raise TypeError(f"a tool's result cannot hold a {type(value).__name__}")
-    return CONFIRMED
+    return adapter_api.told_to_model(value, CONFIRMED)
 
 
 def _must_end_the_attempt(error: BaseException | None) -> bool:

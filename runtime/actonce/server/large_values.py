@@ -17,6 +17,7 @@ import anyio.to_thread
 from actonce.core.errors import ActonceError, ValueUnavailable, raise_if_error
 from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import has_model
 from actonce.engine.status.blobs import Placeholder, show_value
 from actonce.engine.status.previews import LargeMessage, message_start
 from actonce_crdt import BlobRef, ValueInvalid, parse_ref, unpack_value
@@ -90,9 +91,12 @@ class LargeValues:
         with anyio.fail_after(limit_s):
             return await anyio.to_thread.run_sync(counted, abandon_on_cancel=True, limiter=self._awaited_calls)
 
-    async def pack(self, what: str, value: object, *, size: int, fits: Any = None) -> bytes:
-        """`pack_payload` of a value that came as `size` bytes. A type's checks are users' code, and get a thread."""
-        return await self.run(size if fits is None else sys.maxsize, partial(pack_payload, what, value, fits=fits))
+    async def pack(
+        self, what: str, value: object, *, size: int, fits: Any = None, refuses_unknown: bool = False
+    ) -> bytes:
+        """`pack_payload` of a value that came as `size` bytes. A model's checks are users' code, and get a thread."""
+        work = partial(pack_payload, what, value, fits=fits, refuses_unknown=refuses_unknown)
+        return await self.run(sys.maxsize if has_model(fits) else size, work)
 
     async def load(self, stored: bytes) -> bytes:
         """The packed value that an entry's bytes stand for.

@@ -96,7 +96,7 @@ def test_stored_notes_stay_readable():
 
 
 def test_plain_values_have_no_notes():
-    for value in ({"a": [1, (2,)]}, date(2026, 1, 2), None):
+    for value in ({"a": [1, (2,)]}, "2026-01-02", None):
         assert not notes_of(pack(value))
 
 
@@ -140,11 +140,11 @@ def test_a_dataclass_or_struct_that_does_not_fit_is_refused():
             back(value)
 
 
-def test_a_subclass_is_kept_in_a_field_and_is_never_validated_again():
+def test_a_subclass_is_kept_and_is_never_validated_again():
     class Refund(Charge):
         reason: str = "broken"
 
-    assert back(Refund(amount=5), Charge) == Charge(amount=5)
+    assert back(Refund(amount=5), Charge) == Refund(amount=5)
     assert back(Bill([Refund(amount=5)])) == Bill([Refund(amount=5)])
 
 

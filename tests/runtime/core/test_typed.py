@@ -302,7 +302,7 @@ class Opaque:
 
 @pytest.mark.parametrize(
     "annotation",
-    [None, Any, dict, Extra, str, list[int], dict[str, Any], Opaque, list[Opaque], Point, datetime, Size, str | bytes],
+    [None, Any, dict, str, list[int], dict[str, Any], Opaque, list[Opaque], Point, datetime, Size, str | bytes],
 )
 @pytest.mark.parametrize("value", [{"at": "2026-01-01T00:00:00Z"}, "test", [1.5, "x"], None])
 def test_other_annotations_leave_a_value_alone(annotation, value):

@@ -12,6 +12,7 @@ from tests.runtime.server.exact_agent import Change, Charge
 
 from actonce import Step
 from actonce.core.values import payloads
+from actonce.core.values.exact.notes import NO_NOTES
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.testing import Harness
@@ -60,7 +61,7 @@ def test_generated_values_pass_a_step_and_its_replay(seeds):
 
 
 def test_the_check_notices_values_without_notes(bug_patch):
-    bug_patch.setattr(payloads, "write_notes", lambda value, plain: b"")
+    bug_patch.setattr(payloads, "write_notes", lambda value, plain: NO_NOTES)
     with pytest.raises(AssertionError):
         check_step_and_replay(range(10))
 

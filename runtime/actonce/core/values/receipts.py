@@ -11,11 +11,12 @@ from typing import Any
 
 from actonce.core.errors import PayloadInvalid, told
 from actonce.core.values.annotations import is_model
-from actonce.core.values.exact.notes import Named, Notes, pack_notes
+from actonce.core.values.exact.leaves import EnumNeedsType
+from actonce.core.values.exact.notes import Additions, Named, Notes, pack_notes, unpack_notes, without_additions
 from actonce.core.values.payloads import PACKED_NONE, pack_payload
 from actonce.core.values.typed import Packed, unpack_typed
 from actonce.core.values.unknown import UnknownResult
-from actonce_crdt import add_notes, notes_of
+from actonce_crdt import add_notes, has_notes, notes_of, unpack_value, without_notes
 
 FIELDS_NOTE = pack_notes(Notes([], Named("Fields")))
 """Marks a stored value whose dicts are read as `Fields`."""
@@ -43,8 +44,11 @@ class Fields(dict[Any, Any]):
         return self[name]
 
 
-def pack_objects(receipt: object) -> Packed:
+def pack_objects(receipt: object, *, is_legacy: bool) -> Packed:
     """Pack a result that has no plain form, with each object in it replaced by its `to_dict()`.
+
+    Args:
+        is_legacy: release 0.9.0 may read it, and would not recognise `FIELDS_NOTE` with leaves in it.
 
     Raises:
         PayloadInvalid, PayloadTooLarge: it cannot be stored in that form either.
@@ -53,7 +57,9 @@ def pack_objects(receipt: object) -> Packed:
         plain = _to_dicts(receipt)
     except Exception as error:  # `to_dict` is the client's code
         raise PayloadInvalid(f"the receipt cannot be stored: {told(error)}") from None
-    return Packed(add_notes(pack_payload("the receipt", plain), FIELDS_NOTE))
+    packed = pack_payload("the receipt", plain, with_leaves=not is_legacy)
+    additions = unpack_notes(notes_of(packed)).additions if has_notes(packed) else Additions()
+    return Packed(add_notes(without_notes(packed), pack_notes(Notes([], Named("Fields"), additions=additions))))
 
 
 def is_unknown(packed: bytes) -> bool:
@@ -66,12 +72,18 @@ def is_declared_none(packed: bytes, function: Callable[..., Any]) -> bool:
     return packed == UNSUPPLIED and getattr(function, "__annotations__", {}).get("return", ...) in (None, "None")
 
 
-def unpack_receipt(packed: bytes, annotation: Any, *, what: str) -> Any:
+def unpack_receipt(packed: bytes, annotation: Any, *, what: str, is_legacy: bool = False) -> Any:
     """Unpack a result as `unpack_typed` does. The dicts that `pack_objects` has stored become `Fields`."""
     if is_unknown(packed) and annotation is not Packed:  # `Packed` is passed on to a worker process
         return UnknownResult(f"{what} is unknown, although the side effect has happened. {_WHY_UNKNOWN[packed]}")
-    value = unpack_typed(packed, annotation, what=what)
-    return _to_fields(value) if notes_of(packed) == FIELDS_NOTE else value
+    try:
+        value = unpack_typed(packed, annotation, what=what, is_legacy=is_legacy)
+    except PayloadInvalid as error:
+        if not isinstance(error.__cause__, EnumNeedsType):
+            raise
+        # A handler may well ignore the result, and a model needs only its plain form.
+        return UnknownResult(f"the side effect has happened, but {error}", unpack_value(packed))
+    return _to_fields(value) if without_additions(notes_of(packed)) == FIELDS_NOTE else value
 
 
 def _to_dicts(value: Any) -> Any:

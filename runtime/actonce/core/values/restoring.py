@@ -379,12 +379,12 @@ def _distance(value: Any, member: Any) -> tuple[int, int]:
     """How many keys of the value a union's member would drop, and how many of its fields the value lacks."""
     if not isinstance(value, dict) or not is_model(member):
         return 0, 1 << 30  # after a model that drops nothing
-    fields = _field_names(get_origin(member) or member)
+    fields = field_names(get_origin(member) or member)
     present = sum(any(name in value for name in names) for names in fields)
     return len(value) - present, len(fields) - present
 
 
-def _field_names(cls: Any) -> list[tuple[str, ...]]:
+def field_names(cls: Any) -> list[tuple[str, ...]]:
     """For each field of a model, the keys under which it may come."""
     if is_pydantic_model(cls):
         return [_pydantic_names(name, field) for name, field in cls.model_fields.items()]

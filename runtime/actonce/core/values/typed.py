@@ -1,41 +1,53 @@
 """Typed values: which type a function asks for, and a stored value as that type.
 
-Python ignores annotations, so many a working program has wrong ones. Only an annotation with a model in it (a
-dataclass, a pydantic model or a msgspec struct) is therefore enforced. See `Treatment`.
+A payload comes from a caller, so it must fit its annotation. A result comes from the program's own code, and Python
+ignores annotations, so many a working program has wrong ones. There, only an annotation with a model in it (a
+dataclass, a pydantic model or a msgspec struct) is enforced. See `Treatment`.
 """
 
 from __future__ import annotations
 
 import base64
+import copy
 import inspect
 import logging
 from collections import abc
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, IntEnum
-from functools import partial
-from typing import Any, get_args, get_origin
+from functools import lru_cache, partial
+from pathlib import PurePath
+from typing import Any, Literal, Union, get_args, get_origin
 
-from actonce.core.errors import PayloadInvalid
+import msgspec
+
+from actonce.core.errors import PayloadInvalid, told
 from actonce.core.values.annotations import (
     Scope,
     Unresolved,
     bare,
+    field_types,
     is_model,
+    is_named_tuple,
+    is_typed_dict,
     is_union,
     local_scope,
     resolve,
     signature,
     written_annotations,
 )
+from actonce.core.values.exact.leaves import EnumNeedsType, LeafReader
+from actonce.core.values.exact.notes import NO_NOTES, Additions, is_trusted, unpack_notes
 from actonce.core.values.exact.reading import read_notes
 from actonce.core.values.plain_values import to_plain
-from actonce.core.values.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build
-from actonce_crdt import ValueInvalid, notes_of, unpack_value
+from actonce.core.values.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build, conforms
+from actonce_crdt import Json, ValueInvalid, has_notes, notes_of, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+_RESOLVED_JSON = resolve(Json)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,67 +64,143 @@ class Treatment(IntEnum):
     """What an annotation does to a stored value. A container or a union has the highest of its parts."""
 
     IGNORED = 0
-    """The value stays as it is: for `dict`, a TypedDict, `str`, `list[int]`, `Any` and any other class."""
+    """Plain data has this type already: for `dict`, `str`, `list[int]`, `Any` and classes that are not known here."""
     CONVERTED = 1
-    """It is converted if it fits, and otherwise stays: for a datetime, a UUID, a Decimal, bytes, an enum."""
+    """It is converted if it fits, and otherwise stays: for a tuple, a datetime, a Decimal, an enum and the like."""
     ENFORCED = 2
     """It is converted or refused: for a model."""
 
 
-def treatment(annotation: Any, *, within: tuple[Any, ...] = ()) -> Treatment:
-    """How values with this annotation are treated. `within` holds the annotations around it, since aliases recurse."""
+def treatment(annotation: Any, *, is_legacy: bool = False) -> Treatment:
+    """How values with this annotation are treated. See `restore` for `is_legacy`."""
+    try:
+        return _known_treatment(annotation, is_legacy, ())
+    except TypeError:  # the metadata of `Annotated` may have no hash
+        return _treatment(annotation, is_legacy, ())
+
+
+def _treatment(annotation: Any, is_legacy: bool, within: tuple[Any, ...]) -> Treatment:
+    """`within` holds the annotations around this one, since aliases recurse."""
     annotation = bare(annotation)
     cls = get_origin(annotation) or annotation
     if is_model(cls):
         return Treatment.ENFORCED
-    parts = get_args(annotation)
-    if is_union(annotation):
-        if str in parts:  # text stays text there
-            parts = tuple(part for part in parts if part not in TEXT_TYPES)
-    elif not isinstance(cls, type):
-        return Treatment.IGNORED
-    elif cls in TEXT_TYPES or issubclass(cls, Enum):
+    if cls in TEXT_TYPES or (isinstance(cls, type) and issubclass(cls, Enum)):
         return Treatment.CONVERTED
-    elif cls not in SEQUENCES and cls not in MAPPINGS:
-        return Treatment.IGNORED
     if annotation in within:
         return Treatment.IGNORED
-    return max((treatment(part, within=(*within, annotation)) for part in parts), default=Treatment.IGNORED)
+    parts: abc.Iterable[Any] = ()
+    if is_union(annotation):
+        members = get_args(annotation)
+        parts = [one for one in members if one not in TEXT_TYPES] if str in members else members  # text stays text
+    elif isinstance(cls, type) and (cls in SEQUENCES or cls in MAPPINGS):
+        parts = get_args(annotation)
+    elif not is_legacy and (is_typed_dict(cls) or is_named_tuple(cls)):
+        parts = field_types(annotation).values()
+    own = Treatment.CONVERTED if not is_legacy and _has_other_class(annotation) else Treatment.IGNORED
+    return max([own, *(_treatment(part, is_legacy, (*within, annotation)) for part in parts)])
+
+
+_known_treatment = lru_cache(maxsize=1024)(_treatment)
+
+
+def _has_other_class(annotation: Any) -> bool:
+    """Whether its values are stored as another class, as a tuple is stored as a list."""
+    cls = get_origin(annotation) or annotation
+    if cls is Literal:
+        return any(isinstance(choice, Enum) for choice in get_args(annotation))
+    if not isinstance(cls, type):
+        return False
+    made = SEQUENCES.get(cls) or MAPPINGS.get(cls)
+    return made not in (list, dict) if made else is_named_tuple(cls) or issubclass(cls, PurePath)
 
 
 def has_model(annotation: Any) -> bool:
-    """Whether a reader with this annotation uses the notes of a value."""
+    """Whether a reader with this annotation uses the notes on a value's models."""
     return annotation is not None and treatment(annotation) is Treatment.ENFORCED
 
 
-def unpack_typed(packed: bytes, annotation: Any, *, what: str) -> Any:
+def unpack_typed(packed: bytes, annotation: Any, *, what: str, is_legacy: bool = False) -> Any:
     """`restore` for a packed value, with its notes."""
-    if annotation is None:
-        return unpack_value(packed)
     if annotation is Packed:
         return Packed(packed)
-    return restore(unpack_value(packed), annotation, what=what, notes=notes_of(packed))
+    if annotation is None and not has_notes(packed):
+        return unpack_value(packed)
+    return restore(unpack_value(packed), annotation, what=what, notes=notes_of(packed), is_legacy=is_legacy)
 
 
-def restore(value: Any, annotation: Any, *, what: str, notes: bytes = b"") -> Any:
+def unpack_payload(packed: bytes, annotation: Any, *, is_legacy: bool = False, what: str = "the payload") -> Any:
+    """As `unpack_typed`, but every annotation is enforced."""
+    value = unpack_typed(packed, annotation, what=what, is_legacy=is_legacy)
+    if is_legacy or annotation is None or type(value) is annotation or has_model(annotation):
+        return value
+    try:
+        built = build(value, annotation, root_name(what))
+    except Misfit as misfit:
+        raise misfit_error(what, misfit) from None
+    return value if conforms(value, annotation) else built  # so 40 stays as it is for a `float`
+
+
+def unpack_for_helper(packed: bytes, annotation: Any, *, what: str) -> Any:
+    """Unpack a value for a function that only assists its reader, such as the one that names a conversation.
+
+    Such a function gets an enum member that lacks its type as plain data. The refusal is left to the reader.
+    """
+    try:
+        return unpack_typed(packed, annotation, what=what)
+    except PayloadInvalid:
+        return unpack_typed(packed, annotation, what=what, is_legacy=True)
+
+
+def restore(value: Any, annotation: Any, *, what: str, notes: bytes = b"", is_legacy: bool = False) -> Any:
     """An unpacked or parsed value as the annotated type; `what` it is, in messages, as "the payload".
 
-    Without notes it is input from outside, and is validated.
+    Without notes it is input from outside, and is validated. The annotation `Json` asks for the plain form.
+
+    Args:
+        is_legacy: the reader is a task that began below mesh version 8. It gets what release 0.9.0 would give it, since
+            it may have run on that release, or may still move there.
 
     Raises:
         PayloadInvalid: it does not fit; the message has the field's path.
     """
-    how = Treatment.IGNORED if annotation is None else treatment(annotation)
-    if how is Treatment.IGNORED:
+    how = Treatment.IGNORED if annotation is None else treatment(annotation, is_legacy=is_legacy)
+    if annotation is Json or (how is Treatment.IGNORED and not notes):
         return value
+    path = root_name(what)
     try:
-        if notes and how is Treatment.ENFORCED:
-            return read_notes(value, notes, annotation, root_name(what))
-        return build(value, annotation, root_name(what))
+        value = _with_notes(value, notes, annotation, path, how=how, is_legacy=is_legacy)
+    except EnumNeedsType as refusal:
+        raise PayloadInvalid(f"{what} needs a type: {refusal}") from refusal
     except Misfit as misfit:
-        if how is Treatment.CONVERTED:
-            return value
-        raise PayloadInvalid(f"{what} does not fit its type: {misfit}") from None
+        raise misfit_error(what, misfit) from None
+    except Exception as error:  # notes may come from a client, and defaults and hashes are the user's code
+        raise misfit_error(what, Misfit(path, f"it cannot be restored: {told(error)}")) from None
+    if how is Treatment.CONVERTED and (is_legacy or not conforms(value, annotation)):
+        with suppress(Misfit):
+            return build(value, annotation, path)
+    return value
+
+
+def _with_notes(plain: Any, notes: bytes, annotation: Any, path: str, *, how: Treatment, is_legacy: bool) -> Any:
+    """Make the models that the annotation names, and then put back the leaves that are still plain."""
+    if is_legacy and how is not Treatment.ENFORCED:
+        return plain
+    found = unpack_notes(notes) if notes else NO_NOTES
+    if is_legacy:
+        found = msgspec.structs.replace(found, additions=Additions())
+    leaves = found.additions.leaves
+    value = plain
+    if how is Treatment.ENFORCED:
+        given = plain if leaves is None else copy.deepcopy(plain)  # a validator may change what it gets
+        value = read_notes(given, found, annotation, path, is_trusted=is_trusted(notes))
+    annotations = [Any if annotation is None else annotation]
+    return LeafReader(is_trusted=is_trusted(notes)).read(leaves, value, plain, annotations, path)
+
+
+def misfit_error(what: str, misfit: Misfit) -> PayloadInvalid:
+    """The error that a user sees for a misfit."""
+    return PayloadInvalid(f"{what} does not fit its type: {misfit}")
 
 
 def root_name(what: str) -> str:
@@ -148,12 +236,12 @@ def json_default(value: object) -> Any:
 
 
 def payload_type(handler: Callable[..., Any]) -> Any:
-    """The annotation of a handler's second parameter, or None if it has none that changes a value."""
+    """The annotation of a handler's second parameter, or None if it has none."""
     return FunctionTypes(handler).payload
 
 
 def return_type(function: Callable[..., Any]) -> Any:
-    """The annotation of what a function returns, once awaited, or None if it has none that changes a value."""
+    """The annotation of what a function returns, once awaited, or None if it has none."""
     return FunctionTypes(function).result
 
 
@@ -187,14 +275,18 @@ class FunctionTypes:
     def _read_payload(self) -> Any:
         try:
             parameters = signature(self._function).parameters.values()
-            annotation = self._resolve([one.annotation for one in parameters if one.kind in _POSITIONAL][1])
+            parameter = [one for one in parameters if one.kind in _POSITIONAL][1]
+            annotation = self._resolve(Any if parameter.annotation is parameter.empty else parameter.annotation)
         except ValueError, TypeError, IndexError:  # it has no signature, or no such parameter
             return None
         except (Unresolved, NameError, AttributeError) as error:
             name = getattr(self._layers[-1], "__qualname__", self._function)
             log.warning("%s gets its payload as plain data, since its annotation cannot be resolved: %s", name, error)
             return None
-        return annotation if treatment(annotation) else None
+        found = _as_type(annotation)
+        if parameter.default is None and found is not None and not has_model(found):
+            return Union[found, None]  # noqa: UP007 - as in `name: str = None`
+        return found
 
     def _read_result(self) -> Any:
         function = self._layers[-1]
@@ -206,10 +298,15 @@ class FunctionTypes:
             return None
         if get_origin(annotation) in (abc.Awaitable, abc.Coroutine) and get_args(annotation):
             annotation = get_args(annotation)[-1]
-        return annotation if treatment(annotation) else None
+        return _as_type(annotation)
 
     def _resolve(self, written: Any) -> Any:
         return resolve(written, self._scope, getattr(self._layers[-1], "__globals__", {}))
+
+
+def _as_type(annotation: Any) -> Any:
+    """None for an annotation that allows any value."""
+    return None if annotation in (Any, object, _RESOLVED_JSON) else annotation
 
 
 def _layers(function: Any) -> list[Any]:

@@ -15,10 +15,11 @@ from actonce.core.errors import PayloadInvalid
 class UnknownResult:
     """Stands for a result that is not known. `repr` says why, and any other use raises `PayloadInvalid`."""
 
-    __slots__ = ("_why",)
+    __slots__ = ("_plain", "_why")
 
-    def __init__(self, why: str) -> None:
+    def __init__(self, why: str, plain: object = None) -> None:
         self._why = why
+        self._plain = plain
 
     def __repr__(self) -> str:
         return f"<unknown result: {self._why}>"
@@ -34,3 +35,8 @@ class UnknownResult:
     # Python gives every object a truth value, a text and an equality, and these would be invented too.
     __bool__ = __str__ = __format__ = __eq__ = __ne__ = __hash__ = _refuse
     __getitem__ = __iter__ = __len__ = __contains__ = __int__ = __float__ = _refuse
+
+
+def plain_form_of(result: UnknownResult) -> object:
+    """The plain data of a result that was stored but lacks its type. None for any other."""
+    return result._plain

@@ -8,7 +8,6 @@ from typing import Any
 from actonce.core.errors import ConfigError
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.user_keys import user_of
-from actonce.core.values.typed import unpack_typed
 from actonce.features.conversations.messages import FROM_ANYONE, MESSAGE, Messages
 from actonce.features.conversations.senders import is_of_channel
 from actonce.features.conversations.taking import Taking
@@ -100,7 +99,7 @@ def message_spec(
         return [task, await services.values.load(stored, run, deadline)]
 
     async def resolve(recorded: Any) -> Any:
-        return unpack_typed(recorded[1], annotation, what="the payload")
+        return run.read_payload(recorded[1], annotation)
 
     name = FROM_ANYONE if anyone and is_of_channel(agent, run.conversation) else ""
     # The label keeps the name out of the steps, so a deploy may add `anyone=True` while tasks wait.

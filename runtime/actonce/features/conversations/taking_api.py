@@ -11,7 +11,6 @@ import anyio
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadInvalid
-from actonce.core.values.typed import unpack_typed
 from actonce.features.conversations.api import MessageServices, message_kind
 from actonce.features.conversations.taking import TAKE
 from actonce.features.replay.recorded import MESSAGES
@@ -140,7 +139,7 @@ class _Batch:
         return taken
 
     def restore(self, packed: bytes) -> Any:
-        return unpack_typed(packed, self.steps.run.spec.payload_type, what="the payload")
+        return self.steps.run.read_payload(packed, self.steps.run.spec.payload_type)
 
 
 def _have_same(name: str, payloads: list[Any]) -> bool:

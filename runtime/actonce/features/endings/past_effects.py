@@ -9,9 +9,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from actonce.core.sink import SINK_PREFIX
+from actonce.core.values.payloads import keep_only_leaves
 from actonce.core.values.receipts import is_unknown, unpack_receipt
+from actonce.core.values.typed import unpack_for_helper
 from actonce.model.failures import PastEffect
-from actonce_crdt import EffectState, parse_ref, unpack_value, without_notes
+from actonce_crdt import EffectState, parse_ref, unpack_value
 
 EFFECTS_MAX = 100
 BYTES_MAX = 65_536
@@ -26,7 +28,7 @@ class EffectList(NamedTuple):
     is_complete: bool = False
     """Whether no row, body or receipt is missing."""
 
-    def restore(self) -> list[PastEffect]:
+    def restore(self, *, is_legacy: bool = False) -> list[PastEffect]:
         """The rows as a handler gets them."""
         return [
             PastEffect(
@@ -35,21 +37,24 @@ class EffectList(NamedTuple):
                 key=key,
                 in_doubt=in_doubt,
                 body=unpack_value(body) if body else None,
-                result=_result(key, receipt),
+                result=_result(key, receipt, is_legacy=is_legacy),
             )
             for key, sink, in_doubt, body, receipt in self.rows
         ]
 
 
-def _result(key: str, receipt: bytes) -> Any:
+def _result(key: str, receipt: bytes, *, is_legacy: bool) -> Any:
+    what = f"the result of {key!r}"
     if is_unknown(receipt):  # it raises when it is used, so that no hook cancels the booking `None`
-        return unpack_receipt(receipt, Any, what=f"the result of {key!r}")
-    return unpack_value(receipt) if receipt else None
+        return unpack_receipt(receipt, Any, what=what)
+    if not receipt:
+        return None
+    return unpack_value(receipt) if is_legacy else unpack_for_helper(receipt, None, what=what)
 
 
 def plain(packed: bytes) -> bytes:
-    """A packed body or receipt as a row holds it, which is without the notes on its types."""
-    return packed if is_unknown(packed) else without_notes(packed)
+    """A packed body or receipt as a row holds it, which is without the notes on its models."""
+    return packed if is_unknown(packed) else keep_only_leaves(packed)
 
 
 def all_rows(effects: Mapping[str, EffectState]) -> list[list[Any]]:

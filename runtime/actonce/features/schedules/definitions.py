@@ -16,7 +16,7 @@ from actonce.core.placement import Way
 from actonce.core.settings import KEY_BYTES_MAX, Settings
 from actonce.core.times import find_zone
 from actonce.core.values.payloads import pack_payload
-from actonce.core.values.typed import unpack_typed
+from actonce.core.values.typed import has_model, unpack_payload, unpack_typed
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.concurrency import group_of
 from actonce.model.conversations import conversation_id, split_conversation
@@ -124,9 +124,14 @@ def _group(spec: TaskSpec, payload: bytes) -> str:
 
 
 def pack_scheduled(payload: object, *, fits: Any = None, with_notes: bool = False) -> bytes:
-    """As `pack_payload`, with the limit and the error of a schedule."""
+    """As `pack_payload`, with the limit and the error of a schedule. Each occurrence gets its own defaults.
+
+    With `with_notes` it is only packed on its way from a worker process, and is checked later.
+    """
     try:
-        packed = pack_payload("the payload", payload, fits=fits, with_notes=with_notes)
+        packed = pack_payload("the payload", payload, with_notes=with_notes or has_model(fits), with_leaves=True)
+        if not with_notes:
+            unpack_payload(packed, fits)
     except (PayloadInvalid, PayloadTooLarge) as error:
         raise ScheduleInvalid(str(error)) from None
     if len(packed) > PAYLOAD_BYTES_MAX:

@@ -19,7 +19,7 @@ from pydantic_ai.durable_exec import (
     record_durable_unit,
 )
 
-from actonce import Step, hooked
+from actonce import Json, Step, hooked
 from actonce.integrations.effects import guarding_tool, is_effect
 from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
@@ -183,7 +183,7 @@ async def run_step(
     name: str, key: str, body: Body, *, params: Any = None, state: Any = None, notes: dict[str, Any] | None = None
 ) -> Any:
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
-    step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
+    step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Json)
     step._tool = _function_of(params)
     step._debt = _debt_of(params)
     has_run = False

@@ -143,6 +143,7 @@ class ProcessAttempt:
                 packing=self._calls.steps.replay.packing,
                 is_watched=run.spec.report is not None,
                 may_leave_home=run.may_leave_home,
+                is_legacy=run.is_legacy,
                 log_levels=_log_levels(),
                 log_scope=log_scope.get(),
                 trace=current_trace_context(),

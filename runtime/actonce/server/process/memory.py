@@ -26,8 +26,9 @@ class _Draft(NamedTuple):
 class _RemoteTransaction:
     """Stands in for `Transaction`. Methods that are not defined here are called in the replica as they are."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, run: Run) -> None:
         self._link = link
+        self._run = run
         self.lock = RLock()
         self.copies = Copies(self.lock)
 
@@ -44,7 +45,7 @@ class _RemoteTransaction:
 
     def unpack(self, stored: bytes, returns: Any = None) -> Any:
         packed = stored if parse_ref(stored) is None else self._link.call("memory", "unpack", stored, Packed).data
-        return unpack_typed(packed, returns, what="the value in memory")
+        return unpack_typed(packed, returns, what="the value in memory", is_legacy=self._run.is_legacy)
 
     def draft(self, name: str) -> _Draft:
         return _Draft(self._link.call("memory_text", name))
@@ -75,4 +76,4 @@ class WorkerMemory(MemoryView):
     """A `MemoryView` on the replica's transaction."""
 
     def __init__(self, link: Link, run: Run) -> None:
-        super().__init__(cast(Transaction, _RemoteTransaction(link)), run)
+        super().__init__(cast(Transaction, _RemoteTransaction(link, run)), run)

@@ -95,6 +95,7 @@ class Begin:
     packing: Packing
     is_watched: bool
     may_leave_home: bool
+    is_legacy: bool
     log_levels: Mapping[str, int]
     log_scope: LogScope | None
     trace: TraceContext | None

@@ -23,7 +23,6 @@ from actonce.core.errors import ConfigError, told
 from actonce.core.hooks import Hook, current_hooks
 from actonce.core.logs import add_log_context, log_scope, revive_loggers
 from actonce.core.values.payloads import pack_payload
-from actonce.core.values.typed import unpack_typed
 from actonce.engine.context import Context, SyncContext, set_current_context
 from actonce.engine.handler.context_calls import Calls
 from actonce.features.detector.attempt import handler_of, warn_once
@@ -145,8 +144,9 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Ho
         turn=begin.turn,
         records_inputs=begin.records_inputs,
         may_leave_home=begin.may_leave_home,
+        is_legacy=begin.is_legacy,
     )
-    payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
+    payload = run.read_payload(begin.payload, spec.payload_type)
     backend = WorkerBackend(link, run, packing=begin.packing)
     context = Context(backend)
     inside.set("")

@@ -17,7 +17,7 @@ from actonce.core.errors import PayloadInvalid, storable
 from actonce.core.placement import Way
 from actonce.core.user_keys import refuse_user_key
 from actonce.core.values.refused_payloads import refusal_in
-from actonce.core.values.typed import unpack_typed
+from actonce.core.values.typed import unpack_for_helper
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.concurrency import group_of
 from actonce.model.conversations import NOT_LOCAL, call_key_function, call_payload_function, conversation_id
@@ -86,7 +86,7 @@ def with_functions(terms: Terms, spec: TaskSpec, packed: bytes, *, opens_users: 
         return terms
     if (refusal := refusal_in(packed)) is not None:  # a placeholder for an item that could not be stored
         raise PayloadInvalid(refusal)
-    payload = unpack_typed(packed, spec.payload_type, what="the payload")
+    payload = unpack_for_helper(packed, spec.payload_type, what="the payload")
     if name_conversation is not None:
         terms = replace(terms, conversation=call_key_function(spec.kind, name_conversation, payload))
         if not opens_users:

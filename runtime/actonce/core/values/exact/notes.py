@@ -135,6 +135,17 @@ class Outline(_Note, frozen=True):
     fields: list[Field]
 
 
+class Additions(_Note, frozen=True):
+    """What release 1.0 has added to the notes. Release 0.9.0 skips it, and so does a task that began under that."""
+
+    leaves: Note = None
+    """See `leaves.py`."""
+    has_subclass: bool = False
+    """A model derives from another one, and stays what it is even if the reader annotates only its base."""
+    with_defaults: bytes = b""
+    """The packed notes of the instance that was made of a payload which has left out some fields."""
+
+
 class Notes(_Note, frozen=True):
     """The notes of one value."""
 
@@ -142,11 +153,19 @@ class Notes(_Note, frozen=True):
     root: Note
     mistyped: tuple[tuple[int, str], ...] = ()
     """The `Model.number` and name of each pydantic field that lacks its annotated type, as after `model_copy`."""
+    additions: Additions = Additions()
+
+
+NO_NOTES = Notes([], None)
 
 
 def pack_notes(notes: Notes) -> bytes:
     """The bytes that go in front of the plain form. Signals are compared by them, so an unused addition is omitted."""
-    parts = notes if notes.mistyped else (notes.outlines, notes.root)
+    if notes == NO_NOTES:
+        return b""
+    parts: tuple[object, ...] = (notes.outlines, notes.root, notes.mistyped, notes.additions)
+    if notes.additions == NO_NOTES.additions:
+        parts = parts[:3] if notes.mistyped else parts[:2]
     return _TRUSTED + pack_extended(msgspec.to_builtins(parts, builtin_types=(bytes,)))
 
 
@@ -168,7 +187,28 @@ def is_trusted(packed: bytes) -> bool:
 def without_hidden(packed: bytes) -> bytes:
     """Notes that tell no more than the plain form does. The reader's class derives the fields that they would give."""
     found = unpack_notes(packed)
-    return packed[:1] + pack_notes(Notes(found.outlines, _public(found.root), found.mistyped))[1:]
+    additions = msgspec.structs.replace(found.additions, with_defaults=b"")
+    return repack(packed, Notes(found.outlines, _public(found.root), found.mistyped, additions))
+
+
+def only_leaves(packed: bytes) -> bytes:
+    """The part of these notes that a reader without a model uses. Nothing if they are malformed."""
+    try:
+        leaves = unpack_notes(packed).additions.leaves if packed else None
+    except ValueError:
+        return b""
+    return repack(packed, Notes([], None, additions=Additions(leaves)))
+
+
+def without_additions(packed: bytes) -> bytes:
+    """These notes as release 0.9.0 has written them."""
+    return packed and repack(packed, msgspec.structs.replace(unpack_notes(packed), additions=Additions()))
+
+
+def repack(earlier: bytes, changed: Notes) -> bytes:
+    """Pack notes that were made of the `earlier` ones, and so deserve no more trust."""
+    packed = pack_notes(changed)
+    return packed and (earlier[:1] or _TRUSTED) + packed[1:]
 
 
 def _public(note: Note) -> Note:

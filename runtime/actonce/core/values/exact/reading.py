@@ -21,7 +21,6 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
-from actonce.core.errors import told
 from actonce.core.values.annotations import bare, field_types, is_model, is_named_tuple, is_typed_dict, is_union
 from actonce.core.values.exact import notes
 from actonce.core.values.exact.classes import ModelClass, model_class
@@ -53,28 +52,26 @@ class _NotStored(Misfit):
     """The writer could not store this part."""
 
 
-def read_notes(plain: Any, packed: bytes, annotation: Any, path: str) -> Any:
-    """The value of this type that a plain form and its notes stand for.
+def read_notes(plain: Any, found: notes.Notes, annotation: Any, path: str, *, is_trusted: bool) -> Any:
+    """The value of this type that a plain form and the notes on its models stand for.
 
     Raises:
         Misfit: they stand for none.
     """
-    try:
-        found = notes.unpack_notes(packed)
-        reader = _Reader(found, is_trusted=notes.is_trusted(packed))
-        return _fitted(reader.read(found.root, plain, [annotation], path), annotation, path)
-    except Misfit:
-        raise
-    except Exception as error:  # notes may come from a client, and defaults and hashes are the user's code
-        raise Misfit(path, f"it cannot be restored: {told(error)}") from None
-
-
-def _fitted(value: Any, annotation: Any, path: str) -> Any:
+    is_input = is_trusted and bool(found.additions.with_defaults)
+    if is_input:
+        found = notes.unpack_notes(found.additions.with_defaults)
+    if found.root is None:
+        return build(plain, annotation, path)
+    value = _Reader(found, is_trusted=is_trusted, is_input=is_input).read(found.root, plain, [annotation], path)
     return value if conforms(value, annotation) else build(value, annotation, path)
 
 
 class _Reader:
-    def __init__(self, found: notes.Notes, *, is_trusted: bool) -> None:
+    def __init__(self, found: notes.Notes, *, is_trusted: bool, is_input: bool) -> None:
+        self.is_input = is_input
+        """The plain form is what a caller has sent, and the notes are those of the instance that was made of it."""
+        self._keeps_subclasses = found.additions.has_subclass
         self.outlines = found.outlines
         self.mistyped = frozenset(found.mistyped)
         self.is_trusted = is_trusted
@@ -97,19 +94,19 @@ class _Reader:
             case None:
                 return plain
             case Model():
-                return self._model(note, plain, _options(annotations), path)
+                return self._model(note, plain, options_of(annotations), path)
             case Items():
-                return self._sequence(note, plain, _options(annotations), path)
+                return self._sequence(note, plain, options_of(annotations), path)
             case Pairs():
-                return self._mapping(note, plain, _options(annotations), path)
-            case Own() if self._depth:
+                return self._mapping(note, plain, options_of(annotations), path)
+            case Own() if self._depth or self.is_input:
                 return self.read(note.note, note.plain, annotations, path)
             case int() if self._depth:
-                return _scalar(notes.SCALARS[note], plain, path)
+                return read_scalar(notes.SCALARS[note], plain, path)
             case Zoned() if self._depth:
-                return _in_zone(build(plain, datetime, path), note) if self.is_trusted else build(plain, datetime, path)
-            case Named() if self._depth and (cls := _class_named(note.name, _options(annotations))) is not None:
-                return _instance_of(cls, plain, path)
+                return in_zone(build(plain, datetime, path), note) if self.is_trusted else build(plain, datetime, path)
+            case Named() if self._depth and (cls := class_named(note.name, options_of(annotations))) is not None:
+                return instance_of(cls, plain, path)
             case Same() if self.is_trusted and note.number in self.instances:
                 return self.instances[note.number]
             case Lost():
@@ -119,7 +116,7 @@ class _Reader:
 
     def _sequence(self, note: Items, plain: Any, options: list[Any], path: str) -> Any:
         parts = notes.parts_of(plain, len(note.items))
-        options = [one for one in options if _origin(one) in SEQUENCES or is_named_tuple(_origin(one))]
+        options = [one for one in options if origin_of(one) in SEQUENCES or is_named_tuple(origin_of(one))]
         items = [
             part if one is None else self.read(one, part, [item_type(x, at) for x in options], f"{path}[{at}]")
             for at, (one, part) in enumerate(zip(note.items, parts, strict=True))
@@ -128,12 +125,12 @@ class _Reader:
             return deque(items, note.maxlen)
         if isinstance(note.kind, int):
             return notes.SEQUENCES[note.kind](items)
-        cls = _class_named(note.kind, options)
+        cls = class_named(note.kind, options)
         return tuple.__new__(cls if cls is not None and len(cls._fields) == len(items) else tuple, items)
 
     def _mapping(self, note: Pairs, plain: Any, options: list[Any], path: str) -> Any:
-        arguments = [(*get_args(one), Any, Any) for one in options if _origin(one) in MAPPINGS]
-        by_key = [_types_by_key(one) for one in options if is_typed_dict(_origin(one)) or is_model(one)]
+        arguments = [(*get_args(one), Any, Any) for one in options if origin_of(one) in MAPPINGS]
+        by_key = [_types_by_key(one) for one in options if is_typed_dict(origin_of(one)) or is_model(one)]
         pairs = notes.pairs_of(plain, len(note.items))
         found = {}
         for key_note, item_note, (plain_key, part) in zip(note.keys, note.items, pairs, strict=True):
@@ -146,7 +143,8 @@ class _Reader:
     def _model(self, note: Model, plain: Any, options: list[Any], path: str) -> Any:
         outline = self.outlines[note.outline]
         models = [one for one in options if is_model(one)]
-        annotation = _recognise(outline, models, with_subclasses=self.is_trusted and self._depth > 0)
+        with_subclasses = self.is_trusted and (self._depth > 0 or self._keeps_subclasses)
+        annotation = _recognise(outline, models, with_subclasses=with_subclasses)
         if annotation is None and not models:
             self._is_exact = False
             return plain
@@ -155,9 +153,9 @@ class _Reader:
             with suppress(AttributeError):
                 converted.model_fields_set.difference_update(_unset_names(note, outline))
             return converted
-        model = model_class(_origin(annotation))
+        model = model_class(origin_of(annotation))
         if not model.can_be_blank:
-            return _validate_unchanged(annotation, plain, path)
+            return build(plain, annotation, path) if self.is_input else _validate_unchanged(annotation, plain, path)
         self._depth += 1
         try:
             made = _Instance(self, note, plain, annotation, path).restore()
@@ -176,7 +174,7 @@ class _Instance:
         self._annotation = annotation
         self._path = path
         self._outline = reader.outlines[note.outline]
-        self._model: ModelClass = model_class(_origin(annotation))
+        self._model: ModelClass = model_class(origin_of(annotation))
         self._types = self._model.types if annotation is self._model.cls else self._model.field_types(annotation)
         self._validated: Any = _MISSING
         # An attribute that only the class can make, such as a lock or the state of an ORM, may refer to its instance.
@@ -257,7 +255,7 @@ class _Instance:
     def _derived(self, value: Any, field: Field, place: str) -> Any:
         """Accept a value that validation made, if it still has the stored plain form."""
         part = notes.part_of(self._plain, field)
-        if part is not None and part != notes.part_of(self._validated_form, field):
+        if part is not None and not self._reader.is_input and part != notes.part_of(self._validated_form, field):
             raise Misfit(place, "it can be restored only by validating it again, and that changes it")
         return value
 
@@ -323,18 +321,19 @@ class _Instance:
 # Finding classes
 
 
-def _origin(annotation: Any) -> Any:
+def origin_of(annotation: Any) -> Any:
+    """The class of an annotation, such as `list` for `list[int]`."""
     return get_origin(annotation) or annotation
 
 
-def _options(annotations: Any) -> list[Any]:
+def options_of(annotations: Any) -> list[Any]:
     """The annotations, with the members of unions in their place."""
     found = []
     for annotation in map(bare, annotations):
         if is_union(annotation):
-            found += _options(get_args(annotation))
+            found += options_of(get_args(annotation))
         elif isinstance(annotation, TypeVar):
-            found += _options([annotation.__bound__] if annotation.__bound__ else annotation.__constraints__)
+            found += options_of([annotation.__bound__] if annotation.__bound__ else annotation.__constraints__)
         else:
             found.append(annotation)
     return found
@@ -344,24 +343,25 @@ def _types_by_key(annotation: Any) -> Mapping[str, Any]:
     """The annotations of a dict's items, if it stands for this TypedDict or model."""
     if not is_model(annotation):
         return field_types(annotation)
-    model = model_class(_origin(annotation))
+    model = model_class(origin_of(annotation))
     types = model.field_types(annotation)
     return {key: types.get(name, Any) for name, field in model.fields.items() for key in (name, field.alias)}
 
 
-def _class_named(name: str, options: list[Any]) -> Any:
-    classes = (one for option in options for one in (_origin(option), *map(type, get_args(option))))  # of a `Literal`
+def class_named(name: str, options: list[Any]) -> Any:
+    """The class of this name among the annotations, or None."""
+    classes = (one for option in options for one in (origin_of(option), *map(type, get_args(option))))  # of a `Literal`
     return next((cls for cls in classes if isinstance(cls, type) and cls.__name__ == name), None)
 
 
 def _recognise(outline: Outline, models: list[Any], *, with_subclasses: bool) -> Any:
     """The annotation of the class that wrote this outline, perhaps renamed or moved, or else of its nearest base."""
-    outlines = [(one, model_class(_origin(one)).outline) for one in models]
+    outlines = [(one, model_class(origin_of(one)).outline) for one in models]
     bases = [(outline.lineage.index(its.lineage[0]), one) for one, its in outlines if _is_base(its, outline)]
     if bases:
         distance, base = min(bases, key=lambda pair: pair[0])
         if distance and with_subclasses:
-            loaded = (cls for cls in _subclasses(_origin(base)) if cls.__name__ == outline.name)
+            loaded = (cls for cls in _subclasses(origin_of(base)) if cls.__name__ == outline.name)
             return next((cls for cls in loaded if model_class(cls).outline.lineage == outline.lineage), base)
         return base
     twins = [(one, its) for one, its in outlines if (its.checks, its.fields) == (outline.checks, outline.fields)]
@@ -383,13 +383,14 @@ def _subclasses(cls: type) -> Iterator[type]:
 # Single values
 
 
-def _scalar(cls: type, plain: Any, path: str) -> Any:
+def read_scalar(cls: type, plain: Any, path: str) -> Any:
+    """The instance of one of `notes.SCALARS` that a plain form stands for."""
     if cls is msgspec.UnsetType:
         return msgspec.UNSET
     return cls(plain) if cls.__module__ == "ipaddress" else build(plain, cls, path)
 
 
-def _in_zone(moment: datetime, note: Zoned) -> datetime:
+def in_zone(moment: datetime, note: Zoned) -> datetime:
     """The moment keeps only its offset if this machine lacks the zone, or has other rules for it."""
     with suppress(ZoneInfoNotFoundError):
         zoned = moment.replace(tzinfo=ZoneInfo(note.zone), fold=note.fold)
@@ -398,7 +399,8 @@ def _in_zone(moment: datetime, note: Zoned) -> datetime:
     return moment
 
 
-def _instance_of(cls: Any, plain: Any, path: str) -> Any:
+def instance_of(cls: Any, plain: Any, path: str) -> Any:
+    """The instance of a class that a `Named` note refers to."""
     if issubclass(cls, Enum):
         members = (member for member in cls if to_plain(member, path, in_model=True) == plain)
         member = next(members, None) if not isinstance(plain, int) else None

@@ -17,6 +17,7 @@ from actonce.core.values.exact import notes
 from actonce.core.values.exact.classes import ModelClass, model_class
 from actonce.core.values.exact.notes import (
     Absent,
+    Additions,
     Derived,
     Items,
     Lost,
@@ -32,22 +33,27 @@ from actonce.core.values.exact.notes import (
 from actonce.core.values.plain_values import is_numpy_scalar, member_order, to_plain
 from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, unpack_value
 
-_PLAIN_SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
+PLAIN_SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 
 
 class _Unstorable(Exception):
     """A part has no exact form. The message says what it is."""
 
 
-def write_notes(value: Any, plain: Any) -> bytes:
-    """The packed notes of a value whose unpacked plain form is `plain`; empty if it holds no model."""
+def write_notes(value: Any, plain: Any, *, is_input: bool = False) -> Notes:
+    """The notes on the models in a value whose unpacked plain form is `plain`.
+
+    Args:
+        is_input: the value was made of `plain`, so the two may differ in every part.
+    """
     writer = _Writer()
     try:
-        root = writer.find_models(value, plain)
+        root = writer.describe(value, plain, depth=0) if is_input else writer.find_models(value, plain)
     except Exception as error:  # properties are the user's code, and a reader without a type is not affected
         root = Lost(f"its fields cannot be read: {told(error)}")
     outlines = [model.outline for model in writer.classes]
-    return b"" if root is None else notes.pack_notes(Notes(outlines, root, tuple(writer.mistyped)))
+    has_subclass = any(len(outline.lineage) > 1 for outline in outlines)
+    return Notes(outlines, root, tuple(writer.mistyped), Additions(has_subclass=has_subclass))
 
 
 class _Writer:
@@ -63,7 +69,7 @@ class _Writer:
 
     def find_models(self, value: Any, plain: Any) -> Note:
         """Outside of models, the reader's annotation alone decides what a part becomes."""
-        if type(value) in _PLAIN_SCALARS:
+        if type(value) in PLAIN_SCALARS:
             return None
         if isinstance(value, dict):
             items = [self.find_models(one, part) for one, part in zip(value.values(), plain.values(), strict=True)]
@@ -73,9 +79,10 @@ class _Writer:
             return None if _are_none(items) else Items(0, items)
         return self._model(value, plain, depth=0) if is_model(type(value)) and not isinstance(value, Enum) else None
 
-    def _describe(self, value: Any, plain: Any, depth: int) -> Note:
+    def describe(self, value: Any, plain: Any, depth: int) -> Note:
+        """The note of any part. Raises `_Unstorable`."""
         cls = type(value)
-        if cls in _PLAIN_SCALARS:
+        if cls in PLAIN_SCALARS:
             return None if cls is type(plain) and value == plain else Own(value)
         if depth > VALUE_DEPTH_MAX:
             raise _Unstorable(f"it is nested deeper than {VALUE_DEPTH_MAX} levels")
@@ -84,7 +91,7 @@ class _Writer:
         if cls in notes.MAPPINGS:
             return self._mapping(value, plain, depth + 1)
         if isinstance(value, Enum) or not is_model(cls) or _is_pydantic_scalar(cls):
-            return _scalar(value, plain)
+            return scalar_note(value, plain)
         if id(value) in (self._numbers if self._attributes_open else self._enclosing):
             return Same(self._numbers[id(value)])
         if type(plain) is dict or (own := _plain_form(value)) == plain:
@@ -95,7 +102,7 @@ class _Writer:
         cls = type(value)
         members = sorted(value, key=lambda one: member_order(_plain_form(one))) if cls in (set, frozenset) else value
         parts = notes.parts_of(plain, len(members))
-        items = [self._describe(one, part, depth) for one, part in zip(members, parts, strict=True)]
+        items = [self.describe(one, part, depth) for one, part in zip(members, parts, strict=True)]
         if cls is list and parts is plain and _are_none(items):
             return None
         kind = notes.SEQUENCES.index(cls) if cls in notes.SEQUENCES else cls.__name__
@@ -103,8 +110,8 @@ class _Writer:
 
     def _mapping(self, value: Mapping[Any, Any], plain: Any, depth: int) -> Note:
         pairs = notes.pairs_of(plain, len(value))
-        keys = [self._describe(key, pair[0], depth) for key, pair in zip(value, pairs, strict=True)]
-        items = [self._describe(one, pair[1], depth) for one, pair in zip(value.values(), pairs, strict=True)]
+        keys = [self.describe(key, pair[0], depth) for key, pair in zip(value, pairs, strict=True)]
+        items = [self.describe(one, pair[1], depth) for one, pair in zip(value.values(), pairs, strict=True)]
         is_aligned = type(plain) is dict and len(plain) == len(value)
         if type(value) is dict and is_aligned and _are_none(keys) and _are_none(items):
             return None
@@ -144,7 +151,7 @@ class _Writer:
 
     def _field(self, value: Any, plain: Any, depth: int, *, is_set: bool) -> Note:
         try:
-            return self._describe(value, plain, depth + 1)
+            return self.describe(value, plain, depth + 1)
         except _Unstorable as error:  # a serializer may have given it a plain form, and a default can be made again
             return Derived() if plain is not None or not is_set else Lost(str(error))
 
@@ -156,7 +163,8 @@ class _Writer:
             self._attributes_open -= 1
 
 
-def _scalar(value: Any, plain: Any) -> Note:
+def scalar_note(value: Any, plain: Any) -> Note:
+    """The note of a part that is neither a container nor a model."""
     cls = type(value)
     note: Note
     if value is msgspec.UNSET:
@@ -183,7 +191,7 @@ def _is_pydantic_scalar(cls: type) -> bool:
 def _plain_form(value: Any) -> Any:
     try:
         plain = to_plain(value, "value", in_model=True)
-        return plain if type(plain) in _PLAIN_SCALARS else unpack_value(pack_value(plain))
+        return plain if type(plain) in PLAIN_SCALARS else unpack_value(pack_value(plain))
     except ValueInvalid:
         raise _Unstorable(f"a {type(value).__name__} cannot be stored") from None
 

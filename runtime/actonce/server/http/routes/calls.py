@@ -8,16 +8,17 @@ from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import ActonceError, CallRefused, raise_if_error
+from actonce.core.values.exact.notes import only_leaves
 from actonce.core.values.payloads import pack_payload
 from actonce.features.waits.calls import CallReply
 from actonce.server.http.bodies import Duration, TaskId
 from actonce.server.http.call import Call
-from actonce.server.http.msgpack_body import with_notes
+from actonce.server.http.msgpack_body import accepts_msgpack, with_notes
 from actonce.server.http.places import of_task
 from actonce.server.http.responses import CROWDED, Error, Refused
 from actonce.server.http.route import WITH_MSGPACK, Answer, Route
 from actonce.server.http.routes.tasks import KEY, Notes, guard_of_task, read_wait_s
-from actonce_crdt import parse_ref
+from actonce_crdt import notes_of, parse_ref, unpack_value
 from actonce_transports import HttpResponse
 
 WAIT_S = 10
@@ -66,16 +67,23 @@ async def call_task(call: Call, body: TaskCall) -> HttpResponse:
         raise Refused(503, CROWDED)
     until = anyio.current_time() + wait_s
     sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
-    value = await call.work_on_body(partial(pack_payload, "the value", sent, with_notes=True))
+    value = await call.work_on_body(partial(pack_payload, "the value", sent, fits=None))
     await call.command(partial(call.commands.call, task=body.task, name=body.name, value=value, key=body.key))
     reply = await _await_reply(call, body, until)
     if reply is None:
         return await call.encode(CallOutcome(task=body.task, answered=False, result=None), size=0)
-    result = await call.values.read(reply.stored)
+    result, leaves = await call.values.read(reply.stored, _with_leaves)
     if reply.is_refusal:
         raise CallRefused(result)
     ref = parse_ref(reply.stored)
-    return await call.encode(CallOutcome(task=body.task, answered=True, result=result), size=ref.size if ref else 0)
+    outcome: dict[str, object] = {**CallOutcome(task=body.task, answered=True, result=result)}
+    if leaves and (call.is_local or accepts_msgpack(call.request)):
+        outcome["notes"] = leaves
+    return await call.encode(outcome, size=ref.size if ref else 0)
+
+
+def _with_leaves(packed: bytes) -> tuple[Any, bytes]:
+    return unpack_value(packed), only_leaves(notes_of(packed))
 
 
 async def _await_reply(call: Call, body: TaskCall, until: float) -> CallReply | None:
