@@ -47,7 +47,8 @@ from actonce_crdt import Json, ValueInvalid, has_notes, notes_of, unpack_value
 log = logging.getLogger("actonce.handlers")
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-_RESOLVED_JSON = resolve(Json)
+_RESOLVED_JSON = (resolve(Json), resolve(Json, {"Json": Json}))
+"""`Json` names itself, so what it resolves to depends on whether the handler's module has imported that name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,7 +307,7 @@ class FunctionTypes:
 
 def _as_type(annotation: Any) -> Any:
     """None for an annotation that allows any value."""
-    return None if annotation in (Any, object, _RESOLVED_JSON) else annotation
+    return None if annotation in (Any, object, *_RESOLVED_JSON) else annotation
 
 
 def _layers(function: Any) -> list[Any]:
