@@ -30,7 +30,7 @@ class PastEffect:
     body: Any
     """The post's body, or the effect's shortened "args" and "kwargs", as plain data."""
     result: Any
-    """The receipt, or the function's result, as plain data. None without a receipt. A result that could
+    """The receipt, or the function's result, with models as dicts. None without a receipt. A result that could
     not be stored raises when it is used."""
 
 

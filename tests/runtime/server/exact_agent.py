@@ -1,7 +1,9 @@
 """An agent that sends one value along every path that a typed value can take, inline and in a worker process."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Annotated
+from uuid import UUID, uuid4
 
 import msgspec
 import pydantic
@@ -87,11 +89,28 @@ async def forgetful(ctx, payload):
     return (await ctx.step("make", lambda: Change(name="Ada"))).name
 
 
+@dataclass
+class Purchase:
+    price: Decimal
+    id: UUID = field(default_factory=uuid4)
+
+
+async def triple(ctx, purchase: Purchase):
+    """Nothing else has an annotation. The second attempt would stop if the payload had another id."""
+    ctx.memory["price"] = await ctx.step("price", lambda id: purchase.price, purchase.id)
+    paid = await ctx.effect("pay", lambda id: purchase.price, purchase.id)
+    call = await ctx.next_call("price")
+    await call.answer(ctx.memory["price"] + paid + call.value)
+    if ctx.attempt == 1:
+        raise RuntimeError("once more")
+    return {"total": 3 * paid}
+
+
 def is_intact(parcel, size=0):
     return parcel == make_parcel(size) and parcel.change.model_fields_set == {"name", "hash"}
 
 
-for handler in (travel, echo, recall, forgetful):
+for handler in (travel, echo, recall, forgetful, triple):
     agent.task(handler.__name__, retries=1)(handler)
     agent.task(f"{handler.__name__}-process", retries=1, executor="process")(handler)
 

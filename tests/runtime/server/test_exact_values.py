@@ -4,6 +4,7 @@ import asyncio
 import base64
 from contextlib import aclosing
 from dataclasses import replace
+from decimal import Decimal
 
 import httpx
 import pytest
@@ -56,6 +57,18 @@ async def test_a_value_arrives_unchanged_on_every_path(replica, sender, size, su
         echoed = await submit(f"echo{suffix}", parcel)
         assert is_intact(await replica.handle(echoed.id).result(WAIT_S), size)
         assert is_intact(await client.result(echoed.id, WAIT_S, returns=Parcel), size)
+
+
+@pytest.mark.parametrize("suffix", ["", WORKER])
+@pytest.mark.parametrize("sender", ["replica", "client"])
+async def test_a_decimal_needs_no_annotation_and_a_misspelled_field_is_refused(replica, sender, suffix):
+    async with Client(replica.address, secret=SECRET) as client:
+        submit = replica.submit if sender == "replica" else client.submit
+        with pytest.raises(PayloadInvalid, match=r"payload\.ID: Purchase has no such field"):
+            await submit(f"triple{suffix}", {"price": "12", "ID": "7"})
+        handle = await submit(f"triple{suffix}", {"price": "12"})
+        assert await handle.call("price", Decimal(12), timeout_s=WAIT_S) == Decimal(36)
+        assert await handle.result(WAIT_S) == {"total": Decimal(36)}
 
 
 async def test_untyped_readers_see_the_plain_form(replica, http):

@@ -92,7 +92,7 @@ async def test_json_comes_back_as_it_was_sent(client):
 @pytest.mark.anyio
 async def test_integer_keys_stay_integers_and_are_text_in_json(replica, client):
     handle = await replica.submit("echo", {7: "a", "b": {UUID(int=7): 1}}, key=1)
-    assert await handle.result(WAIT_S) == {7: "a", "b": {str(UUID(int=7)): 1}}
+    assert await handle.result(WAIT_S) == {7: "a", "b": {UUID(int=7): 1}}
     assert not (await replica.submit("echo", {"b": {UUID(int=7): 1}, 7: "a"}, key=1)).new
     assert (await client.get("/result/echo/1")).json()["result"] == {"7": "a", "b": {str(UUID(int=7)): 1}}
     assert canonical({"value": {"b": 1, 7: 2}}) == '{"value": {"7": 2, "b": 1}}'

@@ -134,7 +134,7 @@ def test_what_is_declared_too_late_is_refused_as_nobody_would_run_it() -> None:
 
         @agent.task("parent", retries=0)
         async def parent(ctx: Context, kind: str) -> None:
-            await ctx.spawn(kind, None)
+            await ctx.spawn(kind, kind)
 
         lab = Lab(agent)
         engine = await lab.form()

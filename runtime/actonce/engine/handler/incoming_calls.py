@@ -21,7 +21,7 @@ class IncomingCall:
 
     Attributes:
         name: the name of the call.
-        value: what the caller has sent, as plain data.
+        value: what the caller has sent. A model is a dict.
     """
 
     def __init__(self, backend: Backend, name: str, call_id: str, value: Any) -> None:

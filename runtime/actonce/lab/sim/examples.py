@@ -24,6 +24,7 @@ from actonce.core.values.annotations import (
 )
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.restoring import MAPPINGS, SEQUENCES
+from actonce.core.values.typed import Treatment, treatment
 
 DEPTH_MAX = 4
 """From here on, optional values are None and collections are empty, which ends a recursive type."""
@@ -44,8 +45,11 @@ SAMPLES: Mapping[Any, Any] = {
 
 
 def make_example(annotation: Any) -> Any:
-    """The plain form of a value of this type, or None if the type's own checks refuse what was made up."""
-    if annotation is None:
+    """The plain form of a value of this type, or None if the type's own checks refuse what was made up.
+
+    A type such as `dict` or `str` says too little about what its handler expects, and gives None too.
+    """
+    if annotation is None or treatment(annotation, is_legacy=True) is Treatment.IGNORED:
         return None
     try:
         example = _sample(annotation, 0)
