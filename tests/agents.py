@@ -4,6 +4,7 @@ from functools import wraps
 from unittest.mock import patch
 
 from actonce import Agent
+from actonce.features.memory import races
 
 DEFAULT_MODES = {"guard": "majority", "on_doubt": "pause"}
 
@@ -30,6 +31,11 @@ def in_modes(**modes):
         return run_in_modes
 
     return decorate
+
+
+def races_allowed():
+    """Return a block in which any task may pop and overwrite shared memory, as one that 0.9.0 has begun still may."""
+    return patch.object(races, "follows_rules", lambda run: False)
 
 
 def with_drawn_properties(sink):

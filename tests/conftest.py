@@ -24,6 +24,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+from tests.agents import races_allowed
 from tests.plugins import (
     app_digest,
     click_help,
@@ -144,6 +145,13 @@ def no_collections() -> Iterator[None]:
     gc.disable()
     yield
     gc.enable()
+
+
+@pytest.fixture
+def allow_races() -> Iterator[None]:
+    """For a test whose subject is a racing pop or overwrite of shared memory, or its replay."""
+    with races_allowed():
+        yield
 
 
 @pytest.fixture(autouse=True)

@@ -20,7 +20,7 @@ def note(ctx, text):
     ctx.memory.counter("count").add()
     ctx.memory.text("file").append(text + "\\n")
 
-@agent.task("digest", executor="process")
+@agent.task("digest", executor="process", conversation=lambda _: "digests")
 def digest(ctx, _):
     notes, file = ctx.memory.list("notes"), ctx.memory.text("file")
     summary = ctx.step("summarise", sorted, [notes.pop(0) for _ in range(len(notes))])

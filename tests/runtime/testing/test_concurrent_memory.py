@@ -7,6 +7,8 @@ from tests.agents import new_agent
 
 from actonce import Context
 
+pytestmark = pytest.mark.usefixtures("allow_races")
+
 
 @pytest.fixture
 def agent():

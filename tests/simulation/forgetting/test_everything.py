@@ -14,7 +14,7 @@ from actonce.lab.sim import run as sim_run
 from actonce.storage.archived_memory import ArchivedMemory
 from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("allow_races")]
 
 RARE = ("late submits", "late writes: Cell", "late writes: Tally", "late", "passes", "forgotten")
 Patch = pytest.MonkeyPatch

@@ -18,7 +18,7 @@ SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1, unload_af
 def make_agent():
     agent = new_agent("lists")
 
-    @agent.task("edit", retries=0)
+    @agent.task("edit", retries=0, concurrency=1)
     async def edit(ctx, edits):
         items = ctx.memory.list("items")
         lengths = []

@@ -121,6 +121,7 @@ SPLITS = Scenario(replicas=(5, 5), seconds=15.0, tasks=60, mix=only((0.5, 4.0), 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 5))
 @pytest.mark.parametrize("scenario", [CRASHES, SPLITS], ids=["crashes", "splits"])
+@pytest.mark.usefixtures("allow_races")
 def test_no_write_disappears_and_none_counts_twice(scenario: Scenario, seed: int) -> None:
     outcome = run_seed(seed, scenario, remembering_agent)
     assert outcome.violations == [], outcome.plan
@@ -220,6 +221,7 @@ def counted_by_name(patch: pytest.MonkeyPatch) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
+@pytest.mark.usefixtures("allow_races")
 def test_a_planted_fault_is_found(fault, shows, says, catch, bug_patch):
     fault(bug_patch)
     catch(

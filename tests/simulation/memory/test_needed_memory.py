@@ -395,6 +395,7 @@ async def a_step_for_each(ctx, items):
 
 
 @pytest.mark.parametrize("work", [one_step, one_effect, one_post, a_step_for_each])
+@pytest.mark.usefixtures("allow_races")
 def test_many_changed_lists_cost_few_runs(desk, work):
     runs = []
 

@@ -103,6 +103,7 @@ def test_a_retry_does_not_get_the_sum_of_fewer_parts(start, caplog):
     assert "a retry cannot see newer memory: raise before that call" in caplog.text
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_an_increment_before_a_wait(start):
     async def job(ctx, _):
         ctx.memory["r"] += 1
@@ -122,14 +123,17 @@ def seats(start, client, step="check"):
     return across_wait(start, job, "l.append(1);l.append(2)", "l.pop(0)", "l")[0]
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_two_buyers_apart(start):
     assert seats(start, None) == 2
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_two_buyers_apart_if_a_step_has_a_client(start):
     assert seats(start, object()) == 2
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_two_buyers_apart_if_a_step_has_a_key(start):
     assert seats(start, None, Step("check", key="ann")) == 2
 
@@ -193,6 +197,7 @@ def test_the_last_item_of_a_trimmed_list(start):
     assert across_wait(start, job, "l.append(1)", "l.append(2);l.trim(1)", "l", retries=0) == (1, [2])
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_the_last_item_of_a_popped_list(start):
     async def job(ctx, _):
         seen = await ctx.step("model", echo, ctx.memory.list("l")[-1])
@@ -254,18 +259,22 @@ def test_trim(start):
     assert digest(start, lambda m: (list(m.list("l")), m.list("l").trim(0))[0], *ONE_MORE) == ([1], [2])
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_a_lambda(start):
     assert digest(start, drain, *ONE_MORE, call=lambda ctx, x: ctx.step("model", lambda: list(x))) == ([1], [2])
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_a_step_with_a_key(start):
     assert digest(start, drain, *ONE_MORE, call=lambda ctx, x: ctx.step(Step("model", key="k"), echo, x)) == ([1], [2])
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_a_post(start):
     assert digest(start, drain, *ONE_MORE, call=lambda ctx, x: ctx.post("out", x))[1] == [2]
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_parallel_steps(start):
     async def call(ctx, items):
         return await ctx.step("all", echo, await asyncio.gather(*(ctx.step("one", echo, x) for x in items)))
@@ -273,6 +282,7 @@ def test_parallel_steps(start):
     assert digest(start, drain, "l.append(0);l.append(1)", "l.append(2)", "l", call=call) == ([0, 1], [2])
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_an_item_that_another_worker_took(start):
     assert digest(start, lambda m: m.list("l").pop(0), "l.append(1);l.append(2)", "l.pop(0)", "l") == (1, [2])
 
@@ -325,6 +335,7 @@ def test_a_merged_register(start):
     assert across_wait(start, job, "m['r']=[1]", "m['r']=[1,3]", "r", merge=union) == (None, [1, 2, 3])
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_a_sync_handler(start):
     def job(ctx, _):
         summary = ctx.step("model", list, drain(ctx.memory))
@@ -370,6 +381,7 @@ def test_a_tidy_up_that_raises_its_own_error(start):
 
 
 @pytest.mark.parametrize("delay", ["approval", "outage"])
+@pytest.mark.usefixtures("allow_races")
 def test_a_note_that_arrives_during_a_digest_stays(start, delay):
     outage = [True] if delay == "outage" else []
 

@@ -2,11 +2,13 @@
 
 import asyncio
 import copy
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from itertools import groupby, islice
 from unittest.mock import patch
 
+from tests.agents import races_allowed
 from tests.runtime.harness import run
 from tests.simulation.search import items
 from tests.simulation.search.carts import draw_cart, judge_cart
@@ -107,7 +109,11 @@ class Subject:
 
     async def play(self, plan_at):
         mesh = Mesh(self.seed, self.program, self.setup, plan_at)
-        with patch.object(pauses, "POLL_S_MIN", POLL_S), patch.object(sink, "ASSUMED_LOOKUP_LAG_S", ASSUMED_LAG_S):
+        with (
+            patch.object(pauses, "POLL_S_MIN", POLL_S),
+            patch.object(sink, "ASSUMED_LOOKUP_LAG_S", ASSUMED_LAG_S),
+            races_allowed() if self.program.chore else nullcontext(),  # a chore races with other tasks on purpose
+        ):
             has_finished = await mesh.play()
         breakdowns = [Difference("engine failed", text) for text in mesh.failures]
         if not has_finished:

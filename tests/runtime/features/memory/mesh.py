@@ -24,12 +24,14 @@ def view_of(engine, run):
 
 
 class MemoryLab(Lab):
-    def __init__(self, names: str = "a", settings: Settings = EAGER_ARCHIVE, agent: Agent | None = None) -> None:
+    def __init__(
+        self, names: str = "a", settings: Settings = EAGER_ARCHIVE, agent: Agent | None = None, **options
+    ) -> None:
         self.agent = agent or new_agent("kevin", guard="available")  # both sides of a split write
         self._bodies: list[Body] = []
         self._keys = count()
 
-        @self.agent.task("do", retries=0)
+        @self.agent.task("do", retries=0, **options)
         async def do(ctx: Context, number: int) -> Any:
             return self._bodies[number](ctx.memory)
 

@@ -63,7 +63,7 @@ def test_a_list_behaves_as_pythons(seed: int) -> None:
             assert not model or (items[0], items[-1]) == (model[0], model[-1])
 
     async def scenario() -> None:
-        lab = MemoryLab("ab")
+        lab = MemoryLab("ab", concurrency=1)
         await lab.form()
         for _ in range(30):
             await lab.do(operate)

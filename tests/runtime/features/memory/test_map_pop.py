@@ -21,7 +21,7 @@ def test_pop_is_that_of_a_dict(run_agent):
         for field, value in {"ann": {"item": "tea"}, "bob": None, "cyd": 3, "7": 0}.items():
             ctx.memory.map("orders")[field] = value
 
-    @agent.task("take")
+    @agent.task("take", concurrency=1)
     async def take(ctx, _):
         orders = ctx.memory.map("orders")
         typed = ctx.memory.map("orders", returns=Order)
@@ -56,6 +56,7 @@ def read_and_delete(orders):
 
 @pytest.mark.parametrize("meanwhile", [{}, {"bob": "jam"}, {"ann": "milk"}, {"ann": None}], ids=str)
 @pytest.mark.parametrize("cause", ["wait", "retry", "crash"])
+@pytest.mark.usefixtures("allow_races")
 def test_a_rerun_pops_as_it_would_read_and_delete(run_agent, cause, meanwhile):
     def outcome(take):
         agent = new_agent("shop")

@@ -96,13 +96,13 @@ def test_what_is_taken_away_is_gone() -> None:
 
     def read(memory: MemoryView) -> Any:
         with pytest.raises(KeyError):
-            memory["a"]
-        with pytest.raises(KeyError):
-            memory.map("m")["f"]
-        with pytest.raises(KeyError):
             del memory["a"]
         with pytest.raises(KeyError):
             del memory.map("m")["f"]
+        with pytest.raises(KeyError):
+            memory["a"]
+        with pytest.raises(KeyError):
+            memory.map("m")["f"]
         return ["a" in memory, len(memory.set("s")), len(memory.map("m"))]
 
     assert outcomes(write, erase, read)[2] == (True, [False, 0, 0])
@@ -275,11 +275,11 @@ def test_a_step_cannot_write_since_it_does_not_run_again(plain: bool) -> None:
             memory.text("notes").append("x")
         return str(memory.get("mood", "none"))
 
-    @agent.task("async")
+    @agent.task("async", concurrency=1)
     async def handler(ctx: Context, payload: Any) -> None:
         ctx.memory["mood"] = await ctx.step("think", write, ctx.memory)
 
-    @agent.task("plain")
+    @agent.task("plain", concurrency=1)
     def plain_handler(ctx: SyncContext, payload: Any) -> None:
         ctx.memory["mood"] = ctx.step("think", write, ctx.memory)
 
