@@ -24,9 +24,6 @@ from actonce.core.errors import MemoryInvalid, NonRetryable
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 
-RULES_VERSION = 8
-"""A task that began below this mesh version ends under the rules that it began with."""
-
 last_write_wins: ContextVar[bool] = ContextVar("actonce_last_write_wins", default=False)
 """Set by an adapter around the writes to a framework's store, whose users expect the later write to win."""
 
@@ -47,11 +44,6 @@ _WAIT = (
 
 class MemoryRefused(MemoryInvalid, NonRetryable):
     """A use of memory could lose an update. Every attempt would be refused in the same way."""
-
-
-def follows_rules(run: Run) -> bool:
-    """Whether the rules for races and for changed copies apply to this task."""
-    return run.submission is not None and run.submission.version >= RULES_VERSION
 
 
 class Read(Enum):
@@ -96,7 +88,7 @@ class Races:
 
     def _check(self, what: str, name: str, *, takes: bool, spans_wait: bool) -> None:
         run = self._run
-        if not follows_rules(run) or self._is_lone_occurrence() or (takes and run.turn is not None):
+        if run.is_legacy or self._is_lone_occurrence() or (takes and run.turn is not None):
             return
         limit = run.spec.concurrency
         is_alone = limit is not None and limit.limit == 1 and (takes or limit.key is None)

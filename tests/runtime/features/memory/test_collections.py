@@ -133,6 +133,7 @@ def test_one_handler_deletes_a_name_and_fills_it_again(shape: str) -> None:
     run(scenario)
 
 
+@pytest.mark.usefixtures("allow_races")
 def test_the_end_of_a_long_list_costs_as_much_as_that_of_a_short_one(monkeypatch: pytest.MonkeyPatch) -> None:
     read: list[object] = []
     live_rows = SimArchive.live_rows

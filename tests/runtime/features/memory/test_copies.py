@@ -10,7 +10,7 @@ from tests.runtime.features.memory.shop import echo, filled, refusal_of, shop
 from tests.runtime.harness import Lab, run
 
 from actonce.features.memory import copies
-from actonce.features.memory.races import RULES_VERSION
+from actonce.model.run import RULES_VERSION
 
 ANN = ("job", "ann")
 ASSIGN = "Assign the changed value to its place again"

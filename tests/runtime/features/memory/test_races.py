@@ -8,7 +8,7 @@ from tests.runtime.features.memory.shop import echo, filled, refusal_of, shop
 from tests.runtime.harness import Lab, run
 
 from actonce import Concurrency
-from actonce.features.memory.races import RULES_VERSION
+from actonce.model.run import RULES_VERSION
 
 ONE_FOR_EACH_USER = Concurrency(1, key=lambda user: user)
 
