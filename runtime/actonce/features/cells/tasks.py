@@ -112,8 +112,7 @@ async def submit_task(services: CellServices, new: _Submission) -> Submitted:
     answer: Submitted | ActonceError = await services.ask(write)
     submitted = raise_if_error(answer)
     if new.poll and not submitted.new:
-        compare = partial(services.inbox.warn_of_other_item, new.poll, submitted.task, new.payload)
-        await services.ask(lambda reply: reply(compare()))
+        services.tell(partial(services.inbox.warn_of_other_item, new.poll, submitted.task, new.payload))
     return submitted
 
 
