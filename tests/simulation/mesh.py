@@ -70,7 +70,7 @@ class Mesh(Lab):
         agent.sink("room", plan.make_sink(feed, world))
 
         @agent.task("reply", on_doubt=plan.on_doubt)
-        async def reply(ctx: Context, payload: dict[str, Any]) -> Any:
+        async def reply(ctx: Context, payload: Any) -> Any:
             await world.alive()
             start = Started(ctx.task, world.name, world.process.pid, self.loop.time(), ctx.attempt)
             self.started.append(start)

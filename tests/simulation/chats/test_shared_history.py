@@ -7,6 +7,7 @@ import random
 from dataclasses import replace
 from hashlib import sha256
 from itertools import chain
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -496,3 +497,25 @@ def test_a_history_of_many_files_fits_its_entry():
         assert len(chat.stored().payload) < SETTINGS.inline_bytes_max
 
     run(scenario)
+
+
+def test_a_payload_in_pieces_gets_its_defaults_once_and_is_still_listed():
+    class Turn(pydantic.BaseModel):
+        text: str
+        id: UUID = pydantic.Field(default_factory=uuid4)
+
+    ids = []
+
+    async def reply(ctx, turn: Turn):
+        ids.append(turn.id)
+        await ctx.sleep(30)  # so long that the handler is replayed
+        return "Hello"
+
+    async def scenario():
+        chat = Chat(await start(reply, history="client"), messages=earlier_messages())
+        await chat.say("Hi")
+        assert parse_ref(chat.stored().payload).pieces
+        assert await chat.user.turns("text") == [("Hi",)]
+
+    run(scenario)
+    assert ids == [ids[0]] * 2

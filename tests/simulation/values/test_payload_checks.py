@@ -279,6 +279,17 @@ def test_a_fixed_payload_is_converted_once_and_keeps_its_unset_fields():
     assert (ticket.model_fields_set, ticket.key.get_secret_value()) == ({"euros", "key"}, "hunter2")
 
 
+def test_a_default_that_its_annotation_cannot_restore_is_made_again():
+    @dataclass
+    class Job:
+        plan: Any = field(default_factory=lambda: Purge("ada"))
+        size: object = Size.SMALL
+        finish: Any = print
+        price: Any = Decimal(12)
+
+    assert unpack_payload(pack_payload("it", {}, fits=Job), Job) == Job()
+
+
 def test_a_repeat_with_the_same_key_is_the_same_task():
     with Harness(recording_agent(Order, [])) as bot:
         assert [bot.submit("note", {"euros": 1}, key="k").new for _ in range(2)] == [True, False]

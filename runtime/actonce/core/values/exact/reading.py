@@ -235,7 +235,8 @@ class _Instance:
                 if conforms(validated := self._validated_field(field, value), annotation):
                     has_instances = len(self._reader.instances) > instances  # the copy has validated those twice
                     return build(value, annotation, place) if has_instances else validated
-        if not is_exact and part is not None and self._model.has_hooks:  # a hook may know the class
+        may_make_it = self._reader.is_input or (part is not None and self._model.has_hooks)
+        if not is_exact and may_make_it:  # a hook or a default may know the class
             with suppress(Misfit):
                 return self._derived(getattr(self._validate(), name), field, place)
         if is_unchanged or value is msgspec.UNSET or (value is None and self._model.default(name) is None):
@@ -312,6 +313,8 @@ class _Instance:
 
     def _build(self, plain: Any) -> Any:
         given = copy.deepcopy(plain)
+        if self._reader.is_input:
+            return build(given, self._annotation, self._path)
         for field, note in zip(self._outline.fields, self._note.fields, strict=True):
             if isinstance(note, Own) and type(given) is dict and not given.keys() & {field.name, field.alias}:
                 given[field.alias or field.name] = copy.deepcopy(note.plain)  # it is excluded
