@@ -321,3 +321,32 @@ def test_what_an_earlier_release_has_stored_reads_the_same():
     assert unpack_typed(stored, None, what="the value") == unpack_value(stored)
     assert unpack_typed(stored, Quote, what="the value") == Quote(PRICE, extra="paid")
     assert unpack_typed(pack_value([1, 2]), tuple[int, int], what="the value", is_legacy=True) == [1, 2]
+
+
+def test_a_merge_function_gets_and_returns_equal_values():
+    agent = new_agent("pond", guard="available")
+
+    @agent.task("write")
+    async def write(ctx, price):
+        ctx.memory["price"] = Decimal(price)
+
+    @agent.task("read")
+    async def read(ctx, _):
+        return repr(ctx.memory["price"])
+
+    @agent.merge("price")
+    async def dearest(ctx, conflict):
+        return max(one.value for one in conflict.values)  # as text, 9 would be the greater
+
+    async def scenario():
+        lab = Lab(agent, "ab")
+        await lab.form()
+        lab.network.cut({"a"}, {"b"})
+        await lab.lapse(10)
+        for name, price in (("a", "12.50"), ("b", "9")):
+            await lab.outcome("write", price, key=name, name=name)
+        lab.network.heal()
+        await lab.lapse(15)
+        assert await lab.outcome("read") == (True, repr(PRICE))
+
+    run(scenario)

@@ -13,7 +13,7 @@ from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack
 from actonce.features.memory.service import Memory, Value, pack_memory
 from actonce.model.run import Run
 from actonce.model.writes import Put
-from actonce_crdt import Cell, CellState, ClearState, Json, Lost, has_notes, parse_place, place, same_value
+from actonce_crdt import Cell, CellState, ClearState, Json, Lost, notes_of, parse_place, place, same_value
 
 POLL_S = 0.2
 UNKNOWN_S = 10.0
@@ -57,8 +57,8 @@ async def resolve(
     conflict = Conflict(name, field, tuple(memory.to_value(cell, run) for cell in values))
     packed = pack_memory(await merge(conflict))
     chosen = next((cell for cell in values if same_value(cell.value, packed)), None)
-    if chosen is not None and not has_notes(packed):  # the function sees plain data, and its choice keeps its notes
-        packed = memory.load(chosen.value, run)
+    if chosen is not None and notes_of(packed) == notes_of(pack_memory(memory.to_value(chosen, run).value)):
+        packed = memory.load(chosen.value, run)  # the function sees a model as a dict, and its choice stays a model
     ends = [cell.expires_ms for cell in live.values(now_ms)]
     seen = seen_by(dispute, memory.store.cell(dispute.place))
     put = Put(shape, name, field, packed, seen, 0 if 0 in ends else max(ends))
