@@ -229,6 +229,7 @@ def test_who_cancels_what_is_over_hears_what_became_of_it(ok: bool, how: str, wo
         engine.ledger.write(Task("flaky/k", stamp, "a", "flaky", b"\xc0"))
         engine.ledger.write(Done("flaky/k", stamp, "a", 1, ok, b"\xc0", how))
         engine.commands.cancel("flaky/k", answers.append)
+        await lab.sure(lambda: bool(answers))  # once the outcome is on disk
         assert answers == [word]
 
     run(scenario)
