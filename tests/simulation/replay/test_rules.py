@@ -174,7 +174,7 @@ def test_a_loop_may_poll_memory():
         await ctx.post("out", "thanks")
         ctx.memory["paid"] = False
 
-    with Harness(with_helpers(job)) as bot:
+    with Harness(with_helpers(job, concurrency=1)) as bot:
         task = bot.submit("job")
         bot.skip("30h")
         bot.submit("set", {"paid": True})
@@ -183,6 +183,7 @@ def test_a_loop_may_poll_memory():
 
 
 @pytest.mark.parametrize("writes", [False, True])
+@pytest.mark.usefixtures("allow_races")
 def test_the_approved_price_is_the_one_that_was_read_and_overwrites_no_newer_one(writes):
     async def job(ctx, payload):
         price = ctx.memory["price"]

@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from itertools import groupby, islice
@@ -112,7 +111,7 @@ class Subject:
         with (
             patch.object(pauses, "POLL_S_MIN", POLL_S),
             patch.object(sink, "ASSUMED_LOOKUP_LAG_S", ASSUMED_LAG_S),
-            races_allowed() if self.program.chore else nullcontext(),  # a chore races with other tasks on purpose
+            races_allowed(),  # generated turns and chores pop and overwrite shared memory on purpose
         ):
             has_finished = await mesh.play()
         breakdowns = [Difference("engine failed", text) for text in mesh.failures]
