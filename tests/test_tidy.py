@@ -163,6 +163,8 @@ RESIDENT_READERS = (
     "features/memory/merges.py",
     "features/schedules/due.py",
     "features/schedules/occurrences.py",
+    # Reacts to new entries, and each of those loads its task.
+    "features/waits/unread.py",
     # Guards: of tasks, of permits (a reclaim never leaves RAM), and against founding a second mesh.
     "guards/",
     "features/quotas/leases.py",

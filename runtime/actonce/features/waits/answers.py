@@ -19,7 +19,6 @@ from functools import cached_property
 
 from actonce.core.errors import ActonceError, PayloadInvalid, WrongState
 from actonce.core.signal_names import sender_key
-from actonce.features.chats.operator_approvals import is_operator_approval
 from actonce.features.replay.history import is_record_of_child
 from actonce.features.replay.recorded import WAITS, is_approval
 from actonce.features.waits.beginnings import Begun, races, waits_for_signal
@@ -188,7 +187,7 @@ class Answers:
 
     def is_answer(self, key: str | None) -> bool:
         """Whether a signal with this key answers a question, which the task may not have asked yet."""
-        return is_approval(self._name) or is_operator_approval(self._name) or self.has_question or self.is_id(key)
+        return is_approval(self._name) or self.has_question or self.is_id(key)
 
     @property
     def needs_ids(self) -> bool:

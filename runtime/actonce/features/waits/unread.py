@@ -66,18 +66,20 @@ class UnreadLog:
 
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new entries. A signal may arrive after the outcome, if another replica has accepted it meanwhile."""
-        view = self._ledger.state
-        for task in dict.fromkeys([view.signals[key].task if key in view.signals else key for key in keys]):
-            if task in view.tasks and (done := view.tasks[task].done) is not None and done.author == self._ledger.name:
-                self._warn(view, task, done.stamp)
+        signals = self._ledger.state.signals
+        resident = self._ledger.tasks.resident  # a new entry has loaded its task
+        for task in dict.fromkeys([signals[key].task if key in signals else key for key in keys]):
+            if task in resident and (done := resident[task].done) is not None and done.author == self._ledger.name:
+                self._warn(task, resident[task], done.stamp)
 
-    def _warn(self, view: State, task: str, ended: int) -> None:
+    def _warn(self, task: str, state: TaskState, ended: int) -> None:
+        view = self._ledger.view_of(task)
         unread = [signal for signal in unread_signals(view, task) if self._warned.get(signal.key) != ended]
         if not unread:
             return
         # Those of archived tasks are forgotten, so that this does not grow for ever.
-        self._warned = {key: stamp for key, stamp in self._warned.items() if key in view.signals}
+        self._warned = {key: stamp for key, stamp in self._warned.items() if key in self._ledger.state.signals}
         self._warned.update((signal.key, ended) for signal in unread)
-        text = describe_unread(view.tasks[task], unread)
-        extra = LogScope(replica=self._ledger.name, task=task, attempt=view.tasks[task].attempt).as_extra()
+        text = describe_unread(state, unread)
+        extra = LogScope(replica=self._ledger.name, task=task, attempt=state.attempt).as_extra()
         self._world.runner.post(partial(log.warning, "task %s %s", task, text, extra=extra))
