@@ -180,8 +180,9 @@ def test_a_cancellation_follows_the_attached_children(run_agent):
     harness.crash()
     root.cancel()
     assert [task.state for task in harness.tasks()] == ["cancelled"] * 3 + ["held"] * 2
+    harness.tasks()[2].retry()
     harness.tasks()[1].retry()
-    assert harness.tasks()[1].state == "held"
+    assert [task.state for task in harness.tasks()] == ["cancelled"] + ["held"] * 4
 
 
 @pytest.mark.parametrize("succeeds", [True, False])
