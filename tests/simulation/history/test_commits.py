@@ -226,7 +226,7 @@ async def a_successor_publishes_a_large_outcome_with_its_blobs():
 
 async def a_successor_starts_the_child_that_was_proposed():
     async def parent(ctx):
-        await ctx.spawn("job", "write")
+        await ctx.spawn("job", "write", cancel_with_parent=False)
 
     shop = await Shop(parent, write).open()
     task, _ = await shop.stall(parent)

@@ -215,7 +215,7 @@ class PlainRun:
     async def post(self, sink, body, key=None):
         return self.act(self.posts, body)
 
-    async def spawn(self, kind, word, key=None):
+    async def spawn(self, kind, word, key=None, cancel_with_parent=None):
         if self.is_cancelled and word not in self.evidence.children:
             raise Stopped
         self.children.append(word)

@@ -369,7 +369,9 @@ class Generator:
         return [self.action(f'ctx.post("{service}", {{word}}, key={{key!r}})', self.word(), key)]
 
     def child(self, key=None):
-        lines = [f'spawned = await ctx.spawn("child", {self.word()}, key={key or self.key()!r})']
+        # The oracle runs each child to its end, also that of a cancelled turn.
+        arguments = f"{self.word()}, key={key or self.key()!r}, cancel_with_parent=False"
+        lines = [f'spawned = await ctx.spawn("child", {arguments})']
         if self.rng.random() < 0.5:
             lines.append("seen.append(await ctx.gather(spawned))")
         return lines

@@ -13,7 +13,7 @@ from actonce.features.cells.errands import Errand, errand_id
 from actonce.features.cells.relay import concurrently
 from actonce.features.cells.services import CellServices
 from actonce.features.cells.tasks import cancel_if_attached, locate
-from actonce.features.chats.activity import children_of
+from actonce.features.replay.spawns import children_of
 from actonce.model.errands import ERRAND
 from actonce.storage.slots import slot_of_task
 from actonce.tasks.cancellations import cancels_children

@@ -6,8 +6,7 @@ import math
 from dataclasses import dataclass
 
 from actonce.features.chats.usage import Usage, usage_between
-from actonce.features.replay.recorded import BEGINNING
-from actonce.features.replay.records import CHILD, Record
+from actonce.features.replay.spawns import is_spawn
 from actonce.features.waits.questions import Question, notes_in
 from actonce_crdt import Note, State, Step, read_note
 
@@ -36,18 +35,6 @@ def read_activity(view: State, task: str, after: int) -> Activity:
     )
 
 
-def children_of(view: State, task: str) -> list[str]:
-    """The ids of the child tasks that a task has begun to spawn."""
-    return [read_note(step)[1] for step in view.steps_of(task) if _is_child(step)]
-
-
 def is_action(step: Step) -> bool:
     """Whether this entry stands for a child task or a change to a schedule."""
-    return _is_child(step) or read_note(step)[0] is Note.SCHEDULED
-
-
-def _is_child(step: Step) -> bool:
-    note, subject, _ = read_note(step)
-    if note is not Note.BEGAN or not step.result:
-        return False
-    return Record.unpack(subject, step.result, BEGINNING).group.type == CHILD
+    return is_spawn(step) or read_note(step)[0] is Note.SCHEDULED

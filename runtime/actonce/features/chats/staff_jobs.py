@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from actonce.features.chats.activity import children_of
+from actonce.features.replay.spawns import children_of
 from actonce.model.agent import Agent
 from actonce_crdt import State, parse_ref, unpack_value
 
