@@ -222,7 +222,7 @@ def test_a_caught_refusal_is_replayed(run_agent, is_sync):
     @agent.task("research", concurrency=1)
     async def research(ctx, depth):
         if not depth:
-            await ctx.gather(await ctx.spawn("plan", None))
+            await ctx.gather(await ctx.spawn("plan", None, cancel_with_parent=False))
         return "facts"
 
     async def plan(ctx, payload):
