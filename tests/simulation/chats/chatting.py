@@ -87,10 +87,10 @@ def store_payloads_whole(patch):
     patch.setattr("actonce.server.http.chats.conversation.cut_payload", uncut)
 
 
-async def start(handler, names="a", *, settings=SETTINGS, **options):
+async def start(handler, names="a", *, settings=SETTINGS, retention=None, **options):
     agent = new_agent("shop")
     agent.sink("desk", CallableSink(lambda body, key: None))
-    agent.task("reply", retries=0, interrupt=lambda payload: "stop" in str(payload))(handler)
+    agent.task("reply", retries=0, retention=retention, interrupt=lambda payload: "stop" in str(payload))(handler)
     agent.chat("reply", **options)
     lab = Lab(agent, names, settings)
     await lab.form()

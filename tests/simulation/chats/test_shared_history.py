@@ -264,8 +264,8 @@ def test_reports_show_the_payload_or_the_placeholder_of_the_whole():
 
 
 async def outlives_the_first_turns():
-    settings = replace(SETTINGS, retention_s=100.0, forget_after_s=20.0, compact_after_entries=4)
-    _, lab, chat = await long_chat("a", settings=settings)
+    settings = replace(SETTINGS, forget_after_s=20.0, compact_after_entries=4)
+    _, lab, chat = await long_chat("a", settings=settings, retention=100)
     first = set(blob_refs(chat.stored(0)))
     await asyncio.sleep(90)
     for _ in range(3):
