@@ -133,6 +133,7 @@ VIRTUAL_TIME = (
     "tests/simulation",
     "tests/runtime/features/changes/test_arguments.py",
     "tests/runtime/features/effects/test_on_doubt.py",
+    "tests/runtime/features/memory/test_kept_writes.py",
     "tests/runtime/features/memory/test_races.py",
     "tests/runtime/features/memory/test_text_rewrites.py",
     "tests/runtime/testing",

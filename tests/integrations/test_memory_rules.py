@@ -63,16 +63,15 @@ async def give_voucher(ctx):
     return ctx.memory.list("vouchers").pop(0)
 
 
-def test_a_tool_may_not_overwrite_shared_memory(run_agent, caplog):
+def test_a_tool_may_not_overwrite_shared_memory(run_agent):
     bot = filled(run_agent, shop(loop_with(deposit)))
-    turn_of(bot)
-    bot.skip("2h")
-    assert "'balance' is overwritten" in caplog.text
+    assert "'balance' is overwritten" in refusal_of(turn_of(bot))
     assert bot.memory("balance") == 10
 
 
-def test_a_tool_may_not_drop_a_change(run_agent):
-    bot = filled(run_agent, shop(loop_with(forget_jam, waits=False)))
+@pytest.mark.parametrize("is_replayed", [False, True])
+def test_a_tool_may_not_drop_a_change(run_agent, is_replayed):
+    bot = filled(run_agent, shop(loop_with(forget_jam, waits=is_replayed)))
     assert "has changed 'cart'" in refusal_of(turn_of(bot))
 
 
@@ -82,6 +81,30 @@ def test_a_tool_may_not_drop_a_change(run_agent):
 def test_a_correct_tool_is_not_stopped(run_agent, tool, answer):
     bot = filled(run_agent, shop(loop_with(tool)))
     assert turn_of(bot).result(within="2h") == answer
+
+
+def test_a_tool_may_refuse_after_it_has_changed_a_copy(run_agent):
+    async def add_to_full_cart(ctx):
+        ctx.conversation["cart"].append("jam")
+        raise require("actonce.loop").ToolError("The cart is full.")
+
+    bot = filled(run_agent, shop(loop_with(add_to_full_cart, waits=False)))
+    assert turn_of(bot).result() == "The cart is full."
+
+
+def test_a_changed_copy_may_be_the_loops_message(run_agent):
+    require("openai")
+    run_turn = require("actonce.loop").run_turn
+
+    async def model(ctx, messages):
+        return {"content": messages[-1]["content"]}
+
+    async def job(ctx, _):
+        draft = ctx.conversation.get("draft", {"text": "Go"})
+        draft["text"] += "!"
+        return await run_turn(ctx, draft, client=model, model="fake", prompt="Help.")
+
+    assert turn_of(run_agent(shop(job))).result() == "Go!"
 
 
 def test_the_loop_goes_on_from_its_history(run_agent):
@@ -129,6 +152,19 @@ def test_langgraphs_store_may_overwrite_and_delete_what_it_has_read(run_agent, i
 
     bot = run_agent(shop(job))
     assert [bot.submit("job").result() for _ in range(4)] == [1, 2, 3, 1]
+
+
+def test_a_changed_copy_may_be_a_graphs_input(run_agent):
+    graph = graph_of(lambda state: {"likes": len(state["cart"])})
+
+    async def job(ctx, _):
+        cart = ctx.conversation["cart"]
+        cart.append("gift")
+        state = await graph.ainvoke({"cart": cart})
+        await ctx.sleep("1h")
+        return state["likes"]
+
+    assert turn_of(filled(run_agent, shop(job))).result(within="2h") == 2
 
 
 def test_the_stores_exemption_does_not_reach_the_handlers_own_writes(run_agent):

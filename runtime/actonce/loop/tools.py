@@ -15,6 +15,7 @@ from actonce import (
     ConfigError,
     Context,
     EffectFailed,
+    MemoryInvalid,
     NonRetryable,
     QuotaError,
     Step,
@@ -201,8 +202,8 @@ async def _run(ctx: Context, tool: Tool, arguments: str, shown_id: str) -> str:
     # A call that an earlier run has let pass may have acted, and the model would repeat it.
     if (objection := signature.objection(untyped)) and ctx.patched(f"wrong arguments {shown_id}"):
         raise ToolError(f"The arguments are wrong: {objection}")
-    result = await tool(ctx, **(untyped if signature.expected is _Arguments else vars(values)))
-    adapter_api.pass_on(ctx, result)
+    keywords = untyped if signature.expected is _Arguments else vars(values)
+    result = await adapter_api.await_tool(ctx, tool(ctx, **keywords))
     if adapter_api.is_unknown(result):
         result = adapter_api.told_to_model(result, CONFIRMED)
     return result if isinstance(result, str) else _JSON.dump_json(result, fallback=_in_place_of).decode()
@@ -221,7 +222,7 @@ def _must_end_the_attempt(error: BaseException | None) -> bool:
         return False
     if isinstance(error, EffectFailed):
         return is_outage(error)
-    if isinstance(error, ActonceError) and not isinstance(error, ORDINARY):
+    if isinstance(error, MemoryInvalid) or (isinstance(error, ActonceError) and not isinstance(error, ORDINARY)):
         return True
     members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
     return any(map(_must_end_the_attempt, (error.__cause__ or error.__context__, *members)))

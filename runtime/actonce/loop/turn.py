@@ -170,6 +170,7 @@ async def run_turn(
             raise ConfigError(f"{name} must be a whole number from 1, not {number!r}")
     if on_incomplete not in (None, "notice", "raise"):
         raise ConfigError(f'on_incomplete must be "notice" or "raise", not {on_incomplete!r}')
+    adapter_api.pass_on(ctx, message)
     shown_tools = _names_of_shown(tool_details, tools)
     send = _sender(client, model, {} if extra_body is None else extra_body, max_silence)
     described = describe_all(tools)

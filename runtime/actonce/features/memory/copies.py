@@ -15,6 +15,7 @@ from __future__ import annotations
 import gc
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
+from contextvars import ContextVar
 from functools import partial
 from itertools import compress
 from operator import ne
@@ -32,6 +33,9 @@ COPIES_MAX = 10_000
 DEPTH_MAX = 8
 """How deep in an argument a copy is looked for."""
 
+tool_call: ContextVar[object | None] = ContextVar("actonce_tool_call", default=None)
+"""Identifies the running call of a tool. A replay skips a finished call, so its copies are checked when it returns."""
+
 _SCALARS = frozenset({str, bytes, int, float, bool, type(None)})
 _DATA = (*COLLECTIONS, *OBJECTS)
 _CALLABLE_PARTS = frozenset({FunctionType, MethodType, CellType, partial})
@@ -44,6 +48,12 @@ class _Origin(NamedTuple):
     """The field of a map, "" for a register, and None for the item of a list."""
 
 
+class _Reading(NamedTuple):
+    parts: list[object]
+    """The copy and what it held when it was read. To pass on an item that was added later does not store that item."""
+    tool_call: object | None
+
+
 class Copies:
     """The values that one run has read from memory and could change. Any thread."""
 
@@ -53,6 +63,7 @@ class Copies:
         self._values: list[object] = []
         self._marks: list[int] = []
         self._origins: list[_Origin] = []
+        self._readings: list[_Reading] = []
         self._room = COPIES_MAX
         self._lock = lock
 
@@ -67,6 +78,8 @@ class Copies:
             self._values.append(value)
             self._marks += _marks_of([value])
             self._origins.append(_Origin(name, field))
+            members = gc.get_referents(value)  # a model's fields are one level further down, in its `__dict__`
+            self._readings.append(_Reading([value, *members, *gc.get_referents(*members)], tool_call.get()))
         return value
 
     def passed_on(self, *given: object) -> None:
@@ -77,9 +90,8 @@ class Copies:
             changed = self._changed()
             reached = _parts_of(given) if changed else {}
             for index in changed:
-                value = self._values[index]
-                if not reached.keys().isdisjoint(_parts_of([value])):
-                    [self._marks[index]] = _marks_of([value])
+                if not reached.keys().isdisjoint(map(id, self._readings[index].parts)):
+                    [self._marks[index]] = _marks_of([self._values[index]])
 
     def assigned(self, name: str, field: str, value: object) -> None:
         """Note a write to a register or a field. Its old copies no longer matter, except for what the value holds."""
@@ -101,13 +113,20 @@ class Copies:
         with self._lock:
             self._keep([index for index, origin in enumerate(self._origins) if origin.name != name])
 
+    def tool_call_ends(self) -> None:
+        """Stop watching what the running call of a tool has read."""
+        call = tool_call.get()
+        with self._lock:
+            self._keep([index for index, reading in enumerate(self._readings) if reading.tool_call is not call])
+
     def dropped_change(self, result: object) -> str:
-        """Return the error for a change that would be lost if the handler ended with this result; "" for none."""
+        """Return the error for a change that is lost if the handler, or its tool, returns this result; "" for none."""
         if not self._values:
             return ""
         self.passed_on(result)
+        call = tool_call.get()
         with self._lock:
-            origins = [self._origins[index] for index in self._changed()]
+            origins = [self._origins[index] for index in self._changed() if self._readings[index].tool_call is call]
         if not origins:
             return ""
         name, field = origins[0]
@@ -131,6 +150,7 @@ class Copies:
         self._values = [self._values[index] for index in indexes]
         self._marks = [self._marks[index] for index in indexes]
         self._origins = [self._origins[index] for index in indexes]
+        self._readings = [self._readings[index] for index in indexes]
 
 
 def _marks_of(values: Sequence[object]) -> list[int]:
@@ -150,6 +170,7 @@ def _parts_of(roots: Iterable[object]) -> dict[int, object]:
         level = []
         for one in new.values():
             level += [one.__closure__, one.__defaults__] if type(one) is FunctionType else gc.get_referents(one)
+    found.pop(id(()), None)  # all empty tuples are one object
     return found
 
 

@@ -131,6 +131,13 @@ async def changes_before_a_wait(ctx, _):
     await ctx.sleep("1h")
 
 
+async def passes_on_only_the_new_item(ctx, _):
+    item = {"name": "jam"}
+    ctx.conversation["cart"].append(item)
+    await ctx.post("out", item)
+    return item
+
+
 def changes_in_a_sync_handler(ctx, _):
     ctx.conversation["cart"].append("jam")
 
@@ -144,6 +151,7 @@ def changes_in_a_sync_handler(ctx, _):
         stores_only_one_of_two_changes,
         gives_a_step_only_the_context,
         changes_before_a_wait,
+        passes_on_only_the_new_item,
         changes_in_a_sync_handler,
     ],
 )

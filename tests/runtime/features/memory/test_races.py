@@ -261,6 +261,15 @@ def test_a_wait_between_the_read_and_the_write_is_refused(run_agent, in_step):
     assert "after the last wait, or in a child task" in refusal_of(bot.submit("job"))
 
 
+def test_a_turn_gives_up_its_place_while_it_waits_for_a_message(run_agent):
+    async def job(ctx, _):
+        ctx.memory["balance"] += 1
+        await ctx.next_message(timeout="1m")
+
+    bot = filled(run_agent, shop(job, concurrency=1))
+    assert "after the last wait, or in a child task" in refusal_of(bot.submit("job", conversation="bob"))
+
+
 def test_a_read_after_the_last_wait_loses_no_deposit(run_agent):
     async def job(ctx, _):
         await ctx.sleep("10s")
