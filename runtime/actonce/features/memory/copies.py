@@ -176,4 +176,5 @@ def _parts_of(roots: Iterable[object]) -> dict[int, object]:
 
 def _is_part(value: object) -> bool:
     """Whether a search goes into this object. A client, a module or `ctx` would lead to all objects of the process."""
-    return type(value) in _CALLABLE_PARTS or (kind_of(value) in _DATA and not is_inert(type(value)))
+    cls: type = type(value)
+    return cls in _CALLABLE_PARTS or (kind_of(value) in _DATA and not is_inert(cls))

@@ -23,7 +23,7 @@ def _with_targets(writes: Iterable[Write]) -> Iterator[tuple[Hashable, Write]]:
         elif isinstance(write, Wipe):
             kind = (write.name, "trim" if write.upto else "clear")
         else:
-            kind = (write.name, type(write))
+            kind = (write.name, type(write).__name__)
         numbers[kind] += 1
         yield (kind, numbers[kind]), write
 
