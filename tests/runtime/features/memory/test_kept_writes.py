@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 from tests.agents import new_agent
+from tests.marks import require
 
 from actonce import CallableSink, Effect, NonRetryable, SinkRefused, TaskFailed
-from actonce.loop import run_turn
 
 ADA = ("turn", "ada")
 LARGE = "x" * 300_000
@@ -400,8 +400,10 @@ def test_an_erased_conversation_keeps_nothing(run_agent):
     assert bot.memory("secret", conversation=ADA) is None
 
 
+@pytest.mark.slow
 def test_the_loop_keeps_the_writes_of_its_tools_but_not_its_history(run_agent):
-    pytest.importorskip("pydantic")
+    require("openai")
+    run_turn = require("actonce.loop").run_turn
 
     async def book(ctx) -> str:
         """Book a seat."""
