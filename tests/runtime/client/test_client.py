@@ -136,7 +136,7 @@ async def test_typed_values(client):
     handle = await client.submit("echo", [order], key=order.id)
     assert handle.id == f"echo/{order.id}"
     assert await handle.result(WAIT_S, returns=list[Order]) == [order]
-    assert (await handle.result(WAIT_S))[0]["price"] == "1.10"
+    assert (await handle.result(WAIT_S))[0]["price"] == Decimal("1.10")
     with pytest.raises(actonce.PayloadInvalid, match="the result does not fit"):
         await client.result(handle.id, WAIT_S, returns=Order)
     unusual = {"z": 10**30, "a": "\ud83d"}

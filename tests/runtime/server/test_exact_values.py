@@ -101,10 +101,10 @@ async def test_a_repeat_is_recognised_by_its_plain_form(replica, http, size):
     assert (await http.get(f"/result/charge/1?wait={WAIT_S}&notes=1")).json()["result"] == {"amount": 500}
 
 
-async def test_a_signal_with_other_unset_fields_is_no_repeat(replica):
+async def test_a_typed_signal_is_no_repeat_of_an_equal_one(replica):
     handle = await replica.submit("travel", make_parcel(), conversation="ada")
     sent = [Change(name="Ada"), Change(name="Ada"), Change(name="Ada", email=None)]
-    assert [await handle.signal("change", one) for one in sent] == [True, False, True]
+    assert [await handle.signal("change", one) for one in sent] == [True, True, True]
 
 
 async def test_a_token_neither_skips_validation_nor_reads_excluded_fields(replica, http):

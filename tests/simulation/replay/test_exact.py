@@ -517,7 +517,8 @@ def test_no_new_action_follows_a_changed_approval_that_cannot_be_asked_again(wor
         task = bot.submit("job")
         bot.skip("2h") if between == "a reminder" else say_yes(bot, task)
         world.deploy(bot, text="Pay each month?")
-        say_yes(bot, task)
+        if between == "a reminder":
+            say_yes(bot, task)
         assert "what nobody has approved" in failure_of(task)
     assert "charge" not in world.done
 

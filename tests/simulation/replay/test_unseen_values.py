@@ -126,7 +126,8 @@ def test_any_action_after_an_unseen_price_is_stopped(world, monkeypatch, between
         task = bot.submit("job")
         bot.skip("2h") if between == "a reminder" else say_yes(bot, task)
         world.deploy(bot, price=595)
-        say_yes(bot, task)
+        if between == "a reminder":
+            say_yes(bot, task)
         bot.skip("2d")
         assert (task.state, "charge 59500" in world.done) == (state, is_planted)
 

@@ -212,7 +212,11 @@ def test_changed_code_keeps_what_it_can_if_it_adapts() -> None:
     ("what", "error"),
     [
         ("too large", "the result of step 'draft' has 33,554,437 bytes; the limit is 33,554,432 bytes"),
-        ("no json", "the result of step 'draft' cannot be stored: result: set is not JSON-like"),
+        (
+            "no json",
+            "the result of step 'draft' cannot be stored: result: set is not JSON-like. Convert it to a list, a dict "
+            "or text, or, if it is a set or a path, put it into a dataclass",
+        ),
         ("nested", "ConfigError: step 'inner' begins inside step 'outer': a step cannot hold another one"),
         (
             "a a a#2",
