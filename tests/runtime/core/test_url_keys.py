@@ -100,10 +100,11 @@ async def test_no_key_reaches_the_disk_or_the_log(tmp_path, caplog):
         for way in ("step", "skip", "post"):
             with pytest.raises(TaskFailed, match=r"api_key=\*\*\*"):
                 await (await replica.submit("ask", way)).result(60)
-        await replica.submit("ask", "pause")
-        await sees(replica, lambda engine: bool(engine.doubts.open()))
+        paused = (await replica.submit("ask", "pause")).id
+        await sees(replica, lambda engine: any(one.key.startswith(paused) for one in engine.doubts.open()))
         async with httpx.AsyncClient(trust_env=False) as http:
-            [doubt] = (await http.get(f"http://{replica.address}/doubts")).json()
-        assert "api_key=***" in doubt["error"]
+            doubts = (await http.get(f"http://{replica.address}/doubts")).json()
+        assert paused in [doubt["task"] for doubt in doubts]
+        assert all("api_key=***" in doubt["error"] for doubt in doubts)
     assert not [file for file in tmp_path.rglob("*") if file.is_file() and KEY.encode() in file.read_bytes()]
     assert KEY not in caplog.text
