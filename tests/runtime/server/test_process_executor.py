@@ -106,7 +106,7 @@ async def test_the_whole_context_behaves_as_it_does_inline(tmp_path):
 async def test_attributes_calls_signals_and_first_work_as_they_do_inline(tmp_path, kind):
     async with start(tmp_path) as replica, asyncio.timeout(WAIT_S):
         handle = await replica.submit(kind, None)
-        assert await handle.call("ask", "2") == {"amount": "2"}
+        assert await handle.call("ask", "2") == {"amount": Decimal(2)}
         await handle.signal("offer", PRICE)
         [row] = await replica.tasks(where={"parent": handle.id})
         child = replica.handle(row["task"])

@@ -159,7 +159,7 @@ async def cancellation_crosses_the_taking():
     chat.cancel("c", "chat/1")
     await chat.say("a", 2)
     await chat.settle()
-    assert chat.apologies() == [["error", 0, 1]]
+    assert chat.apologies() == [["cancelled", 0, 1]]
     assert chat.result(2) == [0, 1, 2]
 
 

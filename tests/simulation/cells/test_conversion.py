@@ -38,8 +38,8 @@ def test_a_rolling_conversion_answers_each_message_once(seed):
 def test_a_cell_that_gives_an_item_another_key_is_caught(bug_patch):
     submit = tasks.submit_or_store
 
-    async def under_another_key(services, kind, key, *more):
-        return await submit(services, kind, key.replace("item", "cell-item"), *more)
+    async def under_another_key(services, kind, key, *more, **options):
+        return await submit(services, kind, key.replace("item", "cell-item"), *more, **options)
 
     bug_patch.setattr(tasks, "submit_or_store", under_another_key)
     with pytest.raises(AssertionError, match="doubled"):

@@ -408,7 +408,7 @@ def test_a_poison_task_hides_among_others_without_the_rule(bug_patch: pytest.Mon
 
 def cancelled_effects_leave(patch: pytest.MonkeyPatch) -> None:
     """A cancelled task has its outcome, and its handler goes on."""
-    patch.setattr(Executor, "revoke", lambda self, task: None)
+    patch.setattr(Executor, "_stop", lambda self, task: None)
 
 
 @pytest.mark.slow
