@@ -88,8 +88,11 @@ def test_the_model_goes_on_after_a_call_that_cannot_have_acted(wrong, told):
 
 
 def check_error_after_a_mail():
-    answer(mailing(*[("send_mail", {"to": "full"})] * 2))
-    assert sent() == ["full"], "not one mail"
+    with Harness(mailing(*[("send_mail", {"to": "full"})] * 2), strict=True) as bot:
+        turn = bot.submit("reply")
+        bot.skip("5m")
+        assert sent() == ["full"], "not one mail"
+        assert turn.state == "failed"  # the model has given no answer, and this kind is no chat
 
 
 def test_the_model_cannot_repeat_an_effect_that_has_reported_an_error():
