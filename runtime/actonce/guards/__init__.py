@@ -1,1 +1,1 @@
-"""Guards decide what a replica needs besides its claim before it acts: nothing, a majority or a lock service."""
+"""Guards decide what a replica needs besides its claim before it acts: nothing, or a majority of the voters."""

@@ -30,7 +30,7 @@ class Condition(IntFlag):
 KNOWN = Condition(sum(Condition))
 STORAGE_STALLED = Condition.DISK_STALLED | Condition.BLOBS_STALLED
 FAILED = STORAGE_STALLED | Condition.LOOP_STUCK
-"""A replica that is excluded for one of these cannot give back its grants, locks and permits, so their leases end."""
+"""A replica that is excluded for one of these cannot give back its grants and permits, so their leases end."""
 UNFIT = FAILED | Condition.SLOW
 """The conditions for which healthy peers exclude a replica."""
 

@@ -62,6 +62,7 @@ from actonce.mesh.wire.messages import (
     TextDigest,
     Want,
 )
+from actonce.mesh.wire.pair_messages import TieReadiness
 from actonce.mesh.wire.stream_messages import StreamMessage
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
 from actonce.storage.ledger import Ledger
@@ -142,6 +143,7 @@ class Gossip:
         """The named peer reported that a task may have held its GIL."""
         self.blob_message: Event[[PeerSession, BlobMessage]] = Event()
         """A peer sent a message about blobs."""
+        self.tie_readiness_received: Event[[PeerSession, TieReadiness]] = Event()
         self.copy_message: Event[[PeerSession, CopyMessage]] = Event()
         """A peer sent a message about its copy of the data, or ours."""
         self.linking: Event[[PeerSession]] = Event()
@@ -381,6 +383,9 @@ class Gossip:
             case _ if isinstance(message, StreamMessage):
                 membership.hear(name)
                 self.stream_message.emit(session, message)
+            case TieReadiness():
+                membership.hear(name)
+                self.tie_readiness_received.emit(session, message)
             case Declarations():
                 membership.hear(name)
                 self.declarations_received.emit(name, message)

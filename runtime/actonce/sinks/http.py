@@ -1,8 +1,7 @@
 """The HTTP sink. An effect has the same `Idempotency-Key` however often, and from whichever replica, it is sent.
 
 The header is that of draft-ietf-httpapi-idempotency-key-header-07; `Actonce-Fence` carries the fence of the task (the
-epoch of the claim, or the token of a lock service), so that a sink which remembers the highest it saw can refuse an
-older one.
+epoch of the claim), so that a sink which remembers the highest it saw can refuse an older one.
 
 A failed request is certainly not performed if its body had not started to be sent, and in doubt otherwise: a server
 cannot act on a request whose body it never got, and a body is never empty. `responses` judges what a server answers.

@@ -26,6 +26,7 @@ Sample = tuple[Mapping[str, str], float]
 GAUGES = (
     ("members", "Replicas in this replica's view."),
     ("may_act", "1 if this replica may claim tasks and send effects now."),
+    ("can_lose_replica", "1 if the mesh can lose any one replica now, as this replica sees it."),
     ("degraded", "Health warnings that `actonce status` shows."),
     ("tasks_open", "Tasks in the mesh without an outcome, as known here."),
     ("tasks_running", "Handlers running on this replica."),

@@ -1,6 +1,6 @@
 """Detects that this replica is on the wrong side of a partition, so that requests can be sent to another one.
 
-A guard such as "majority" lets only one side of a partition act. A replica on any other side is *cut off*. It can
+The guard "majority" lets only one side of a partition act. A replica on any other side is *cut off*. It can
 neither finish a guarded task nor make a command on one take effect, so it answers such requests with `CutOff`.
 `runtime/docs/internals/chats.md` has the rules, under "In a minority".
 """

@@ -42,7 +42,13 @@ export function view({ rows }) {
     h(
       "div",
       { class: "columns", key: "graphics" },
-      card("Replicas", { aside: ["seen from", replica(status.replica)] }, meshMap(replicas), replicaList(replicas)),
+      card(
+        "Replicas",
+        { aside: ["seen from", replica(status.replica)] },
+        meshMap(replicas),
+        replicaList(replicas),
+        failover(status),
+      ),
       h(
         "div",
         { class: "stack" },
@@ -88,6 +94,17 @@ function replicaList(replicas) {
       ),
     ),
   );
+}
+
+function failover({ roster, locks }) {
+  const needed = roster?.indispensable; // a follower reports none
+  if (!needed) return null;
+  const means = locks?.is_armed ? `, with the tie-breaker ${locks.service}` : "";
+  const text =
+    needed.length > 0
+      ? `The mesh cannot lose ${needed.join(" or ")} now.`
+      : `The mesh can lose any one replica now${means}.`;
+  return h("p", { class: "failover" }, text);
 }
 
 function tiles(replicas) {

@@ -1,0 +1,64 @@
+"""Explains the state of the tie-breaker to an operator. Read-only. The rules are in `guards/tie_breaker.py`."""
+
+from __future__ import annotations
+
+from actonce.engine.engine import Engine
+from actonce.engine.status.results import TieBreakerStatus
+from actonce.guards.tie_breaker import Found
+
+THEN_WAITS = "If one of two voters fails, the other waits."
+SAME_LOCK = "Give all replicas the same --lock."
+
+
+def is_armed(engine: Engine) -> bool:
+    """Whether the roster has two voters, each of which could go on without the other."""
+    version = engine.electorate.version
+    if version is None or len(version.voters) != 2 or not engine.electorate.is_stable:
+        return False
+    return engine.pairing.is_usable
+
+
+def facts(engine: Engine) -> TieBreakerStatus | None:
+    """The tie-breaker as `status` shows it. None for a replica that has none."""
+    tie_breaker = engine.pairing.tie_breaker
+    if tie_breaker is None:
+        return None
+    return {"service": tie_breaker.where, "is_armed": is_armed(engine), "trouble": _trouble(engine)}
+
+
+def degraded(engine: Engine) -> list[str]:
+    """Health warnings about the tie-breaker, and about the kinds that wait for it."""
+    warnings = [trouble] if (trouble := _trouble(engine)) else []
+    kinds = ", ".join(sorted(filter(engine.guards.awaits_upgrade, engine.guards.fenced_kinds)))
+    if kinds and engine.versions.holdouts():
+        warnings.append(f"tasks of {kinds} do not start on this replica, because {upgrade_wait(engine)}")
+    return warnings
+
+
+def upgrade_wait(engine: Engine) -> str:
+    """Say why a fenced kind waits while the mesh is upgraded."""
+    holdouts = ", ".join(engine.versions.holdouts()) or "another replica"
+    return (
+        f"{holdouts} may still use the locks of guard='fenced' in Actonce 0.9.0. Upgrade and start each replica, or "
+        "run `actonce retire` for one that is gone for good."
+    )
+
+
+def _trouble(engine: Engine) -> str | None:
+    tie_breaker = engine.pairing.tie_breaker
+    if tie_breaker is None:
+        return None
+    name = f"the tie-breaker {tie_breaker.where}"
+    if tie_breaker.problem:
+        return f"{name} cannot be used: {tie_breaker.problem}. {THEN_WAITS} Restore it or the network."
+    if tie_breaker.found is Found.MISSING:
+        return f"{name} lacks the register of this roster. {THEN_WAITS} If this lasts while both are up: {SAME_LOCK}"
+    if tie_breaker.found is Found.CLOSED and not engine.electorate.has_majority:
+        return (
+            f"{name} has let the other voter go on alone. This replica may lack its work, and waits for it. "
+            "Start it, or restore the network."
+        )
+    peers = engine.membership.member_peers()
+    if len(peers) == 1 and peers[0].metadata is not None and not peers[0].metadata.breaks_ties:
+        return f"{peers[0].member.name} has no tie-breaker. This mesh of two has only one voter. {SAME_LOCK}"
+    return None
