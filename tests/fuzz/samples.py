@@ -12,6 +12,7 @@ DIGEST = bytes(BLOB_DIGEST_BYTES)
 MESSAGES = (
     *recorded.MESSAGES,
     *recorded.STREAM_MESSAGES,
+    recorded.TIE_READINESS,
     Candidacy(2, 3, 1, True, False, 4, Proposal(5, 4, (("a", "j"), ("b", "k")))),
     messages.Stalled("chat/open", 1, 2_000, True),
     archive_messages.ArchiveNews(1, 2, 3),

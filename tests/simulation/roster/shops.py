@@ -14,6 +14,9 @@ from actonce.lab.sim.feed import FeedSink
 class Shop(Lab):
     """Replicas on hosts of their own. Those in `unguarded` start as a plain agent of release 0.9.0 did."""
 
+    guard = None
+    """That of the other replicas, if it is not the default."""
+
     def __init__(self, names, *, unguarded="", seed=1, settings=LAN):
         super().__init__(self.agent_on, names, settings, seed)
         self.one_host = False
@@ -22,7 +25,7 @@ class Shop(Lab):
         self._numbers = count()
 
     def agent_on(self, world, feed):
-        agent = new_agent("shop", guard="available" if world.name in self.unguarded else None)
+        agent = new_agent("shop", guard="available" if world.name in self.unguarded else self.guard)
         agent.sink("bank", FeedSink(feed, world))
 
         @agent.task("pay")

@@ -8,6 +8,7 @@
     python -m tests.simulation.search 1 100 --wallet      # writes that a failure keeps, with deploys and retries
     python -m tests.simulation.search 1 100 --quirks      # services that invite a wrong guess, as with a 408
     python -m tests.simulation.search 1 100 --slow-disks  # commits of up to 150 ms, and races with ctx.cancel
+    python -m tests.simulation.search 1 100 --pair        # two members with a tie-breaker, and its outages
 
 A seed gives a program of three turns, and a setup. Trial 0 has no faults, and lists the *points*: the journal appends
 and outside calls of all replicas, and the statements of a chore. Each other trial repeats that run up to one point, and

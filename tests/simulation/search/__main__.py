@@ -53,13 +53,14 @@ def parse_arguments():
     parser.add_argument("--wallet", action="store_true", help="draw orders that fail, are cancelled and are retried")
     parser.add_argument("--quirks", action="store_true", help="give the services quirks that invite a wrong guess")
     parser.add_argument("--slow-disks", action="store_true", help="add slow commits, and races with ctx.cancel")
+    parser.add_argument("--pair", action="store_true", help="run two members with a tie-breaker, which may fail too")
     parser.add_argument("--jobs", type=int, default=1, help="worker processes")
     parser.add_argument("--show", type=int, metavar="TRIAL", help="repeat and print this trial of the first program")
     return parser.parse_args()
 
 
 def subject_of(arguments, seed):
-    names = ("members", "uneven", "cart", "wallet", "quirks", "slow_disks")
+    names = ("members", "uneven", "cart", "wallet", "quirks", "slow_disks", "pair")
     return Subject.draw(seed, **{name: getattr(arguments, name) for name in names})
 
 
@@ -79,6 +80,8 @@ def command_for(arguments, seed, number):
         words.append("--quirks")
     if arguments.slow_disks:
         words.append("--slow-disks")
+    if arguments.pair:
+        words.append("--pair")
     return " ".join(words)
 
 

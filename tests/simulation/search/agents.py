@@ -81,6 +81,8 @@ def make_agent(mesh, world):
     program, setup = mesh.program, mesh.setup
     handlers = load(mesh, world)
     agent = new_agent("shop", guard=mesh.changes.guard_of(world.name))
+    if setup.store_outage:
+        agent.lock("etcd://simulated/shop")
     for service in SERVICES:
         agent.sink(service, ServiceSink(mesh.services, world, service))
     if program.chore:

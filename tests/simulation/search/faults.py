@@ -1,6 +1,6 @@
 """Counts the points of a run, and injects a plan's faults there. It knows no types of entries.
 
-At most one fault is in force at a time, so a majority can go on, unless it strikes the voter of a pair.
+At most one fault is in force at a time, so a majority can go on, unless it strikes the only voter of a pair.
 """
 
 import contextvars
@@ -10,12 +10,14 @@ from functools import partial
 from itertools import product
 
 from tests.simulation.search.plans import CUTS, Fault, Heal, Kind, Place, Point
+from tests.simulation.search.setups import StoreOutage
 
 from actonce.lab.sim.process import Crash
 
 DELIVERY_S = 0.0025
 """Just above the longest delay of a frame."""
 REJOIN_S = 0.5
+SLOW_STORE_S = 0.2
 HEAL_AFTER_S = {Heal.EARLY: 0.15, Heal.SUCCESSOR: 2.5, Heal.REPLAY: 5.0, Heal.NEXT_TURN: 5.0, Heal.END: 5.0}
 """When a fault ends at the latest."""
 
@@ -138,6 +140,7 @@ class Faults:
         self.outage = outage
         mesh.evidence.victims.update(outage.minority)
         mesh.note(f"FAULT at {' and '.join(outage.minority)}: {fault.kind}, reach {fault.reach}")
+        self.strike_store(name)
         reached = peers[: reach or 0]
         for source, target in self.links_across(outage):
             if source != name or target not in reached:
@@ -149,6 +152,20 @@ class Faults:
         else:
             self.complete(outage)
         mesh.loop.call_later(HEAL_AFTER_S[heal], self.end, outage)
+
+    def strike_store(self, victim):
+        store = self.mesh.locks
+        store.end_faults()
+        match self.mesh.setup.store_outage:
+            case StoreOutage.VICTIM:
+                store.unreachable.add(victim)
+            case StoreOutage.DOWN:
+                store.down = True
+            case StoreOutage.SLOW:
+                store.slow_s = dict.fromkeys(self.mesh.names, SLOW_STORE_S)
+                store.lost_share = 0.1
+            case StoreOutage.WIPED:
+                store.registers.clear()
 
     def links_across(self, outage):
         if outage.fault.kind is Kind.LEAVE:
@@ -190,6 +207,7 @@ class Faults:
         """End this outage, if it is still in force."""
         if outage is not None and outage is self.outage:
             self.outage = None
+            self.mesh.locks.end_faults()
             self.restore(outage)
 
     def restore(self, outage):

@@ -23,6 +23,7 @@ from tests.simulation.search.users import Users
 from tests.simulation.search.wallet_tasks import WalletTasks
 
 from actonce.core.settings import Settings
+from actonce.engine.status import pairs
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.memory import recall
 from actonce.engine.status.steps import finish
@@ -167,6 +168,8 @@ class Mesh(Lab):
         return has_finished
 
     def has_full_roster(self, engine):
+        if self.setup.store_outage:
+            return pairs.is_armed(engine)
         if self.setup.is_pair:
             return engine.electorate.is_stable
         return engine.electorate.votes and len(engine.electorate.version.voters) == len(self.names)

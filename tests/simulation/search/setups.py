@@ -20,6 +20,16 @@ class Quirk(StrEnum):
     STORES_REFUSALS = "it repeats the refusal that it has stored under a key, and says so"
 
 
+class StoreOutage(StrEnum):
+    """What happens to a pair's tie-breaker for as long as a fault lasts."""
+
+    NONE = "nothing"
+    VICTIM = "the struck replica cannot reach it"
+    DOWN = "it is down"
+    SLOW = "it answers slowly, and loses messages"
+    WIPED = "it loses its data"
+
+
 @dataclass(frozen=True)
 class Service:
     """What a service supports. Its sink and its effects declare exactly that."""
@@ -56,6 +66,9 @@ class Setup:
     deployed_guard: str | None = None
     """The guard that a rolling deploy brings during the turns. Before it, the agent has the other one."""
 
+    store_outage: StoreOutage | None = None
+    """Set for a pair with a tie-breaker."""
+
     @property
     def blind_sinks(self):
         """The names of the sinks whose lookups always miss."""
@@ -68,7 +81,7 @@ class Setup:
 
     @property
     def is_pair(self):
-        """Whether the mesh has two members, of which the autopilot lets one vote."""
+        """Whether the mesh has two members, of which the autopilot lets one vote unless they have a tie-breaker."""
         return len(self.members) == 2
 
 
@@ -123,6 +136,11 @@ def with_slow_disks(setup, seed):
     members = setup.members
     slow = members if rng.random() < 0.5 else rng.sample(members, rng.randint(1, len(members)))
     return replace(setup, commit_s={name: rng.choice((0.03, 0.08, 0.08, 0.15)) for name in slow})
+
+
+def with_tie_breaker(setup, seed):
+    rng = random.Random(f"pair/{seed}")
+    return replace(setup, store_outage=rng.choices(list(StoreOutage), (4, 3, 1, 2, 1))[0])
 
 
 def make_uneven(setup, seed):

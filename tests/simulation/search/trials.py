@@ -20,7 +20,7 @@ from tests.simulation.search.programs import Generator, Program
 from tests.simulation.search.promises import broken_promises, compare_replicas, repeated_actions
 from tests.simulation.search.races import draw_races
 from tests.simulation.search.services import ASSUMED_LAG_S
-from tests.simulation.search.setups import draw_setup, make_quirky, make_uneven, with_slow_disks
+from tests.simulation.search.setups import draw_setup, make_quirky, make_uneven, with_slow_disks, with_tie_breaker
 from tests.simulation.search.wallets import draw_wallet, judge_wallet
 
 from actonce.core import sink
@@ -58,11 +58,13 @@ class Subject:
         self.calm_items = cache(self.count_calm_items)
 
     @classmethod
-    def draw(cls, seed, *, members=None, uneven=False, cart=False, wallet=False, quirks=False, slow_disks=False):
+    def draw(
+        cls, seed, *, members=None, uneven=False, cart=False, wallet=False, quirks=False, slow_disks=False, pair=False
+    ):
         program = Program(cart=draw_cart(seed)) if cart else Generator(seed).program()
         if wallet:
             program = Program(wallet=draw_wallet(seed))
-        setup = draw_setup(seed, members=members)
+        setup = with_tie_breaker(draw_setup(seed, members="ab"), seed) if pair else draw_setup(seed, members=members)
         if quirks:
             setup = make_quirky(setup, seed)
         if slow_disks:
@@ -134,7 +136,7 @@ class Subject:
         """Run a chore alone, with nothing that would make it run again."""
         program = Program(chore=replace(chore, error_at=None, outage_at=None))
         alone = replace(self.setup, members="a", lagging="", changes_roster=False, is_flaky=False, unloads=False)
-        calm = Subject(program, replace(alone, commit_s={})).without_faults
+        calm = Subject(program, replace(alone, commit_s={}, store_outage=None)).without_faults
         assert not calm.breakdowns, calm.breakdowns
         assert calm.evidence.results["chore"][0][0], calm.log
         return items.count_items(calm.evidence)
