@@ -23,6 +23,7 @@ SENTENCES = [
     "one run of the handler explains all that the task has done",
     "No handler or model is told that a side effect failed while it may have happened",
     "a person resolves it if it is in doubt",
+    "Either of two replicas may fail if they have a tie-breaker",
     "runs at most once on each side",
     "a deduplicating sink performs it once even in a long partition",
 ]

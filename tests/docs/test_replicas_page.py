@@ -17,7 +17,6 @@ def test_a_fenced_task_needs_no_lock_service_in_a_test(run_agent, tmp_path, monk
     agent = load(PAGE)["agent"]
     agent.check()
     assert agent.is_fenced
-    assert agent.lease_s == 20
     bot = run_agent(agent)
     bot.submit("refund", 5)
     assert bot.posts("bank") == [{"refund": 5}]

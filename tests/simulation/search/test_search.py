@@ -73,6 +73,11 @@ def test_faults_of_either_member_of_a_pair_break_no_promise(seed):
     assert search(seed, 4, members="ab") == []
 
 
+@pytest.mark.seeds(slow=[1], release=range(2, 8), soak=range(8, 200))
+def test_a_pair_with_a_tie_breaker_breaks_no_promise(seed):
+    assert search(seed, 4, pair=True) == []
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [expected_while_known(name) for name in HUNTS])
 def test_the_search_does_not_find(name):
