@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 from actonce.core.auth.signatures import Secrets
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
+from actonce.core.kinds import KindOrHandler, kind_name
 from actonce.core.naming import Key, check_name, parse_duration_s
 from actonce.model.conversations import KeyFunction, check_key_function
 from actonce.model.reclaim import RECLAIM
@@ -127,7 +128,7 @@ class SourceDeclarations:
         self,
         period: Duration,
         *,
-        kind: str,
+        kind: KindOrHandler,
         name: str | None = None,
         timeout: Duration = "1m",
         placement: str = "spread",
@@ -156,11 +157,12 @@ class SourceDeclarations:
         """
         if placement == "local":
             raise ConfigError("placement='local': nobody receives a poll; use 'spread' or 'primary'")
+        item_kind = kind_name(kind)
         period_s = parse_duration_s(period)
         timeout_s = parse_duration_s(timeout)
 
         def register(function: Function) -> Function:
-            made = Poll(self._name_source(function, name), function, kind, period_s, timeout_s)
+            made = Poll(self._name_source(function, name), function, item_kind, period_s, timeout_s)
             self._task(
                 kind=made.task,
                 retries=ATTEMPTS,
@@ -181,7 +183,7 @@ class SourceDeclarations:
         self,
         path: str,
         *,
-        kind: str,
+        kind: KindOrHandler,
         id_header: str | None = None,
         id_field: str | Sequence[str] | None = None,
         signature: str | None = None,
@@ -218,6 +220,7 @@ class SourceDeclarations:
                 either function fails, the sender gets status 400 and nothing is stored.
         """
         check_key_function(conversation)
+        kind = kind_name(kind)
         hook = make_webhook(
             path, kind=kind, id_header=id_header, id_field=id_field, signature=signature, secret=secret, headers=headers
         )

@@ -7,7 +7,7 @@ place of the name.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypedDict, TypeForm, Unpack, overload
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
@@ -18,7 +18,17 @@ from actonce.features.replay.records import bounded
 RetryOn = type[Exception] | tuple[type[Exception], ...] | Callable[[Any], bool]
 
 
-class Step:
+class StepOptions(TypedDict, total=False):
+    """The options of a `Step` other than `returns`, for its overloads."""
+
+    key: object
+    retries: int
+    timeout: Duration | None
+    backoff: Duration
+    retry_on: RetryOn
+
+
+class Step[Returns = Any]:
     """A step's name with options: `ctx.step(Step("model", retries=3, timeout="30s"), ask, prompt)`.
 
     A retry of the step does not repeat the side effects that its function has made. After the last retry, `ctx.step`
@@ -43,6 +53,12 @@ class Step:
 
     __slots__ = ("_debt", "_tool", "backoff_s", "key", "name", "retries", "retry_on", "returns", "timeout_s")
 
+    @overload
+    def __init__(self: Step[None], name: str, *, returns: None = None, **options: Unpack[StepOptions]) -> None: ...
+    @overload
+    def __init__[T = Any](
+        self: Step[TypeForm[T]], name: str, *, returns: TypeForm[T], **options: Unpack[StepOptions]
+    ) -> None: ...
     def __init__(
         self,
         name: str,
