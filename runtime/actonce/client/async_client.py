@@ -8,17 +8,18 @@ async with Client(["10.0.0.1:7420", "10.0.0.2:7420"], secret=secret) as client:
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Self
+from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from actonce.client.cells import CellSession
 from actonce.client.http_backend import TIMEOUT_S, HttpBackend
 from actonce.client.network import AsyncNetwork
-from actonce.client.operations import Operations, TaskOperations
+from actonce.client.operations import Operations, SubmitOptions, TaskOperations
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
+from actonce.core.kinds import AnyFunction, AsyncFunction
 
 
-class ClientHandle(TaskOperations):
+class ClientHandle[Result = Any](TaskOperations[Result]):
     """A task as a `Client` sees it. Its `id` is valid in every process: `client.handle(id)` finds it again."""
 
 
@@ -65,6 +66,22 @@ class Client(Operations[ClientHandle]):
             addresses, secret=secret, token=token, timeout_s=timeout_s, network=AsyncNetwork(tls)
         )
         super().__init__(CellSession(self._http), ClientHandle)
+
+    if TYPE_CHECKING:
+        # The base class cannot give a type argument to its class of handles, so it cannot declare these.
+        @overload
+        async def submit(
+            self, kind: str, payload: object, **options: Unpack[SubmitOptions[ClientHandle]]
+        ) -> ClientHandle[Any]: ...
+        @overload
+        async def submit[P, R](
+            self, kind: AsyncFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[ClientHandle]]
+        ) -> ClientHandle[R]: ...
+        @overload
+        async def submit[P, R](
+            self, kind: AnyFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[ClientHandle]]
+        ) -> ClientHandle[R]: ...
+        async def submit(self, kind: Any, payload: Any, **options: Any) -> Any: ...
 
     def __repr__(self) -> str:
         return f"Client({self._http.addresses!r})"

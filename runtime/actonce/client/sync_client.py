@@ -3,28 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Self
+from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from actonce.client.blocking_operations import BlockingOperations, BlockingTaskOperations
 from actonce.client.cells import CellSession
 from actonce.client.http_backend import TIMEOUT_S, HttpBackend
 from actonce.client.network import BlockingNetwork, run_blocking
-from actonce.client.operations import Operations, TaskOperations
+from actonce.client.operations import Operations, SubmitOptions, TaskOperations
 from actonce.client.session import Session
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
+from actonce.core.kinds import AnyFunction, AsyncFunction
+from actonce.core.values.typed import FunctionTypes
 
 
-class SyncClientHandle(BlockingTaskOperations):
+class SyncClientHandle[Result = Any](BlockingTaskOperations[Result]):
     """`ClientHandle` with blocking methods."""
 
     id: str
     new: bool
 
     def __init__(
-        self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "", slot: int | None = None
+        self,
+        session: Session,
+        task: str,
+        *,
+        new: bool,
+        exists: bool,
+        owner: str = "",
+        slot: int | None = None,
+        types: FunctionTypes | None = None,
     ) -> None:
-        self._operations = TaskOperations(session, task, new=new, exists=exists, owner=owner, slot=slot)
+        self._operations = TaskOperations(session, task, new=new, exists=exists, owner=owner, slot=slot, types=types)
         self.id = task
         self.new = new
 
@@ -48,6 +58,22 @@ class SyncClient(BlockingOperations[SyncClientHandle]):
             addresses, secret=secret, token=token, timeout_s=timeout_s, network=BlockingNetwork(tls)
         )
         self._operations = Operations(CellSession(self._http), SyncClientHandle)
+
+    if TYPE_CHECKING:
+        # The base class cannot give a type argument to its class of handles, so it cannot declare these.
+        @overload
+        def submit(
+            self, kind: str, payload: object, **options: Unpack[SubmitOptions[SyncClientHandle]]
+        ) -> SyncClientHandle[Any]: ...
+        @overload
+        def submit[P, R](
+            self, kind: AsyncFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[SyncClientHandle]]
+        ) -> SyncClientHandle[R]: ...
+        @overload
+        def submit[P, R](
+            self, kind: AnyFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[SyncClientHandle]]
+        ) -> SyncClientHandle[R]: ...
+        def submit(self, kind: Any, payload: Any, **options: Any) -> Any: ...
 
     def __repr__(self) -> str:
         return f"SyncClient({self._http.addresses!r})"

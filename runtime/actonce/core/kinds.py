@@ -17,6 +17,9 @@ from actonce.core.errors import ConfigError
 type KindOrHandler = str | Callable[..., Any]
 """The name of a kind, or its handler."""
 
+type KindTaking[Payload] = str | Callable[[Any, Payload], object]
+"""The same, for a call whose payload a type checker should compare with the handler's."""
+
 type AsyncFunction[**Arguments, Result] = Callable[Arguments, Awaitable[Result]]
 
 type AnyFunction[**Arguments, Result] = Callable[Arguments, Awaitable[Result]] | Callable[Arguments, Result]

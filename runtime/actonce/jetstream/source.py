@@ -22,6 +22,7 @@ from nats.aio.msg import Msg
 from nats.js import JetStreamContext
 
 from actonce.core.errors import ActonceError, ConfigError, Draining, PayloadInvalid, PayloadTooLarge, told
+from actonce.core.kinds import KindOrHandler, kind_name
 from actonce.core.naming import check_name, is_key_text
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.features.sources.listeners import SourceContext, submit_dead_letter
@@ -70,7 +71,7 @@ class JetStreamSource:
         agent: Agent,
         url: str,
         *,
-        kind: str,
+        kind: KindOrHandler,
         partitions: int = 16,
         mesh: int = 0,
         meshes: int = 1,
@@ -98,6 +99,7 @@ class JetStreamSource:
         """
         if not isinstance(agent, Agent):
             raise ConfigError("the first argument of JetStreamSource is the agent, and the second the URL")
+        kind = kind_name(kind)
         check_name("a kind", kind)
         _check_number("partitions", partitions, least=1, most=PARTITIONS_MAX)
         _check_number("meshes", meshes, least=1, most=partitions)

@@ -58,7 +58,7 @@ class _ItemFields(NamedTuple):
     """The item's external id. Items with equal kind and key are one task, however often they are found."""
     payload: Any
     """JSON-like or typed."""
-    kind: str | None = None
+    kind: KindOrHandler | None = None
 
 
 class Item(_ItemFields):
@@ -70,7 +70,9 @@ class Item(_ItemFields):
 
     conversation: Key | None = None
 
-    def __new__(cls, key: Key, payload: Any, kind: str | None = None, *, conversation: Key | None = None) -> Item:
+    def __new__(
+        cls, key: Key, payload: Any, kind: KindOrHandler | None = None, *, conversation: Key | None = None
+    ) -> Item:
         item = super().__new__(cls, key, payload, kind)
         item.conversation = conversation
         return item
@@ -79,7 +81,7 @@ class Item(_ItemFields):
 class Polled(NamedTuple):
     """The result of a poll. A plain tuple of the same fields works too."""
 
-    items: Sequence[Item | tuple[Key, Any] | tuple[Key, Any, str | None]]
+    items: Sequence[Item | tuple[Key, Any] | tuple[Key, Any, KindOrHandler | None]]
     cursor: Any
     """Where the next call continues. Opaque, and always of the same type. None only until there is a first cursor."""
     more: bool = False

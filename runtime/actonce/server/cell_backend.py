@@ -63,7 +63,9 @@ class CellBackend(LocalBackend):
             task, is_new = await self._remote(elsewhere).submit(keyed)
         return task, is_new or submission.key is None
 
-    async def outcome(self, task: TaskRef, timeout_s: float | None, returns: Any) -> tuple[bool, Any]:
+    async def outcome(
+        self, task: TaskRef, timeout_s: float | None, returns: Any, declared: Any = None
+    ) -> tuple[bool, Any]:
         if not self._is_cell:
             return await super().outcome(task, timeout_s, returns)
         now = self._queries.now  # the two loops may have different clocks

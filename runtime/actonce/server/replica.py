@@ -18,13 +18,13 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 import anyio
 import anyio.to_thread
 
 from actonce.client.network import AsyncNetwork
-from actonce.client.operations import Operations
+from actonce.client.operations import Operations, SubmitOptions
 from actonce.client.session import Session
 from actonce.core.auth.secret_checks import short_secret_warning
 from actonce.core.auth.tls_options import Tls, checked_tls
@@ -32,6 +32,7 @@ from actonce.core.controls import guard_loggers
 from actonce.core.durations import Duration
 from actonce.core.errors import ActonceError, ReplicaFailed
 from actonce.core.files import require_posix
+from actonce.core.kinds import AnyFunction, AsyncFunction
 from actonce.core.logs import revive_loggers
 from actonce.core.naming import as_seconds
 from actonce.core.placement import NO_TRAITS, Traits
@@ -202,6 +203,20 @@ class Replica(Operations[Handle]):
         self._front: TlsFront
         self._runner: ThreadRunner
         self._body: anyio.CancelScope
+
+    if TYPE_CHECKING:
+        # The base class cannot give a type argument to its class of handles, so it cannot declare these.
+        @overload
+        async def submit(self, kind: str, payload: object, **options: Unpack[SubmitOptions[Handle]]) -> Handle[Any]: ...
+        @overload
+        async def submit[P, R](
+            self, kind: AsyncFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[Handle]]
+        ) -> Handle[R]: ...
+        @overload
+        async def submit[P, R](
+            self, kind: AnyFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[Handle]]
+        ) -> Handle[R]: ...
+        async def submit(self, kind: Any, payload: Any, **options: Any) -> Any: ...
 
     def __repr__(self) -> str:
         return f"Replica({self._setup.agent.name!r}, name={self._setup.name!r})"

@@ -21,10 +21,10 @@ from typing import cast
 from actonce.client.network import iterate_blocking, run_blocking
 from actonce.client.operations import {names}
 
-class BlockingTaskOperations:
+class BlockingTaskOperations[Result = Any]:
     """The methods of `SyncClientHandle`."""
 
-    _operations: TaskOperations
+    _operations: TaskOperations[Result]
 
 {of_task}
 
@@ -48,7 +48,8 @@ def wrapper(method, documented_at, overloaded):
         call = f"iterate_blocking({call})"
     elif isinstance(method, ast.AsyncFunctionDef):
         call = f"run_blocking({call})"
-    head = f"    def {method.name}({ast.unparse(method.args)}) -> {returns}:"
+    generics = f"[{', '.join(map(ast.unparse, method.type_params))}]" if method.type_params else ""
+    head = f"    def {method.name}{generics}({ast.unparse(method.args)}) -> {returns}:"
     if "overload" in map(ast.unparse, method.decorator_list):
         return f"    @overload\n{head} ..."
     if method.name in overloaded and returns != "Any":  # mypy infers a common base of the overloads' results

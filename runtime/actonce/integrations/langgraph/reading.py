@@ -13,6 +13,7 @@ from langgraph.pregel import Pregel
 from langgraph.types import StateSnapshot
 
 from actonce import Client, ConfigError, Replica, SyncClient
+from actonce.core.kinds import KindOrHandler, kind_name
 from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.graph import plain_copy
 from actonce.integrations.langgraph.history import read_whole
@@ -25,15 +26,25 @@ _Result = TypeVar("_Result")
 
 @overload
 def read_state(
-    client: SyncClient, kind: str, key: object, graph: Any, config: RunnableConfig | None = None, **options: Any
+    client: SyncClient,
+    kind: KindOrHandler,
+    key: object,
+    graph: Any,
+    config: RunnableConfig | None = None,
+    **options: Any,
 ) -> StateSnapshot: ...
 @overload
 def read_state(
-    client: Client | Replica, kind: str, key: object, graph: Any, config: RunnableConfig | None = None, **options: Any
+    client: Client | Replica,
+    kind: KindOrHandler,
+    key: object,
+    graph: Any,
+    config: RunnableConfig | None = None,
+    **options: Any,
 ) -> Coroutine[Any, Any, StateSnapshot]: ...
 def read_state(
     client: Client | SyncClient | Replica,
-    kind: str,
+    kind: KindOrHandler,
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -52,15 +63,25 @@ def read_state(
 
 @overload
 def read_history(
-    client: SyncClient, kind: str, key: object, graph: Any, config: RunnableConfig | None = None, **options: Any
+    client: SyncClient,
+    kind: KindOrHandler,
+    key: object,
+    graph: Any,
+    config: RunnableConfig | None = None,
+    **options: Any,
 ) -> list[StateSnapshot]: ...
 @overload
 def read_history(
-    client: Client | Replica, kind: str, key: object, graph: Any, config: RunnableConfig | None = None, **options: Any
+    client: Client | Replica,
+    kind: KindOrHandler,
+    key: object,
+    graph: Any,
+    config: RunnableConfig | None = None,
+    **options: Any,
 ) -> Coroutine[Any, Any, list[StateSnapshot]]: ...
 def read_history(
     client: Client | SyncClient | Replica,
-    kind: str,
+    kind: KindOrHandler,
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -84,11 +105,13 @@ class _Fetched(Checkpointer):
 
 
 class _Reading:
-    def __init__(self, client: Any, kind: str, key: object, graph: Any, config: RunnableConfig | None) -> None:
+    def __init__(
+        self, client: Any, kind: KindOrHandler, key: object, graph: Any, config: RunnableConfig | None
+    ) -> None:
         if not isinstance(graph, Pregel):
             raise ConfigError(f"reading a thread needs its compiled graph, not {type(graph).__name__}")
         self._client = client
-        self._conversation = (kind, key)
+        self._conversation = (kind_name(kind), key)
         self._graph: Any = graph
         self._config = with_thread(graph, config, default=str(key))
         self._thread_id: str = self._config["configurable"]["thread_id"]
