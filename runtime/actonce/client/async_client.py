@@ -7,7 +7,7 @@ async with Client(["10.0.0.1:7420", "10.0.0.2:7420"], secret=secret) as client:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from actonce.client.cells import CellSession
@@ -16,7 +16,7 @@ from actonce.client.network import AsyncNetwork
 from actonce.client.operations import Operations, SubmitOptions, TaskOperations
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
-from actonce.core.kinds import AnyFunction, AsyncFunction
+from actonce.core.signatures import Fitting, Handler, MaybeAwaitable
 
 
 class ClientHandle[Result = Any](TaskOperations[Result]):
@@ -75,11 +75,14 @@ class Client(Operations[ClientHandle]):
         ) -> ClientHandle[Any]: ...
         @overload
         async def submit[P, R](
-            self, kind: AsyncFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[ClientHandle]]
+            self, kind: Handler[P, Awaitable[R]], payload: Fitting[P], **options: Unpack[SubmitOptions[ClientHandle]]
         ) -> ClientHandle[R]: ...
         @overload
         async def submit[P, R](
-            self, kind: AnyFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[ClientHandle]]
+            self,
+            kind: Handler[P, MaybeAwaitable[R]],
+            payload: Fitting[P],
+            **options: Unpack[SubmitOptions[ClientHandle]],
         ) -> ClientHandle[R]: ...
         async def submit(self, kind: Any, payload: Any, **options: Any) -> Any: ...
 

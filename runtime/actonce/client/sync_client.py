@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from actonce.client.blocking_operations import BlockingOperations, BlockingTaskOperations
@@ -13,7 +13,7 @@ from actonce.client.operations import Operations, SubmitOptions, TaskOperations
 from actonce.client.session import Session
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
-from actonce.core.kinds import AnyFunction, AsyncFunction
+from actonce.core.signatures import Fitting, Handler, MaybeAwaitable
 from actonce.core.values.typed import FunctionTypes
 
 
@@ -67,11 +67,17 @@ class SyncClient(BlockingOperations[SyncClientHandle]):
         ) -> SyncClientHandle[Any]: ...
         @overload
         def submit[P, R](
-            self, kind: AsyncFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[SyncClientHandle]]
+            self,
+            kind: Handler[P, Awaitable[R]],
+            payload: Fitting[P],
+            **options: Unpack[SubmitOptions[SyncClientHandle]],
         ) -> SyncClientHandle[R]: ...
         @overload
         def submit[P, R](
-            self, kind: AnyFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[SyncClientHandle]]
+            self,
+            kind: Handler[P, MaybeAwaitable[R]],
+            payload: Fitting[P],
+            **options: Unpack[SubmitOptions[SyncClientHandle]],
         ) -> SyncClientHandle[R]: ...
         def submit(self, kind: Any, payload: Any, **options: Any) -> Any: ...
 

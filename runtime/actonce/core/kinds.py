@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 import weakref
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from types import MethodType
 from typing import Any
 
@@ -17,17 +17,6 @@ from actonce.core.errors import ConfigError
 type KindOrHandler = str | Callable[..., Any]
 """The name of a kind, or its handler."""
 
-type KindTaking[Payload] = str | Callable[[Any, Payload], object]
-"""The same, for a call whose payload a type checker should compare with the handler's."""
-
-type AsyncFunction[**Arguments, Result] = Callable[Arguments, Awaitable[Result]]
-
-type AnyFunction[**Arguments, Result] = Callable[Arguments, Awaitable[Result]] | Callable[Arguments, Result]
-"""The overload for sync functions takes this, after one for `AsyncFunction`.
-
-A plain `Callable` would fit async functions too. mypy would then call the result `Any` if the function's signature
-has an `Any` in it, as in `dict[str, Any]`.
-"""
 
 _kinds: dict[tuple[int, int], set[str]] = {}
 """By `_identity`, the kinds of each handler that is alive."""

@@ -13,7 +13,7 @@ import asyncio
 import logging
 import math
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -32,11 +32,11 @@ from actonce.core.controls import guard_loggers
 from actonce.core.durations import Duration
 from actonce.core.errors import ActonceError, ReplicaFailed
 from actonce.core.files import require_posix
-from actonce.core.kinds import AnyFunction, AsyncFunction
 from actonce.core.logs import revive_loggers
 from actonce.core.naming import as_seconds
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
+from actonce.core.signatures import Fitting, Handler, MaybeAwaitable
 from actonce.core.world import Cancel
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
@@ -210,11 +210,11 @@ class Replica(Operations[Handle]):
         async def submit(self, kind: str, payload: object, **options: Unpack[SubmitOptions[Handle]]) -> Handle[Any]: ...
         @overload
         async def submit[P, R](
-            self, kind: AsyncFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[Handle]]
+            self, kind: Handler[P, Awaitable[R]], payload: Fitting[P], **options: Unpack[SubmitOptions[Handle]]
         ) -> Handle[R]: ...
         @overload
         async def submit[P, R](
-            self, kind: AnyFunction[[Any, P], R], payload: P, **options: Unpack[SubmitOptions[Handle]]
+            self, kind: Handler[P, MaybeAwaitable[R]], payload: Fitting[P], **options: Unpack[SubmitOptions[Handle]]
         ) -> Handle[R]: ...
         async def submit(self, kind: Any, payload: Any, **options: Any) -> Any: ...
 
