@@ -53,6 +53,7 @@ class Step[Returns = Any]:
 
     __slots__ = ("_debt", "_tool", "backoff_s", "key", "name", "retries", "retry_on", "returns", "timeout_s")
 
+    # The class's parameter is the type of `returns`. It tells a checker whether the step has its function's result.
     @overload
     def __init__(self: Step[None], name: str, *, returns: None = None, **options: Unpack[StepOptions]) -> None: ...
     @overload
