@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -130,8 +131,10 @@ CLIENT_BLOCKS = ["import Client", "def follow"]
 
 
 @pytest.mark.anyio
-async def test_the_client_prints_what_the_page_shows(capsys):
-    async with start(load("guide/tasks", without=CLIENT_BLOCKS)["agent"]) as replica:
+async def test_the_client_prints_what_the_page_shows(capsys, monkeypatch):
+    bot = SimpleNamespace(**load("guide/tasks", without=CLIENT_BLOCKS))
+    monkeypatch.setitem(sys.modules, "bot", bot)
+    async with start(bot.agent) as replica:
         await asyncio.to_thread(load_source, re.sub(r"127\.0\.0\.1:\d+", replica.address, code("guide/tasks")[1]))
         assert capsys.readouterr().out == code("guide/tasks", "text")[0]
         listing, explanation = await enter_all(code("guide/tasks", "console")[0], replica)

@@ -19,7 +19,7 @@ def test_a_fake_model_answers_in_json(run_agent):
         return {"content": '{"cents": 1250, "due": "2030-05-01"}'}
 
     guide = load("guide/tools")
-    guide["MODEL"]["client"] = model
+    guide["read"].__globals__["client"] = model
     assert run_agent(guide["agent"], strict=True).submit("read", "Please pay.").result().cents == 1250
 
 

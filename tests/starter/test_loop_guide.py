@@ -44,12 +44,16 @@ def invoices(provider, monkeypatch):
     return runpy.run_path(str(DOCS.parent / "examples" / "recipes" / "invoice_agent.py"))
 
 
+def model_of(guide):
+    return {"client": guide["client"], "model": "gpt-5.4-mini"}
+
+
 def test_the_opening_agent_has_twenty_lines():
     assert len(blocks(page("guide/tools"))[0][1].splitlines()) <= 20
 
 
 def test_a_refund_is_made_once_despite_a_crash(guide, run_agent):
-    guide["MODEL"]["client"] = guide["fake_model"]
+    guide["reply"].__globals__["client"] = guide["fake_model"]
     bot = run_agent(guide["agent"], strict=True)
     turn = bot.submit("reply", {"chat": "ada", "text": "Refund invoice 7"})
     assert bot.posts("refunds") == []
@@ -72,7 +76,7 @@ async def test_the_reader_gets_the_words_of_an_answer(guide, provider):
     async with examples.start(guide["agent"]) as replica, Client(replica.address) as client:
         turn = await client.submit("reply", {"chat": "ada", "text": "Is it paid?"})
         events = await guide["read_stream"](client, turn.id)
-    await guide["MODEL"]["client"].close()
+    await guide["client"].close()
     assert "".join(event for event in events if isinstance(event, str)) == "It is paid."
 
 
@@ -181,7 +185,7 @@ def test_a_rate_limit_counts_the_clients_own_retries(guide, provider, run_agent)
 
     @guide["agent"].task("ask")
     async def ask(ctx, text):
-        return await guide["run_turn"](ctx, text, prompt="", quota="model", **guide["MODEL"])
+        return await guide["run_turn"](ctx, text, prompt="", quota="model", **model_of(guide))
 
     provider.replies = [Refusal(500)]
     bot = run_agent(guide["agent"])
@@ -214,7 +218,7 @@ def test_a_wrong_call_names_its_cure(guide, run_agent, options, error):
     @guide["agent"].task("wrong", retries=0)
     async def wrong(ctx, _):
         for _ in range(2):
-            await guide["run_turn"](ctx, **{"message": "Hi", "prompt": "", **guide["MODEL"], **options})
+            await guide["run_turn"](ctx, **{"message": "Hi", "prompt": "", **model_of(guide), **options})
 
     with pytest.raises(TaskFailed, match=error):
         run_agent(guide["agent"]).submit("wrong", None).result()
