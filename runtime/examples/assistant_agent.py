@@ -64,7 +64,7 @@ async def use_tool(ctx: Context, message: Message) -> str | None:
         case ["drop", *words] if words:
             return "Dropped." if await ctx.unschedule(" ".join(words)) else "There is no such reminder."
         case ["research", *topics] if topics:
-            spawns = [ctx.spawn("research", Message(message.user, one)) for one in topics]
+            spawns = [ctx.spawn(research, Message(message.user, one)) for one in topics]
             jobs = await asyncio.gather(*spawns)
             return " ".join(await ctx.gather(*jobs))
     return None
@@ -81,7 +81,7 @@ async def remind(ctx: Context, name: str) -> None:
     await say(ctx, f"Reminder: {name}")
 
 
-@agent.on_failure("chat")
+@agent.on_failure(chat)
 async def apologise(ctx: Context, failure: Failure) -> None:
     if failure.cause != "interrupted":
         await say(ctx, f"Sorry, I could not answer {' '.join(one.text for one in failure.messages)!r}.")

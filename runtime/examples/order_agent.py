@@ -55,7 +55,7 @@ async def change_count(items: dict[str, int], call: IncomingCall) -> None:
 
 def shop(client: SyncClient) -> None:
     """Place an order, change it, and follow it until it has shipped."""
-    placed = client.submit("order", {"tea": 2}, attributes={"customer": "acme"})
+    placed = client.submit(order, {"tea": 2}, attributes={"customer": "acme"})
 
     def change(article: str, count: int) -> None:
         try:

@@ -61,7 +61,7 @@ async def use(ctx: Context, name: str, arguments: str) -> str:
             case "remember", {"fact": str(fact)} if len(fact) <= 300:
                 ctx.conversation.list("facts").append(fact)
             case "remind", {"text": str(text), "minutes": int() | float() as minutes}:
-                await ctx.spawn("remind", {"text": text}, delay=60.0 * minutes)
+                await ctx.spawn(remind, {"text": text}, delay=60.0 * minutes)
             case _:
                 return f"error: no tool {name!r} takes {arguments}"
     except (TypeError, ValueError, OverflowError, MemoryFull, MemoryInvalid, PayloadInvalid) as error:

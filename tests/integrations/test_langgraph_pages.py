@@ -9,7 +9,7 @@ pytest.importorskip("langgraph")
 pytest.importorskip("langchain")
 
 from langchain.agents import create_agent
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, HumanMessage
 from langchain_core.tools import tool
 from langgraph.types import interrupt
 from tests.docs.pages import DOCS
@@ -53,7 +53,8 @@ async def open_page():
     source = (DOCS.parent / "examples" / "integrations" / "langgraph_editable.py").read_text()
     agent = new_agent("shop")
     graph = durable(create_agent(Clerk(lines=[]), [buy]), reads=["buy"], stream=True, approve=True)
-    exec(source[source.index("agent.chat(") :], {"agent": agent, "graph": graph, "Context": Context, "Any": Any})
+    imported = {"Context": Context, "Any": Any, "HumanMessage": HumanMessage}
+    exec(source[source.index("agent.chat(") :], {"agent": agent, "graph": graph, **imported})
     lab = Lab(agent, "abc", SETTINGS, roster=tuple("abc"))
     await lab.form()
     return Page(User(lab))

@@ -12,6 +12,7 @@ the id of its turn, and the handler continues from the checkpoint at which the l
 import os
 from typing import Any
 
+from langchain_core.messages import HumanMessage
 from langchain_openai import ChatOpenAI
 from langgraph.graph import START, MessagesState, StateGraph
 
@@ -35,7 +36,7 @@ async def reply(ctx: Context, message: dict[str, Any]) -> str:
     ends = ctx.conversation.map("ends")  # The id of a turn -> its last checkpoint.
     kept = [ends[one["turn"]] for one in message["messages"] if "turn" in one and one["turn"] in ends]
     start = kept[-1] if kept else {"thread_id": ctx.task}  # An edit of the first message begins a new thread.
-    state = await graph.ainvoke({"messages": [("user", message["text"])]}, {"configurable": start})
+    state = await graph.ainvoke({"messages": [HumanMessage(message["text"])]}, {"configurable": start})
     end = await graph.aget_state({"configurable": {"thread_id": start["thread_id"]}})
-    ends[ctx.task] = end.config["configurable"]
+    ends[ctx.task] = end.config.get("configurable")
     return str(state["messages"][-1].text)

@@ -10,6 +10,7 @@ Start more replicas with `--join`, and kill any of them at any time. The mail go
 
 import os
 
+from langchain_core.messages import HumanMessage
 from langchain_core.tools import tool
 from langchain_openai import ChatOpenAI
 from langgraph.graph import START, MessagesState, StateGraph
@@ -54,10 +55,10 @@ agent.quota("llm", 500, "1m", tokens=200_000)
 @agent.task("chat", conversation=lambda message: message["chat"])
 async def chat(ctx: Context, message: dict[str, str]) -> str:
     """The message answers the first open question, if there is one."""
-    questions = (await graph.aget_state()).interrupts
+    questions = (await graph.aget_state({})).interrupts
     if questions:
         await graph.ainvoke(Command(resume={questions[0].id: message["text"]}))
     else:
-        await graph.ainvoke({"messages": [("user", message["text"])]})
-    state = await graph.aget_state()
+        await graph.ainvoke({"messages": [HumanMessage(message["text"])]})
+    state = await graph.aget_state({})
     return str(state.interrupts[0].value if state.interrupts else state.values["messages"][-1].text)

@@ -26,7 +26,7 @@ async def draw(ctx: Context, name: str) -> int:
 
 @agent.task("invoice")
 async def invoice(ctx: Context, customer: str) -> str:
-    [number] = await ctx.gather(await ctx.spawn("draw", "invoices"))
+    [number] = await ctx.gather(await ctx.spawn(draw, "invoices"))
     if await ctx.wait_for("approval") is not True:
         return "declined"
     return f"Invoice {number} for {customer}"

@@ -40,7 +40,7 @@ async def report(ctx: Context, topic: str) -> list[str]:
     """Ask the model for a plan, and give each question to a worker. A second `run_turn` could sum the answers up."""
     plan: str = await run_turn(ctx, topic, prompt="List questions on this topic, one on each line.", **MODEL)
     questions = [line for line in plan.splitlines() if line.strip()]
-    workers = await asyncio.gather(*(ctx.spawn("research", one) for one in questions))
+    workers = await asyncio.gather(*(ctx.spawn(research, one) for one in questions))
     answers = await ctx.gather(*workers, return_exceptions=True)
     return ["No answer." if isinstance(answer, TaskFailed) else answer for answer in answers]
 
@@ -74,8 +74,8 @@ async def billing(ctx: Context, request: str) -> str:
 async def ask_billing(ctx: Context, request: str) -> str:
     """Hand a request about an invoice to the billing agent."""
     # A chat's user does not see the child's stream. So if you need an approval, ask for it here.
-    (answer,) = await ctx.gather(await ctx.spawn("billing", request))
-    return str(answer)
+    (answer,) = await ctx.gather(await ctx.spawn(billing, request))
+    return answer
 
 
 @agent.task("support")
@@ -94,7 +94,7 @@ async def fastest(ctx: Context, questions: list[str]) -> str:
     `ctx.first` takes up to 32 waits. It saves the winner, so a replay takes the same answer even if other children have
     finished since. Cancelling a child undoes nothing, so let the children only read, and act on the answer here.
     """
-    children = await asyncio.gather(*(ctx.spawn("research", one) for one in questions))
+    children = await asyncio.gather(*(ctx.spawn(research, one) for one in questions))
     running = [child.id for child in children]
     while running:
         winner, (answer,) = await ctx.first(**{task: ctx.gather(task, return_exceptions=True) for task in running})
@@ -114,6 +114,6 @@ async def survey(ctx: Context, questions: list[str]) -> list[str]:
     """Your app reads the progress with `handle.attributes()`, on any replica and also after a crash."""
     answers: list[str] = []
     for question in questions:
-        answers += await ctx.gather(await ctx.spawn("research", question))
+        answers += await ctx.gather(await ctx.spawn(research, question))
         ctx.set_attributes(progress=f"{len(answers)} of {len(questions)}")
     return answers

@@ -58,7 +58,7 @@ def in_scope_of_task(call: Call) -> Generator[None]:
 
 def report_failure(record: logging.LogRecord) -> bool:
     if record.levelno == logging.ERROR and hasattr(record, "actonce_task"):
-        with use_isolation_scope(scope_of(record.actonce_task)):
+        with use_isolation_scope(scope_of(vars(record)["actonce_task"])):
             if record.exc_info:
                 sentry_sdk.capture_exception(record.exc_info)
             else:

@@ -34,7 +34,7 @@ async def ask_model(ctx: Context, messages: list[dict[str, Any]]) -> list[dict[s
         raise ConnectionError("the answer broke off")  # The turn is retried.
     if response.stop_reason not in ("end_turn", "tool_use") or not response.content:
         raise NonRetryable(f"the model gave no whole answer ({response.stop_reason})")
-    return list(response.to_dict(mode="json")["content"])
+    return [block.to_dict(mode="json") for block in response.content]
 
 
 async def call_tool(name: str, arguments: dict[str, Any]) -> dict[str, Any]:
