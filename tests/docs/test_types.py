@@ -51,10 +51,15 @@ async def pay(euros: int) -> None: ...
 MISTAKES = """\
 from openai import AsyncOpenAI
 
-from actonce import Agent
+from actonce import Context
+from actonce.testing import Harness
+from guide_tasks.bot import ask_model, chapter
 
-Agent(7)  # wrong
-AsyncOpenAI(api_key=7)  # wrong
+async def handler(ctx: Context, bot: Harness) -> None:
+    AsyncOpenAI(api_key=7)  # wrong
+    await ctx.step("write", ask_model, 7)  # wrong
+    await ctx.spawn(chapter, 7)  # wrong
+    bot.submit(chapter, "owls").result().append(7)  # wrong
 """
 """A checker that does not find these has not read the libraries, and would pass anything."""
 WRONG_LINES = {f"mistakes.py:{number}" for number, line in enumerate(MISTAKES.splitlines(), 1) if "# wrong" in line}
