@@ -273,6 +273,12 @@ async def chat(ctx, price: Price):
     return [ctx.conversation.key, repr(answer)]
 
 
+@agent.task("auction", executor="process", conversation=lambda price: "one")
+async def auction(ctx, price: Price):
+    await ctx.emit("listening")
+    return repr(await ctx.first(bid=ctx.next_message(), closed=ctx.wait_for("closed")))
+
+
 @agent.task("pid", executor="process")
 def pid(ctx, payload):
     print("printed by a worker")

@@ -120,6 +120,16 @@ async def test_attributes_calls_signals_and_first_work_as_they_do_inline(tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.anyio
+async def test_a_message_that_wins_a_race_has_its_type_in_a_worker(tmp_path):
+    async with start(tmp_path) as replica, asyncio.timeout(WAIT_S):
+        handle = await replica.submit("auction", PRICE)
+        assert await anext(aiter(handle.stream())) == "listening"
+        await replica.submit("auction", PRICE)
+        assert await handle.result() == repr(("bid", PRICE))
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
 async def test_a_worker_tells_which_of_its_waits_need_a_value(tmp_path):
     async with start(tmp_path) as replica, asyncio.timeout(WAIT_S):
         handle = await replica.submit("bargains", None)

@@ -14,6 +14,7 @@ from actonce.engine.handler.actions import Actions
 from actonce.engine.handler.services import HandlerServices
 from actonce.features.conversations.taking import TAKE
 from actonce.features.replay.exact import STEP_ADVICE
+from actonce.features.replay.recorded import messages_in
 from actonce.features.replay.records import ACTIONS, STEP
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.attempt import Replay
@@ -78,10 +79,10 @@ async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step)
     """Make a new turn of the message, if any, with which this wait has ended."""
     run = steps.run
     assert run.turn is not None
-    outcome = await services.values.unpack(step.result, run, steps.deadline)
-    if outcome is None:
+    messages = messages_in(await services.values.unpack(step.result, run, steps.deadline))
+    if not messages:
         return
-    [(consumed, payload)] = outcome  # the id of the consumed turn, and its message
+    [(consumed, payload)] = messages  # the id of the consumed turn, and its message
     task = task_id(run.spec.kind, child_key(consumed, "again"))
     terms = Terms(conversation=run.turn.conversation)
     with Hold() as hold:

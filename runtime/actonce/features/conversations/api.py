@@ -94,8 +94,9 @@ def message_spec(
     """
     annotation = agent.payload_type(message_kind(run))
 
-    async def expand(task: Json) -> Json:
-        stored: bytes = await services.ask(lambda reply: reply(services.messages.payload_of(str(task))))
+    async def expand(wakeup: Any) -> Json:
+        task = wakeup[MESSAGE]
+        stored: bytes = await services.ask(lambda reply: reply(services.messages.payload_of(task)))
         return [task, await services.values.load(stored, run, deadline)]
 
     async def resolve(recorded: Any) -> Any:

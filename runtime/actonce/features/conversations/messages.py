@@ -13,6 +13,7 @@ from actonce.core.errors import NoSuchTask
 from actonce.core.world import nothing
 from actonce.features.conversations.senders import Senders
 from actonce.features.conversations.taking import Taking, taken_by
+from actonce.features.waits.beginnings import NOT_RECORDED
 from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
@@ -77,7 +78,7 @@ class Messages:
             del self._answers[turn.during]
 
     def payload_of(self, task: str) -> bytes:
-        """What the entry of the turn with this `Wakeup.value` holds.
+        """What the entry of this turn holds.
 
         Raises:
             NoSuchTask: it has ended elsewhere and expired since it was offered.
@@ -91,18 +92,19 @@ class Messages:
         return len(self._ledger.state.effects_of(run.task))
 
     def mark(self, run: Run, wait: OpenWait) -> int:
-        return wait.start
+        return self.start(run) if wait.start == NOT_RECORDED else wait.start
 
     def offer(self, run: Run, wait: OpenWait, is_taken: Callable[[Json], bool]) -> Wakeup | None:
         merged = self._taking.unavailable(run)
-        queued = self._queued_since(run.task, posts=wait.start)
-        free = (message for message in queued if message not in merged and not is_taken(message))
+        queued = self._queued_since(run.task, posts=self.mark(run, wait))
+        free = (message for message in queued if message not in merged and not is_taken({MESSAGE: message}))
         first = self._first_answer(run.task, wait.name, free)
         if first is None or self._queues.interrupter_of(self._ledger.task(run.task)):
             return None
         sent_ms = int(stamp_wall_s(self._turns[first].stamp) * 1000)
         consume = partial(self._commits.commit, run, partial(self._consume, first), nothing)
-        return Wakeup(value=first, sent_ms=sent_ms, stamp=self._turns[first].stamp, commit=consume)
+        # A plain id could not be told from the key of a signal in a `ctx.first`.
+        return Wakeup(value={MESSAGE: first}, sent_ms=sent_ms, stamp=self._turns[first].stamp, commit=consume)
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         queued = self._queued_since(task, posts=condition.mark)

@@ -91,7 +91,8 @@ class _Batch:
         await self._until_quiet()
         # A recorded step or post that lies ahead has not seen a new message, and a parallel wait may be about to.
         is_behind = self.steps.replay.is_behind()
-        takes_new = not is_behind and not any(name.startswith(MESSAGES) for name in list(run.doing))
+        is_waiting = bool(run.message_races) or any(name.startswith(MESSAGES) for name in list(run.doing))
+        takes_new = not is_behind and not is_waiting
         offer = partial(services.taking.offer, run, step.label, self.limit, takes_new=takes_new)
         offered: list[tuple[str, bytes]] = await services.ask(lambda reply: reply(offer()))
         if self.selection is not None and self.selection.is_overtaken:

@@ -14,6 +14,8 @@ from actonce_crdt import Condition, Step, ValueInvalid, read_note, unpack_value
 
 _LABEL_ENDING = re.compile(rf"({IN_BRANCH})?(#\d+)?(:began|:retry \d+)?")
 """What may follow the name of a wait in the label of its first step."""
+NOT_RECORDED = -1
+"""The `posts` of a `ctx.first` that began without a wait for a message. A deploy may have added one since."""
 
 
 class Beginning(NamedTuple):
@@ -27,6 +29,8 @@ class Beginning(NamedTuple):
     """For `ctx.first`: the keyword of the wait whose deadline is `until_ms`."""
     typed_signals: tuple[str, ...] = ()
     """For `ctx.first`: the signals whose `returns=` is no boolean."""
+    posts: int = NOT_RECORDED
+    """For `ctx.first`: the `start` of its wait for a message."""
 
 
 class Begun(NamedTuple):

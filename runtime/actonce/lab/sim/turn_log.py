@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from actonce.engine.engine import Engine
 from actonce.features.endings.service import holds_messages
+from actonce.features.replay.recorded import messages_in
 from actonce.lab.sim.history import Runner
 from actonce.lab.sim.world import SimWorld
 from actonce.model.run import Run, is_reminder
@@ -89,7 +90,7 @@ class TurnLog:
 
         def recorded(run: Run, step: Step) -> None:
             if holds_messages(step.name) and parse_ref(step.result) is None:
-                for task, _ in unpack_value(step.result) or ():
+                for task, _ in messages_in(unpack_value(step.result)):
                     self.consumed.setdefault(task, []).append(step)
 
         engine.ledger.changed.subscribe(changed)

@@ -127,8 +127,12 @@ class Operations:
 
     # Typed waits
 
-    def first(self, calls: Mapping[str, WaitCall]) -> WaitSpec:
-        return self._calls.first(calls, partial(self.wait_for, is_in_first=True))
+    def first(self, calls: Mapping[str, WaitCall], packed_message: str | None) -> WaitSpec:
+        """`packed_message` is the keyword of a wait for a message whose payload the worker unpacks."""
+        spec = self._calls.first(calls, partial(self.wait_for, is_in_first=True))
+        if packed_message is None:
+            return spec
+        return replace(spec, parts={**spec.parts, packed_message: self._packed(spec.parts[packed_message])})
 
     def wait_for(
         self, name: str, timeout: Until | None, *, is_typed: bool, expected: Sequence[Any], is_in_first: bool = False
@@ -147,13 +151,17 @@ class Operations:
 
     def next_message(self, timeout: Until | None, anyone: bool, *, is_packed: bool = True) -> WaitSpec:
         spec = self._calls.next_message(timeout, anyone)
+        return self._packed(spec) if is_packed else spec
+
+    def _packed(self, spec: WaitSpec) -> WaitSpec:
+        """Have a wait for a message return its payload packed."""
 
         async def resolve(recorded: Any) -> Any:
             assert spec.resolve is not None
             await spec.resolve(recorded)  # raises if it does not fit
             return Packed(recorded[1])
 
-        return replace(spec, resolve=resolve) if is_packed else spec
+        return replace(spec, resolve=resolve)
 
     # Memory
 
