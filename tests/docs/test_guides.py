@@ -233,6 +233,17 @@ def test_the_reply_goes_to_the_turn_that_asked(run_agent):
     assert (question.result(), reply.result()) == ("ordered", None)
 
 
+def test_an_alert_goes_to_the_open_incident_or_opens_one(run_agent):
+    bot = run_agent(load("guide/conversations")["agent"], strict=True)
+    first = bot.submit("incident", {"service": "db"})
+    bot.submit("incident", {"service": "db"}, run=False)
+    bot.submit("incident", {"service": "db"})
+    first.signal("resolved")
+    second = bot.submit("incident", {"service": "db"})
+    second.signal("resolved")
+    assert (first.result(), second.result()) == (3, 1)
+
+
 # Testing
 
 

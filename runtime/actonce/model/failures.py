@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from actonce_crdt import Done
+from actonce_crdt import Done, unpack_value
 
 HOOK = "failure:"
 """Begins the kind of a failure hook. The kind that it belongs to follows."""
@@ -13,7 +13,10 @@ HOOK = "failure:"
 TURN_FAILURES = ("", "aside", "late")
 """The values of `Done.how` with which a chat's turn is a dead letter."""
 
-Cause = Literal["error", "timeout", "crash", "cancelled", "interrupted"]
+Cause = Literal["error", "timeout", "crash", "cancelled", "interrupted", "deadline"]
+
+DEADLINE_PASSED = "it was cancelled, because its deadline had passed"
+"""The error of a task that `deadline=` has ended. It is stored, and only it tells that from another cancellation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,8 +43,8 @@ class Failure:
 
     task: str
     cause: Cause
-    """One of "error", "timeout" (of an attempt, a step or a wait), "crash" (it was quarantined), "cancelled" and
-    "interrupted"."""
+    """One of "error", "timeout" (of an attempt, a step or a wait), "crash" (it was quarantined), "cancelled",
+    "interrupted" and "deadline" (that of its kind)."""
     error: str
     """The text of its outcome, for operators rather than users."""
     payload: Any
@@ -64,6 +67,11 @@ def is_hook(kind: str) -> bool:
 def has_turn_failed(done: Done | None) -> bool:
     """Whether a chat's turn with this outcome is a dead letter."""
     return done is not None and not done.ok and done.how in TURN_FAILURES
+
+
+def has_missed_deadline(done: Done) -> bool:
+    """Whether the deadline of its kind has given a task this outcome."""
+    return done.how == "cancelled" and unpack_value(done.result) == DEADLINE_PASSED
 
 
 def is_success_or_merged(done: Done | None) -> bool:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from actonce.core.events import Port
 from actonce.model.agent import TaskSpec
-from actonce.model.failures import is_hook, is_success_or_merged
+from actonce.model.failures import DEADLINE_PASSED, is_hook, is_success_or_merged
 from actonce.model.outages import error_of
 from actonce.storage.ledger import Ledger
 from actonce.tasks.finished import Finished
@@ -42,18 +42,21 @@ class Verdicts:
         poison: Poison,
         stalls: EngineStalls,
         is_withdrawn: Port[Callable[[str], bool]],
+        is_overdue: Port[Callable[[TaskState], bool]],
     ) -> None:
         self._ledger = ledger
         self._turns = turns
         self._poison = poison
         self._stalls = stalls
         self._is_withdrawn = is_withdrawn
+        self._is_overdue = is_overdue
 
     def before_attempt(self, state: TaskState, spec: TaskSpec, epoch: int, counted_attempts: int) -> Verdict | None:
         """Return the task's outcome if it must not be attempted under the claim of this epoch, and otherwise None."""
         task = state.task
         assert task is not None
-        if state.cancel is not None:
+        # An overdue task may be claimed before its cancellation is written, as after a downtime. It must not act.
+        if state.cancel is not None or (spec.deadline_s is not None and self._is_overdue.get()(state)):
             return self.cancellation(state)
 
         # A task can lose its purpose: its schedule was deleted, or it is the failure handler of a task that has
@@ -98,6 +101,8 @@ class Verdicts:
         interrupter = self._turns.interrupter_of(state)
         if interrupter is not None:
             return Verdict(Finished.failure(f"it was interrupted by {interrupter}"), how="interrupted")
+        if self._is_overdue.get()(state):
+            return Verdict(Finished.failure(DEADLINE_PASSED), how="cancelled")
         ends_with_parent = state.policy is not None and state.policy.with_parent and state.reopen is None
         if state.task is not None and ends_with_parent:
             parent = self._ledger.task(state.task.parent).done

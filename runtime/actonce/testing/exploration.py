@@ -103,7 +103,7 @@ def explore(
     - Because the replicas share their globals, no trial finds a handler that relies on a global which a real failover
       would lose.
     - Each call of the harness takes a moment of virtual time, and a failover takes some seconds, so assert no exact
-      times.
+      times. A `deadline=` ends only those tasks that miss it without a fault.
     - `bot.crash` and `bot.deploy` restart all three replicas.
     - Skipping days is cheap. It lets keys and idle conversations expire and renews budgets, but it does not refill a
       rate limit.
@@ -133,10 +133,12 @@ def explore(
     left_out = {}
     with closing(TrialLoop()) as loop:
         durations: dict[str, float] = {}
-        run = partial(_run, agent, scenario, loop, options, durations)
+        overdue: set[tuple[str, int]] = set()
+        run = partial(_run, agent, scenario, loop, options, durations, overdue)
         chosen = _find_faults(run, kinds) if only is None else [parse_fault(only)]
-        if only is not None and chosen[0].kind == "slow":
-            with _muted_log(), suppress(AssertionError):  # this run only measures the calls
+        has_deadlines = any(spec.deadline_s for spec in agent.tasks.values())
+        if only is not None and (chosen[0].kind == "slow" or has_deadlines):
+            with _muted_log(), suppress(AssertionError):  # this run only measures the calls and the tasks
                 run(None)
         if sample is not None and sample < len(chosen):
             chosen = _draw_sample(chosen, sample, seed)
@@ -204,10 +206,11 @@ def _run(
     loop: TrialLoop,
     options: dict[str, Any],
     durations: dict[str, float],
+    overdue: set[tuple[str, int]],
     fault: Fault | None,
 ) -> Trial:
     __tracebackhide__ = True
-    bot = _TrialHarness(agent, partial(Trial, fault=fault, durations=durations, loop=loop), options)
+    bot = _TrialHarness(agent, partial(Trial, fault=fault, durations=durations, overdue=overdue, loop=loop), options)
     try:
         with bot:
             returned = scenario(bot)

@@ -14,6 +14,7 @@ from actonce.core.events import Event
 from actonce.core.world import nothing
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
+from actonce.model.failures import has_missed_deadline
 from actonce.storage.ledger import Ledger
 from actonce.tasks.cancellations import attached_to
 from actonce_crdt import Done, pack_value
@@ -58,6 +59,7 @@ class RepairPoints:
     def chosen(self, outcomes: Mapping[str, Done]) -> list[str]:
         """Return the points, given how the run's tasks have ended. A retried child no longer ends with its parent."""
         stopped = {task for task in self._attached if task in outcomes and outcomes[task].how}
+        stopped |= {task for task, done in outcomes.items() if has_missed_deadline(done)}  # a retry would postpone it
         return [point for point, task in self._tasks.items() if task not in stopped]
 
 

@@ -49,6 +49,7 @@ from actonce.features.replay.recorded import (
     summary,
 )
 from actonce.features.waits.beginnings import Beginning, beginning_of, call_of
+from actonce.model.failures import has_missed_deadline
 from actonce.model.outages import error_of
 from actonce.tasks.claiming.sleepers import DEPLOY
 from actonce_crdt import (
@@ -272,6 +273,8 @@ class _Narrator:
         elif state == "failed":
             first_line = _error_text(done.result).partition("\n")[0]  # the page shows the whole error above
             self._say(done, f"the task failed: {first_line}")
+        elif has_missed_deadline(done):
+            self._say(done, "the task ended as cancelled, because its deadline had passed")
         else:
             self._say(done, f"the task ended as {state}")
 

@@ -26,6 +26,7 @@ from actonce.tasks.cancellations import Cancellations
 from actonce.tasks.claiming.alarms import Alarms
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.executor import Executor
+from actonce.tasks.task_deadlines import TaskDeadlines
 from actonce.tasks.turns.queues import TurnQueues
 
 LEAD_MS = 1_000
@@ -72,6 +73,7 @@ class Dormancy:
         executor: Executor,
         turns: TurnQueues,
         cancellations: Cancellations,
+        task_deadlines: TaskDeadlines,
     ) -> None:
         self._world = world
         self._settings = settings
@@ -80,6 +82,7 @@ class Dormancy:
         self._executor = executor
         self._turns = turns
         self._cancellations = cancellations
+        self._task_deadlines = task_deadlines
         self._deadlines: dict[str, _Deadlines] = {}
         self._retries = Alarms[str]()
         """When to try again to unload a task. These alarms are on the monotonic clock."""
@@ -191,16 +194,20 @@ class Dormancy:
         entries = [entry]
         for turn in turns:
             other = entry if turn == task else residency.idle_entry(turn)
-            if other is None or other.due_ms <= horizon_ms or self._is_in_use(turn):
+            if other is None or self._is_due(other, horizon_ms) or self._is_in_use(turn):
                 self._retries.put(task, int((self._world.now() + RETRY_S) * 1000))
                 return []
             if turn != task:
                 entries.append(other)
         for unloaded in entries:
             self._ledger.dormant.unload(unloaded.task)
+            self._task_deadlines.unloaded(unloaded.task, unloaded.kind, unloaded.asked)
             deadlines = self._deadlines.setdefault(unloaded.kind, _Deadlines())
             deadlines.start = min(deadlines.start, (unloaded.due_ms, unloaded.asked, unloaded.task))
         return [unloaded.task for unloaded in entries]
+
+    def _is_due(self, entry: OpenTask, horizon_ms: float) -> bool:
+        return min(entry.due_ms, self._task_deadlines.deadline_ms(entry.kind, entry.asked)) <= horizon_ms
 
     def _is_in_use(self, task: str) -> bool:
         if outage_of(self._ledger.task(task)) is not None:  # reports count only resident tasks
