@@ -4,6 +4,7 @@
     python -m tests.simulation.search 7 1 --show 3        # repeat one trial: its source, faults, log and findings
     python -m tests.simulation.search 7 1 --every         # a cut and a crash at every point
     python -m tests.simulation.search 1 100 --members a   # crashes of a lone replica
+    python -m tests.simulation.search 1 100 --incidents   # deadline=, and messages that race in ctx.first
     python -m tests.simulation.search 1 100 --cart        # calls, ctx.first, signals from a handler and attributes
     python -m tests.simulation.search 1 100 --wallet      # writes that a failure keeps, with deploys and retries
     python -m tests.simulation.search 1 100 --quirks      # services that invite a wrong guess, as with a 408
@@ -14,14 +15,14 @@ A seed gives a program of three turns, and a setup. Trial 0 has no faults, and l
 and outside calls of all replicas, and the statements of a chore. Each other trial repeats that run up to one point, and
 has its first fault there. So a trial's number may mean another fault once the runtime writes differently.
 
-    Drawn    programs.py, chores.py, carts.py, wallets.py, races.py, setups.py, plans.py
+    Drawn    programs.py, chores.py, carts.py, wallets.py, races.py, incidents.py, setups.py, plans.py
     Played   mesh.py, with agents.py, chore_tasks.py, cart_tasks.py, wallet_tasks.py, services.py, users.py,
-             operators.py and faults.py
+             incident_tasks.py, operators.py and faults.py
     Judged   evidence.py, by oracle.py with plain_memory.py, promises.py, items.py, races.py, carts.py and wallets.py;
-             known.py names known faults
+             or by incidents.py; known.py names known faults
     Run      trials.py, and at less cost for the command, forking.py
 
-Not covered: the framework adapters, changed code, consumed messages, polls, blobs, erasure, expiry, merge functions,
+Not covered: the framework adapters, changed code, polls, blobs, erasure, expiry, merge functions,
 lost disks, roster changes, rewinds, an operator's retry after a caught error, and the number of attempts. Schedules are
 compared, but never come due.
 """

@@ -49,6 +49,7 @@ def parse_arguments():
         "--members", choices=("a", "ab", "abc", "abw", "abcde"), help="the mesh, in which w is a witness"
     )
     parser.add_argument("--uneven", action="store_true", help="add far members, blobs, roster changes and deploys")
+    parser.add_argument("--incidents", action="store_true", help="draw deadlines, and messages in ctx.first")
     parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
     parser.add_argument("--wallet", action="store_true", help="draw orders that fail, are cancelled and are retried")
     parser.add_argument("--quirks", action="store_true", help="give the services quirks that invite a wrong guess")
@@ -60,7 +61,7 @@ def parse_arguments():
 
 
 def subject_of(arguments, seed):
-    names = ("members", "uneven", "cart", "wallet", "quirks", "slow_disks", "pair")
+    names = ("members", "uneven", "incidents", "cart", "wallet", "quirks", "slow_disks", "pair")
     return Subject.draw(seed, **{name: getattr(arguments, name) for name in names})
 
 
@@ -72,6 +73,8 @@ def command_for(arguments, seed, number):
         words.append(f"--members {arguments.members}")
     if arguments.uneven:
         words.append("--uneven")
+    if arguments.incidents:
+        words.append("--incidents")
     if arguments.cart:
         words.append("--cart")
     if arguments.wallet:

@@ -91,6 +91,8 @@ def make_agent(mesh, world):
         mesh.cart_tasks.declare(agent, world, handlers["ask"])
     if program.wallet:
         mesh.wallet_tasks.declare(agent, world)
+    if program.incidents:
+        mesh.incident_tasks.declare(agent, world)
     if program.races:
         mesh.race_tasks.declare(agent, world)
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None

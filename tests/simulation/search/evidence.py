@@ -111,6 +111,8 @@ class Evidence:
     """By replica, the cart's attributes at the end."""
     books: dict[str, dict] = field(default_factory=dict)
     """By replica, a wallet's memory at the end."""
+    submitted_at: dict[str, float] = field(default_factory=dict)
+    """By key, when an alert was first sent."""
     victims: set[str] = field(default_factory=set)
     """The replicas that a fault has struck."""
 

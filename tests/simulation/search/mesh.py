@@ -15,6 +15,7 @@ from tests.simulation.search.chore_tasks import ChoreTasks
 from tests.simulation.search.chores import READS
 from tests.simulation.search.evidence import COMMON_NAMES, PRIVATE_NAMES, Evidence, FinalState
 from tests.simulation.search.faults import Faults
+from tests.simulation.search.incident_tasks import IncidentTasks
 from tests.simulation.search.operators import Operator
 from tests.simulation.search.races import RaceTasks
 from tests.simulation.search.services import Services
@@ -81,6 +82,7 @@ class Mesh(Lab):
         self.operator = Operator(self)
         self.chore_tasks = ChoreTasks(self)
         self.cart_tasks = CartTasks(self)
+        self.incident_tasks = IncidentTasks(self)
         self.wallet_tasks = WalletTasks(self)
         self.race_tasks = RaceTasks(self)
         self.changes = Changes(self)
@@ -185,7 +187,7 @@ class Mesh(Lab):
         self.faults.is_armed = True
         if self.setup.changes_roster or self.setup.deployed_guard:
             self.in_background(self.changes.run())
-        extras = (self.chore_tasks, self.cart_tasks, self.wallet_tasks, self.race_tasks)
+        extras = (self.chore_tasks, self.cart_tasks, self.wallet_tasks, self.race_tasks, self.incident_tasks)
         await asyncio.gather(self.run_turns(), *(tasks.run() for tasks in extras))
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)

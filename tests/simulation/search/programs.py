@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 from tests.simulation.search.carts import Cart
 from tests.simulation.search.chores import Chore, draw_chore
+from tests.simulation.search.incidents import Incidents
 from tests.simulation.search.races import Race
 from tests.simulation.search.setups import SERVICES
 from tests.simulation.search.wallets import Wallet
@@ -165,6 +166,8 @@ class Program:
     chore: Chore | None = None
     cart: Cart | None = None
     """A program with a cart has nothing else."""
+    incidents: Incidents | None = None
+    """Nor has one with incidents."""
     wallet: Wallet | None = None
     """Nor has one with a wallet."""
     numbers_attempts: bool = False

@@ -12,6 +12,7 @@ from tests.runtime.harness import run
 from tests.simulation.search import items
 from tests.simulation.search.carts import draw_cart, judge_cart
 from tests.simulation.search.evidence import Difference, Evidence
+from tests.simulation.search.incidents import draw_incidents, judge_incidents
 from tests.simulation.search.known import KNOWN
 from tests.simulation.search.mesh import Mesh
 from tests.simulation.search.oracle import judge_history
@@ -59,9 +60,21 @@ class Subject:
 
     @classmethod
     def draw(
-        cls, seed, *, members=None, uneven=False, cart=False, wallet=False, quirks=False, slow_disks=False, pair=False
+        cls,
+        seed,
+        *,
+        members=None,
+        uneven=False,
+        cart=False,
+        wallet=False,
+        quirks=False,
+        slow_disks=False,
+        incidents=False,
+        pair=False,
     ):
         program = Program(cart=draw_cart(seed)) if cart else Generator(seed).program()
+        if incidents:
+            program = Program(incidents=draw_incidents(seed))
         if wallet:
             program = Program(wallet=draw_wallet(seed))
         setup = with_tie_breaker(draw_setup(seed, members="ab"), seed) if pair else draw_setup(seed, members=members)
@@ -69,7 +82,9 @@ class Subject:
             setup = make_quirky(setup, seed)
         if slow_disks:
             setup = with_slow_disks(setup, seed)
-            program = program if cart else replace(program, races=draw_races(seed, max(setup.commit_s.values())))
+            program = (
+                program if cart or incidents else replace(program, races=draw_races(seed, max(setup.commit_s.values())))
+            )
         return cls(program, make_uneven(setup, seed) if uneven else setup, seed)
 
     @cached_property
@@ -152,6 +167,8 @@ class Subject:
             return trial.breakdowns
         if self.setup.deployed_guard:
             return [*repeated_actions(trial.evidence), *compare_replicas(trial.evidence)]
+        if self.program.incidents:
+            return list(judge_incidents(self.program.incidents, trial.evidence))
         if self.program.cart:
             return list(judge_cart(trial.evidence))
         if self.program.wallet:
