@@ -52,6 +52,7 @@ PACKAGES = {
 RUNTIME_ORDER = (
     "core",
     "errors",
+    "rows",
     "client",
     "model",
     "sinks",

@@ -17,6 +17,7 @@ import itertools
 import re
 import sys
 import textwrap
+import types
 import typing
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -44,6 +45,7 @@ WIDTH = 120
 
 PUBLIC_MODULES = (
     "actonce",
+    "actonce.rows",
     "actonce.loop",
     "actonce.channels",
     "actonce.matrix",
@@ -399,6 +401,8 @@ def function_blocks(function: Any) -> Iterator[str]:
 def class_blocks(cls: type, name: str, *, constructor: bool) -> Iterator[str]:
     members = methods(cls)
     yield markdown(ast.get_docstring(definition(cls)))
+    if bases := [base.__name__ for base in types.get_original_bases(cls) if typing.is_typeddict(base)]:
+        yield "It has the keys of " + " and ".join(f"[`{base}`](#{base.lower()})" for base in bases) + "."
     if constructor and "__init__" in members:
         node, module = members["__init__"]
         yield fence(signature(node, module, class_name=name), "python")

@@ -13,6 +13,7 @@ from actonce.cli.failure import Failure
 from actonce.cli.show import cell, print_json
 from actonce.client import bulk
 from actonce.core.filters import BATCH_MAX, DONE
+from actonce.rows import BulkRow
 
 NOT_WANTED = "that were cancelled or came late: name those that are to run"
 LEFT_OUT = {
@@ -41,10 +42,10 @@ def apply_to_selected(
     client: Client, action: str, query: dict[str, str], *, everything: bool, as_json: bool, **options: object
 ) -> None:
     """Print each changed task on stdout, and the progress and what was left out on stderr."""
-    rows: bulk.Rows = []
+    rows: list[BulkRow] = []
     verb = "would be" if options["dry_run"] else "was"
 
-    def show(batch: bulk.Rows, total: int) -> None:
+    def show(batch: list[BulkRow], total: int) -> None:
         rows.extend(batch)
         for row in batch:
             if row["state"] == "refused":
@@ -64,7 +65,7 @@ def apply_to_selected(
         changed = [row for row in rows if row["state"] == DONE[action]]
         if as_json:
             keys = ("task", "state", "conversation", "continued") if options["dry_run"] else ("task", "state")
-            print_json([{key: row[key] for key in keys} for row in changed])
+            print_json([{key: row.get(key) for key in keys} for row in changed])
         if len(rows) < len(refs):
             click.echo(f"stopped after {len(rows):,} of {len(refs):,}: repeat the command for the rest", err=True)
     _summarize(rows, changed)
@@ -76,21 +77,23 @@ def apply_to_selected(
         raise click.exceptions.Exit(1)
 
 
-def _refusal(row: dict[str, str]) -> str:
+def _refusal(row: BulkRow) -> str:
     """Most reasons name their task. That for an unknown ending does not."""
-    if repr(row["task"]) in row["reason"]:
-        return row["reason"]
-    return f"{row['task']}: {row['reason']}"
+    reason = row["reason"] or ""
+    if repr(row["task"]) in reason:
+        return reason
+    return f"{row['task']}: {reason}"
 
 
-def _where(row: dict[str, str]) -> str:
+def _where(row: BulkRow) -> str:
     if row["conversation"] is None:
         return ""
     return f", in {row['conversation']}" + (", which has gone on" if row["continued"] else "")
 
 
-def _summarize(rows: bulk.Rows, changed: bulk.Rows) -> None:
-    reasons = Counter(LEFT_OUT.get(row["reason"], row["reason"]) for row in rows if row["state"] == "skipped")
+def _summarize(rows: list[BulkRow], changed: list[BulkRow]) -> None:
+    skipped = [row["reason"] or "" for row in rows if row["state"] == "skipped"]
+    reasons = Counter(LEFT_OUT.get(reason, reason) for reason in skipped)
     for reason, count in reasons.items():
         click.echo(f"left out {count:,} {reason}", err=True)
     if continued := sum(row["continued"] for row in changed):

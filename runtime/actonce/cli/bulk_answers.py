@@ -14,6 +14,7 @@ from actonce.cli.failure import Failure
 from actonce.cli.show import cell, print_json
 from actonce.client import bulk
 from actonce.core.filters import ANSWERS, BATCH_MAX, RESOLVED, error_group
+from actonce.rows import BulkRow, ListedDoubt
 
 ANSWERED = {
     "posted": "counts as posted",
@@ -51,13 +52,13 @@ def resolve_selected(
         done = sum(row["state"] == RESOLVED for row in rows)
         total = f"{done:,} of {len(selected):,}"
         click.echo(f"dry run: {total} would be resolved" if dry_run else f"resolved {total}", err=True)
-    for reason, count in Counter(row["reason"] for row in rows if row["state"] == "skipped").items():
+    for reason, count in Counter(row["reason"] or "" for row in rows if row["state"] == "skipped").items():
         click.echo(f"left out {count:,} {LEFT_OUT.get(reason, reason)}", err=True)
     if any(row["state"] == "refused" for row in rows):
         raise click.exceptions.Exit(1)
 
 
-def _preview(selected: bulk.Rows) -> Iterator[str]:
+def _preview(selected: list[ListedDoubt]) -> Iterator[str]:
     """Each effect, oldest first, and then how many there are, and their most common errors."""
     for row in reversed(selected):
         yield cell(f"{row['since']}  {row['effect']}")
@@ -76,11 +77,11 @@ def _preview(selected: bulk.Rows) -> Iterator[str]:
         yield "  and some with other errors"
 
 
-def _send(client: Client, answer: str, refs: list[str], *, dry_run: bool, as_json: bool) -> bulk.Rows:
-    rows: bulk.Rows = []
+def _send(client: Client, answer: str, refs: list[str], *, dry_run: bool, as_json: bool) -> list[BulkRow]:
+    rows: list[BulkRow] = []
     outcome = "would be resolved" if dry_run else ANSWERED[ANSWERS[answer]]
 
-    def show(batch: bulk.Rows, total: int) -> None:
+    def show(batch: list[BulkRow], total: int) -> None:
         rows.extend(batch)
         for row in batch:
             if row["state"] == "refused":

@@ -27,6 +27,7 @@ from actonce.engine.queries import Queries
 from actonce.engine.status.states import OPEN_STATES
 from actonce.model.agent import Agent
 from actonce.model.sources import POLLER
+from actonce.rows import ListedSchedule
 from actonce.server.replica import Replica
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite.high_water_mark import sync_folder
@@ -131,7 +132,7 @@ async def _still_waits(replica: Replica, task: dict[str, Any], now: float) -> bo
     return submission is not None and submission.not_before_ms / 1000 > now
 
 
-async def _overdue_schedules(replica: Replica, now: float) -> AsyncIterator[dict[str, Any]]:
+async def _overdue_schedules(replica: Replica, now: float) -> AsyncIterator[ListedSchedule]:
     after = ""
     while page := await replica.schedules(after=after):
         for schedule in page:

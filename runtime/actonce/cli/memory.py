@@ -17,6 +17,7 @@ from actonce.cli.terminal import print_document
 from actonce.core.errors import ConfigError
 from actonce.core.settings import REQUEST_BYTES_MAX
 from actonce.core.times import moment
+from actonce.rows import MemoryName
 from actonce_transports.files import read_stream
 
 
@@ -36,12 +37,11 @@ def memory() -> None:
 def ls(prefix: str, limit: int, after: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List the names that start with PREFIX."""
     rows = Client(at, secret_file).memory_names(prefix, limit=limit, after=after)
-    if not as_json:
-        rows = [{**row, "values": _count(row)} for row in rows]
-    print_rows(rows, ("name", "shape", "values", "conflicts"), as_json)
+    counted = [{**row, "values": _count(row)} for row in rows]
+    print_rows(rows if as_json else counted, ("name", "shape", "values", "conflicts"), as_json)
 
 
-def _count(row: dict[str, Any]) -> str | int:
+def _count(row: MemoryName) -> str | int:
     if row.get("damaged"):
         return "damaged"
     return f"{row['values']}+" if row.get("more") else int(row["values"])

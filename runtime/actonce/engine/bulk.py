@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import NamedTuple, NotRequired, TypedDict
+from typing import NamedTuple
 
 from actonce.core.cells import SLOT_BY_TEXT
 from actonce.core.errors import ActonceError, NoSuchTask, PayloadInvalid, WrongState
@@ -28,6 +28,7 @@ from actonce.features.steps.rewinds import RewindRequest
 from actonce.model.errands import ERRAND
 from actonce.model.reclaim import RECLAIM
 from actonce.model.sources import POLLER
+from actonce.rows import BulkRow
 from actonce.storage.slots import slot_of_task
 from actonce.tasks.cancel_answers import CancelReply
 from actonce_crdt import EffectState, TaskState
@@ -84,22 +85,6 @@ class Ref(NamedTuple):
                     int(stamp, 16), SLOT_BY_TEXT.get(slot), cell, subject, int(doubt_round) if doubt_round else None
                 )
         raise PayloadInvalid(f'{text[:80]!r} is not a ref: use the "ref" of a row of GET /select/ACTION')
-
-
-class BulkRow(TypedDict):
-    """What was done to a task: retried, dropped or cancelled; or else skipped or refused, with the reason.
-
-    The row of an answer names its `effect`, which is resolved, skipped or refused.
-    A cancellation is also listed as refused if it is stored, but its task's ending is not known yet.
-    `continued` says of a turn that is to be retried that its chat has gone on since.
-    """
-
-    task: str
-    conversation: str | None
-    state: str
-    reason: str | None
-    continued: bool
-    effect: NotRequired[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

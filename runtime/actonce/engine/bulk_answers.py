@@ -17,13 +17,14 @@ from typing import NamedTuple
 
 from actonce.core.errors import ActonceError, NoSuchTask, WrongState
 from actonce.core.filters import RESOLVED
-from actonce.engine.bulk import BulkRow, Ref
+from actonce.engine.bulk import Ref
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.states import needs_review
 from actonce.features.effects.resends import resend_task
 from actonce.features.effects.rounds import current_round
 from actonce.features.effects.supplied import is_confirmed
+from actonce.rows import BulkRow
 from actonce_crdt import EffectState, is_dismissed
 
 RESENDING = ("resend", "sending", "resent")

@@ -236,8 +236,8 @@ class _Tools:
     ) -> Answer:
         """List the schedules that were made at run time, soonest first: all, or those of one conversation."""
         rows = await self._client.schedules(conversation, after=after, limit=SCHEDULES_A_PAGE)
-        cursors = [row.pop("cursor") for row in rows]
-        return {"schedules": rows, "next": cursors[-1] if len(rows) == SCHEDULES_A_PAGE else None}
+        schedules = [{key: value for key, value in row.items() if key != "cursor"} for row in rows]
+        return {"schedules": schedules, "next": rows[-1]["cursor"] if len(rows) == SCHEDULES_A_PAGE else None}
 
     async def schedule(
         self,

@@ -9,7 +9,6 @@ from actonce.core.user_keys import user_of
 from actonce.engine.engine import Engine
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.previews import turn_preview
-from actonce.engine.status.results import DeadRow, DoubtRow, Send
 from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.effects.doubts import Open, error_of
 from actonce.features.effects.keys import key_of
@@ -19,7 +18,8 @@ from actonce.features.effects.refusals import Refusals
 from actonce.features.effects.resends import resent_effect
 from actonce.features.effects.rounds import current_round
 from actonce.model.conversations import split_conversation
-from actonce_crdt import Done, Doubt, EffectState, Intent, Note, State, Task, TaskState, stamp_wall_s
+from actonce.rows import DeadRow, DoubtRow, Send
+from actonce_crdt import Done, Doubt, EffectState, Intent, Note, State, Task, stamp_wall_s
 
 HINTS = {
     "person": "check at the sink, then run `actonce doubts resolve`",
@@ -58,25 +58,26 @@ def doubt_row(engine: Engine, key: str, effect: EffectState, waits: str = "") ->
     """Describe an in-doubt effect. `waits` is a text from `HINTS` while it is open, and empty once it is resolved."""
     ledger = engine.ledger
     intent = effect.intent
+    assert intent is not None  # no listing finds an effect without its intent
     doubt = effect.doubt
-    preview = turn_preview(ledger, ledger.task(intent.task) if intent else TaskState())
+    preview = turn_preview(ledger, ledger.task(intent.task))
     conversation = preview["conversation"]
     return {
         "effect": key,
         "waits": waits or None,
         "settled": doubt.settled if doubt is not None and not waits else None,
-        "task": intent.task if intent else None,
-        "sink": intent.sink if intent else None,
-        "since": moment(stamp_wall_s(intent.stamp)) if intent else None,
-        "sent_by": intent.author if intent else None,
-        "sends": _sends(engine, intent) if intent else [],
+        "task": intent.task,
+        "sink": intent.sink,
+        "since": moment(stamp_wall_s(intent.stamp)),
+        "sent_by": intent.author,
+        "sends": _sends(engine, intent),
         "round": current_round(effect),
-        "body": show_value(intent.body) if intent else None,
+        "body": show_value(intent.body),
         **preview,
         "error": error_of(ledger, key),
         "user": user_of(split_conversation(conversation)[1]) if conversation else None,
         "short_key": shorten(_sent_key(engine, key)),
-        "paused_by_error": bool(intent and note_on(ledger, intent.task, Note.DOUBTED, key)),
+        "paused_by_error": bool(note_on(ledger, intent.task, Note.DOUBTED, key)),
     }
 
 

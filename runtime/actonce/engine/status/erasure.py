@@ -21,8 +21,9 @@ from actonce.engine.status.timeline import Timeline, timeline
 from actonce.features.cells.copies import may_have_copies
 from actonce.features.memory.scopes import AFTER_SCOPES, local_name, scope_of
 from actonce.features.memory.service import Memory
-from actonce.features.schedules.listing import Scheduled, conversation_schedules
+from actonce.features.schedules.listing import conversation_schedules
 from actonce.mesh.departed import retired_names
+from actonce.rows import Scheduled
 from actonce.storage.families import family, resident_links
 from actonce_crdt import stamp_wall_s
 from actonce_crdt.erasure.state import unfinished

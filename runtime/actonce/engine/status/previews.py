@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any
 
 from actonce.engine.status.blobs import Placeholder, show_value
-from actonce.engine.status.results import TurnPreview
 from actonce.features.chats.events import as_text
+from actonce.rows import TurnPreview
 from actonce.storage.ledger import Ledger
 from actonce_crdt import TaskState, is_erased
 

@@ -4,32 +4,12 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Generator
-from typing import Any, TypedDict
 
 from actonce.features.memory.service import Memory
 from actonce.features.schedules.store import ScheduleStore, Stored
 from actonce.model.schedule import slot_text
+from actonce.rows import ListedSchedule, Scheduled
 from actonce_crdt import unpack_value
-
-
-class Scheduled(TypedDict):
-    """A schedule that was made at run time. `next` is in UTC, and null while it is paused."""
-
-    name: str
-    conversation: str | None
-    kind: str
-    payload: Any
-    when: str
-    missed: str
-    overlap: str
-    paused: bool
-    next: str | None
-
-
-class ListedSchedule(Scheduled):
-    """A schedule in a listing. Pass its `cursor` as `after` for those behind it."""
-
-    cursor: str
 
 
 def describe(stored: Stored) -> Scheduled:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
-from typing import Annotated, Any, NotRequired, TypedDict
+from typing import Annotated, Any, TypedDict
 
 import anyio.lowlevel
 from msgspec import Meta, Struct, structs
@@ -20,11 +20,12 @@ from actonce.core.auth.tokens import Scope
 from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid
 from actonce.core.filters import ANSWERS, BATCH_MAX, DONE, Filters, error_group, lacks_unit
 from actonce.core.sink import SINK_PREFIX
-from actonce.engine.bulk import BulkAction, BulkRow, Ref
+from actonce.engine.bulk import BulkAction, Ref
 from actonce.engine.bulk_answers import BulkAnswer
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
 from actonce.engine.status.steps import STEPS_PER_TURN, paced, slices
+from actonce.rows import BulkRow, Selected
 from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import one_of
 from actonce.server.http.call import Call
@@ -41,18 +42,6 @@ EFFECT_PARAMETERS = ("effect", "sink", "limit", "cursor", "cell")
 OTHER_PARAMETERS = ("waiting_for", "all", "limit", "cursor", "cell", "slot")
 GROUPED_MAX = 2_000
 """The dead letters in one page of groups."""
-
-
-class Selected(TypedDict):
-    """Further keys of a row of `/tasks`, `/dead` or `/doubts`.
-
-    `ref` is for `POST /bulk/ACTION`; `cursor` continues after it.
-    """
-
-    kind: str
-    ref: str
-    cursor: str
-    cell: NotRequired[str]
 
 
 class SelectedPage(TypedDict):

@@ -11,8 +11,9 @@ from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.engine.status.steps import paced
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, pack_memory
 from actonce.model.conversations import conversation_id, split_conversation
+from actonce.rows import ConversationRow, ListedConversation, MemoryName
 from actonce.server.http.all_cells import merged_page
-from actonce.server.http.bodies import Duration, TaskId, one_of, shown_as
+from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call
 from actonce.server.http.pages import LIMIT, SEARCH, read_limit
 from actonce.server.http.places import by_handler, home_cell, of_conversation
@@ -26,16 +27,6 @@ NamePath = Annotated[str, Meta(description="A name in the agent's memory.", exam
 ConversationPath = Annotated[
     str, Meta(description="KIND/KEY. The slash may be percent-encoded.", examples=["chat/ada"])
 ]
-
-
-class MemoryName(TypedDict):
-    """One name in memory. With `more`, its values were not all counted."""
-
-    name: str
-    shape: str
-    values: int
-    conflicts: int
-    more: NotRequired[bool]
 
 
 @Route(
@@ -124,24 +115,6 @@ async def write_memory(call: Call, name: NamePath, body: MemoryWrite) -> MemoryW
         packed = await call.work_on_body(partial(pack_memory, body["value"]))
     state = await call.command(partial(call.commands.edit_memory, name, body, packed=packed))
     return MemoryWritten(name=name, state=state)
-
-
-class ConversationRow(TypedDict):
-    """One conversation."""
-
-    conversation: str
-    kind: str
-    key: str
-    open_turns: int
-    current_turn: TaskId | None
-    last_turn: TaskId | None
-    last_active: str | None
-
-
-class ListedConversation(ConversationRow):
-    """A conversation with the start of the message of its current or last turn."""
-
-    message: str | dict[str, Any] | None
 
 
 @Route(

@@ -9,8 +9,8 @@ from msgspec import Meta, Struct
 from actonce.core.auth.tokens import Scope
 from actonce.engine.status.steps import paced
 from actonce.features.schedules.definitions import PAYLOAD_BYTES_MAX, Arguments, read_conversation
-from actonce.features.schedules.listing import ListedSchedule, Scheduled
 from actonce.model.schedule import Missed, Overlap
+from actonce.rows import ListedSchedule, Scheduled
 from actonce.server.http.all_cells import merged_page
 from actonce.server.http.bodies import Duration, Time, shown_as
 from actonce.server.http.call import Call
