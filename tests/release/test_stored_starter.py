@@ -17,6 +17,7 @@ from tests.marks import others_soak, require
 from tests.release.page import Page, without_additions
 from tests.release.program import CURRENT
 from tests.release.rig import HOUR_S, NAMES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, WAIT_S, Rig
+from tests.release.upgrades import ask_for_queued
 
 from actonce.lab.processes import free_port
 
@@ -117,6 +118,7 @@ def test_three_replicas_continue_the_chats_and_the_shop_gets_each_order_once(rig
     if source == "data":
         rig.unpack_data()
     else:
+        ask_for_queued(rig.folder / "app/backups.py")
         output = rig.run_module("app.backups", "restore", stdin=(rig.fixtures / "backup.tar.gz").read_bytes())
         cures = cures_in(output)
         rig.variables["RESTORED_AT"] = "1"

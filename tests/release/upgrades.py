@@ -18,3 +18,8 @@ def declare_reads(folder):
             comma = "" if call.endswith("()") else ", "
             source = source.replace(call, f"{call[:-1]}{comma}reads={names})")
         file.write_text(source)
+
+
+def ask_for_queued(file):
+    """A replica refuses the filter `state=open`."""
+    file.write_text(file.read_text().replace('for state in ("open", ', 'for state in ("queued", '))

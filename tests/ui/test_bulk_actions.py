@@ -24,6 +24,7 @@ BAD_ADDRESSES = {
     "dead?kind=rply": "No dead letter matches",
     "tasks?kind=refund&usr=ada": "unknown filter “usr”",
     "tasks?conversation=ada": "KIND/KEY",
+    "tasks?state=open": "use 'unfinished'",
 }
 
 
@@ -150,6 +151,20 @@ def test_an_operator_retries_the_group_of_an_outage_and_repeats_nothing(page, ex
     expect(dialog).to_contain_text("Dropped 1 of 1 task")
     assert replicas.call("/dead?state=failed") == []
     assert page.problems == []
+
+
+def test_the_overview_leads_to_all_unfinished_tasks(page, expect, replicas):
+    replicas.start("a")
+    replicas.result(replicas.submit("bug", "1", "broken"))
+    replicas.submit("refund", "1")
+    replicas.submit("patient", "1", {"chat": "dee", "text": "hello"})
+    page.goto(replicas.dashboards["a"])
+    page.locator(".tile", has_text="Unfinished").click()
+    tab = page.get_by_role("navigation", name="States").locator("[aria-current]")
+    expect(tab).to_have_text(re.compile(r"unfinished\s*2"))
+    expect(page.locator("tbody tr")).to_have_count(2)
+    button(page, "Cancel matching…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("2 tasks match")
 
 
 def test_an_empty_or_mistyped_filter_offers_no_action(page, expect, replicas):

@@ -13,6 +13,7 @@ import click
 from actonce.cli.attributes import parse_attributes
 from actonce.cli.options import Decorator
 from actonce.core.filters import DESCRIPTIONS, Filters, read_filter_time
+from actonce.engine.status.states import state_filters
 
 
 def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None, *, acts: bool) -> float | None:
@@ -44,7 +45,7 @@ def filter_options(states: Sequence[str], state_help: str, *, of_tasks: bool = T
     """
     parse_moment = partial(_parse_moment, acts=acts)
     options: list[Decorator] = [
-        click.option("--state", type=click.Choice(states), help=state_help),
+        click.option("--state", type=click.Choice(state_filters(states)), help=state_help),
         click.option("--kind", metavar="KIND", help="Only tasks of this kind."),
         click.option(
             "--since",

@@ -24,7 +24,6 @@ from actonce.cli.failure import Failure
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
-from actonce.engine.status.states import OPEN_STATES
 from actonce.model.agent import Agent
 from actonce.model.sources import POLLER
 from actonce.rows import ListedSchedule
@@ -117,10 +116,8 @@ async def _write_cancellation(replica: Replica, task: str) -> None:
 async def _unfinished_tasks(replica: Replica) -> list[dict[str, Any]]:
     """List them without the polled sources, which never end and cannot be cancelled."""
     list_tasks = partial(Client(replica.address, None).rows, "/tasks", limit=sys.maxsize)
-    tasks: dict[str, dict[str, Any]] = {}
-    for state in OPEN_STATES:
-        tasks |= {row["task"]: row for row in await anyio.to_thread.run_sync(list_tasks, {"state": state})}
-    return [row for task, row in tasks.items() if not task.startswith(POLLER)]
+    rows = await anyio.to_thread.run_sync(list_tasks, {"state": "unfinished"})
+    return [row for row in rows if not row["task"].startswith(POLLER)]
 
 
 async def _still_waits(replica: Replica, task: dict[str, Any], now: float) -> bool:

@@ -47,7 +47,7 @@ async def scenario(folder: Path) -> None:
             return len({post["key"] for post in await mesh.posts()}) >= count
 
         async def all_known() -> bool:
-            return not await c.get("/tasks?state=open") and not await c.get("/tasks?state=running")
+            return not await c.get("/tasks?state=queued") and not await c.get("/tasks?state=running")
 
         await mesh.until("10 posts", lambda: all_posted(10))
         await mesh.until("c to finish", all_known)

@@ -140,6 +140,10 @@ def test_any_replica_takes_calls_and_shows_attributes(session):
         for place in ("cell=two", f"conversation=cart/{AWAY}"):
             answer = await shop.http("a", f"GET /tasks?{query}&{place}")
             assert [row["task"] for row in answer.json] == [f"cart/{AWAY}"]
+        unfinished = await client.tasks(state="unfinished")
+        assert sorted((row["task"], row["cell"]) for row in unfinished) == sorted(
+            [(f"cart/{HERE}", "home"), (f"cart/{AWAY}", "two")]
+        )
         assert await client.cancel_tasks(where={"customer": "other"}) == []
         assert len(await client.cancel_tasks(where={"customer": "acme"})) == 2
 

@@ -4,7 +4,11 @@ import { count } from "./format.js";
 
 export const UNFINISHED = ["open", "held", "running", "waiting"];
 export const DEAD = ["failed", "set aside", "cancelled", "late"];
-export const TASK_STATES = [...UNFINISHED, "done", "skipped", ...DEAD, "dropped", "interrupted", "merged", "erased", "moved"];
+/** The values of the filter "state". */
+export const STATE_FILTERS = [
+  "unfinished", "queued", "held", "running", "waiting",
+  "done", "skipped", ...DEAD, "dropped", "interrupted", "merged", "erased", "moved",
+];
 
 const TONES = {
   running: "info",
@@ -16,6 +20,12 @@ const TONES = {
   late: "warn",
   "in doubt": "warn",
 };
+
+/** The states of the tasks that a value of the filter "state" selects. */
+export function statesOf(filter) {
+  if (filter === "unfinished") return UNFINISHED;
+  return filter === "queued" ? ["open"] : [filter];
+}
 
 export function toneOf(state) {
   return TONES[state] ?? "plain";

@@ -116,7 +116,6 @@ function tiles(replicas) {
   const reached = present.filter((one) => one.isReached).length;
   const attention = attentionCounts(app);
   const { tasks } = status;
-  const [commonest] = UNFINISHED.toSorted((one, other) => tasks[other] - tasks[one]);
   const tile = ({ title, value, note, target, tone = "" }) =>
     h(
       target ? "a" : "div",
@@ -142,8 +141,8 @@ function tiles(replicas) {
     tile({
       title: "Unfinished",
       value: number(sum(UNFINISHED.map((state) => tasks[state]))),
-      note: `${number(tasks.running)} running, ${number(tasks.open)} unclaimed`,
-      target: href("tasks", "", { state: commonest }),
+      note: `${number(tasks.running)} running, ${number(tasks.open)} queued`,
+      target: href("tasks", "", { state: "unfinished" }),
     }),
     tile({
       title: "Done",

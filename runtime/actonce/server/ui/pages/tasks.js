@@ -10,10 +10,10 @@ import { app } from "../lib/app.js";
 import { h } from "../lib/dom.js";
 import { number, sum } from "../lib/format.js";
 import { queryOf, readFilter } from "../lib/selection.js";
-import { DEAD, TASK_STATES, toneOf, UNFINISHED } from "../lib/states.js";
+import { DEAD, STATE_FILTERS, statesOf, toneOf, UNFINISHED } from "../lib/states.js";
 
 const PAGE_ROWS = 50;
-const ALWAYS_OFFERED = ["running", "held", "done", "failed"];
+const ALWAYS_OFFERED = ["unfinished", "running", "held", "done", "failed"];
 
 export async function load({ params }) {
   const filter = readFilter(params);
@@ -40,7 +40,7 @@ export function frame(route, content, data) {
 
 function verbsFor(state) {
   if (DEAD.includes(state)) return ["retry", "drop"];
-  return !state || UNFINISHED.includes(state) ? ["cancel"] : [];
+  return !state || UNFINISHED.includes(statesOf(state)[0]) ? ["cancel"] : [];
 }
 
 export function view({ rows, next }, route) {
@@ -57,8 +57,9 @@ function stateTabs({ state: chosen = "", cursor, ...filter }) {
   const counts = app.status.tasks;
   const hasCells = app.cells.length > 0;
   const isCounted = !hasCells && Object.keys(filter).length === 0;
-  const offered = TASK_STATES.filter(
-    (state) => hasCells || counts[state] > 0 || state === chosen || ALWAYS_OFFERED.includes(state),
+  const countOf = (state) => sum(statesOf(state).map((one) => counts[one]));
+  const offered = STATE_FILTERS.filter(
+    (state) => hasCells || countOf(state) > 0 || state === chosen || ALWAYS_OFFERED.includes(state),
   );
   const tab = (state, total) =>
     h(
@@ -74,7 +75,7 @@ function stateTabs({ state: chosen = "", cursor, ...filter }) {
     "nav",
     { class: "tabs", "aria-label": "States" },
     tab("", sum(Object.values(counts))),
-    ordered.map((state) => tab(state, counts[state])),
+    ordered.map((state) => tab(state, countOf(state))),
   );
 }
 
