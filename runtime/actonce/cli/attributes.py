@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -33,6 +34,17 @@ def parse_attributes(ctx: click.Context, param: click.Parameter, pairs: tuple[st
     return attributes or None
 
 
+def unquoted(pair: str) -> str:
+    """Undo the quotes and escapes with which `attribute_texts` has printed a text. Any other pair stays as it is."""
+    name, _, shown = pair.partition("=")
+    if shown.startswith('"'):
+        with suppress(ValueError):
+            text = json.loads(shown)
+            if _value_text(text) == shown:
+                return f"{name}={text}"
+    return pair
+
+
 def attribute_summary(attributes: Mapping[str, Any]) -> str | None:
     """As many attributes as fit into a cell of a table, or None if there are none."""
     summary = " ".join(attribute_texts(attributes))
@@ -50,6 +62,8 @@ def _value_text(value: object) -> str:
     """A text is quoted if it could pass for several attributes, or if it holds a character that would not be seen."""
     if isinstance(value, str) and value.isprintable() and _PLAIN_TEXT.fullmatch(value):
         return value
+    if isinstance(value, float):
+        return json.dumps(value or 0).removesuffix(".0")  # a replica of 0.9.0 finds 40.0 only as 40
     return visible_json(value)
 
 

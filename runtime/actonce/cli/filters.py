@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from actonce.cli.attributes import parse_attributes
+from actonce.cli.attributes import parse_attributes, unquoted
 from actonce.cli.options import Decorator
 from actonce.core.filters import DESCRIPTIONS, Filters, read_filter_time
 from actonce.engine.status.states import state_filters
@@ -24,7 +24,7 @@ def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None, 
 
 
 def _parse_where(ctx: click.Context, param: click.Parameter, pairs: tuple[str, ...]) -> str | None:
-    wanted = parse_attributes(ctx, param, pairs)
+    wanted = parse_attributes(ctx, param, tuple(map(unquoted, pairs)))
     return None if wanted is None else json.dumps(wanted)
 
 
@@ -33,7 +33,7 @@ _where_option = click.option(
     multiple=True,
     metavar="NAME=VALUE",
     callback=_parse_where,
-    help="Only tasks with this attribute. If it is repeated, they must have all of them.",
+    help="Only tasks with this attribute, as `explain` prints it. If it is repeated, they must have all of them.",
 )
 
 

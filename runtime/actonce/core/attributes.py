@@ -18,6 +18,8 @@ ATTRIBUTES_MAX: Final = 32
 NAME_CHARS_MAX: Final = 64
 TEXT_BYTES_MAX: Final = 256
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_FLOAT = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+(?:[eE][-+]?[0-9]+)?|[eE][-+]?[0-9]+)")
+"""A number of JSON with a fraction or an exponent."""
 
 AttributeValue: TypeAlias = Key | float | bool | None
 """Text, a number or a boolean. None removes an attribute. A UUID is stored as its text, as it is in a key."""
@@ -130,7 +132,30 @@ def check_where(where: object) -> dict[str, str]:
 def has_attributes(state: TaskState, where: Mapping[str, str]) -> bool:
     """Whether the task has all the attributes of a filter from `check_where`."""
     current = attributes_of(state)
-    return all(name in current and compared_text(current[name]) == text for name, text in where.items())
+    return all(name in current and _is_found(current[name], text) for name, text in where.items())
+
+
+def _is_found(value: AttributeValue, text: str) -> bool:
+    """The text "40.0" finds itself and the number 40, but not the text "40", which may be another version or id."""
+    return compared_text(value) == (text if isinstance(value, str) else _as_number(text))
+
+
+def _as_number(text: str) -> str:
+    """The `compared_text` of the float that a text spells, or else the text itself."""
+    return compared_text(float(text)) if _FLOAT.fullmatch(text) else text
+
+
+def searches_for(where: Mapping[str, str]) -> tuple[tuple[bytes, ...], ...]:
+    """What to look up in the index for a filter from `check_where`. Each task that passes has all terms of one search.
+
+    A text such as "40.0" needs two searches, one for itself and one for its number. Only the first such text is looked
+    up, because each further one would double the searches.
+    """
+    plain = {name: text for name, text in where.items() if _as_number(text) == text}
+    for name, text in where.items():
+        if name not in plain:
+            return search_terms(plain | {name: text}), search_terms(plain | {name: _as_number(text)})
+    return (search_terms(plain),)
 
 
 def search_terms(attributes: Mapping[str, AttributeValue]) -> tuple[bytes, ...]:

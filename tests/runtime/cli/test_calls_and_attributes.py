@@ -106,6 +106,41 @@ async def test_attributes_are_listed_on_a_terminal_and_in_json_but_a_pipe_keeps_
         assert "x... (32 in all)" in table
 
 
+NUMBERS = [40.0, 1.5, -0.0, 1e-07, 1e22, 1e300, 7, -(2**63), True, False]
+TEXTS = [
+    "1.0",
+    "1",
+    "1.10",
+    "007",
+    "1e5",
+    "nan",
+    "null",
+    "",
+    " ",
+    "in review",
+    '"hi"',
+    "C:\\new",
+    "é=ü",
+    "\n" * 256,
+    UNRULY,
+]
+
+
+async def test_where_finds_each_value_that_explain_prints(replica):
+    for key, value in enumerate([*NUMBERS, *TEXTS]):
+        await replica.submit("desk", None, key=key, attributes={"x": value}, delay="1h")
+
+    async def found(pair):
+        return [row["task"] for row in json.loads((await actonce(f"tasks --json --where {shlex.quote(pair)}")).stdout)]
+
+    for key, value in enumerate([*NUMBERS, *TEXTS]):
+        shown = re.search(r"\bx=.*", (await actonce(f"explain desk/{key}")).stdout)[0]
+        assert await found(shown) == [f"desk/{key}"], shown
+        typed = value if isinstance(value, str) else json.dumps(value)
+        assert await found(f"x={typed}") == [f"desk/{key}"], typed
+    assert (await found("x=40.00"), await found("x=1.1"), await found("x=1e999")) == (["desk/0"], [], [])
+
+
 async def test_every_command_with_filters_obeys_where(replica):
     for key, customer in enumerate(("acme", "acme", "other")):
         options = f"--key {key} --attribute customer={customer} --attribute number={key}"

@@ -33,9 +33,9 @@ def declare(agent):
 async def call(lab, task, value, *, at):
     commands = Commands(lab.engine(at))
     accepted, replies = [], []
-    commands.call(accepted.append, task=task, name="add", value=pack_value(value), key=value)
+    commands.call(accepted.append, task=task, name="add", value=pack_value(value), key=str(value))
     await lab.sure(lambda: accepted)
-    commands.await_reply(replies.append, task=task, name="add", key=value)
+    commands.await_reply(replies.append, task=task, name="add", key=str(value))
     await lab.sure(lambda: replies)
     return unpack_value(replies[0].stored)
 
@@ -66,6 +66,21 @@ def test_a_dormant_task_is_found_by_its_attributes_and_woken_by_a_call():
             assert (found(engine, stage="open"), found(engine, stage="closed")) == ([], [task])
             history = engine.ledger.view_of(task).history(task)
             assert sum(isinstance(entry, Attributes) for entry in history) == 1
+
+    run(scenario)
+
+
+def test_the_index_finds_a_number_by_each_of_its_spellings():
+    async def scenario():
+        lab = await new_mesh()
+        task = lab.put("cart")
+        await call(lab, task, 40.0, at="b")
+        await lab.asleep(task)
+        await put_to_disk(lab, task)
+        engine = lab.engine("a")
+        for total in ("40", "40.0", "4e1"):
+            assert found(engine, total=total) == found(engine, total=total, stage="open") == [task]
+        assert found(engine, total="40.0", stage="1.0") == found(engine, total="40.5") == []
 
     run(scenario)
 

@@ -71,8 +71,8 @@ class Source:
     """Selects rows that have this in `ArchiveRow.effects`."""
     link: str = ""
     """Selects the rows of one conversation by its `conversation_link`, in place of `states`."""
-    search_terms: tuple[bytes, ...] = ()
-    """Without a link, selects the rows that have all these."""
+    searches: tuple[tuple[bytes, ...], ...] = ()
+    """Without a link, selects the rows that have all search terms of one of these."""
     awaiting_signal: bool = False
     """Without either, selects the rows of tasks that wait for a signal."""
     unmatched_max: int | None = None
@@ -120,7 +120,7 @@ def _may_match(row: ArchiveRow, selection: Selection, source: Source) -> bool:
     if is_incomplete(row) or selection.kind not in (None, row.kind):
         return False
     # The index of search terms gives rows in any state.
-    if source.search_terms and source.states is not None and not source.states(row.kind, row.state):
+    if source.searches and source.states is not None and not source.states(row.kind, row.state):
         return False
     if source.needs_effects and not row.effects:
         return False
@@ -190,8 +190,8 @@ def _scans(archive: Archive, selection: Selection, source: Source, after: Positi
     """Choose the archive's index for this source, and return its scans, each newest first from `after` on."""
     if source.link:
         return [archive.linked(source.link, after, reverse=True)]
-    if source.search_terms:
-        return [archive.with_terms(source.search_terms, after)]
+    if source.searches:
+        return [archive.with_terms(terms, after) for terms in source.searches]
     if source.awaiting_signal:
         return [archive.awaiting_signal(after)]
     if source.states is None:
