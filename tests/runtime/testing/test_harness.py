@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from itertools import pairwise
 from unittest import mock
 
 import anyio
@@ -104,6 +105,25 @@ def test_dormant_tasks_are_listed_and_wake_on_time(run, refunds):
     bot.skip("2d12h")
     assert bot.posts()[-2:] == ["Refund 6?", "Expired"]
     assert [round((post.at - START).total_seconds()) for post in bot.sent[-2:]] == [86_400, 172_800]
+
+
+@pytest.mark.parametrize("delay_s", [1, 59, 60, 3600, 86_400, 40 * 86_400])
+def test_a_delayed_task_and_its_delayed_child_start_on_time_within_a_longer_skip(delay_s):
+    agent = new_agent("shop")
+    starts = []
+
+    @agent.task("remind")
+    async def remind(ctx, is_first):
+        starts.append(await ctx.now())
+        if is_first:
+            await ctx.spawn("remind", False, delay=delay_s)
+
+    with Harness(agent, start="2030-01-01T00:00:00+00:00") as bot:
+        starts.append(bot.now)
+        bot.submit("remind", True, delay=delay_s)
+        bot.skip(5 * delay_s)
+    gaps_s = [(later - earlier).total_seconds() for earlier, later in pairwise(starts)]
+    assert gaps_s == pytest.approx([delay_s, delay_s], abs=1)
 
 
 def test_two_days_take_few_ticks_and_end_on_time(run, refunds):
