@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
 import socket
 from pathlib import Path
 
-from actonce.core.errors import JournalError
+from actonce.core.errors import JournalError, JournalInUse
 from actonce.storage.sqlite import store
+from actonce.storage.sqlite.journal import take_lock
 
 NAME_CHARS_MAX = 64
 HASH_CHARS = 8
@@ -21,14 +23,37 @@ def default_name(data: Path) -> str:
     return identity[1] if identity is not None else host_name()
 
 
-def default_folder(parent: Path, agent: str) -> Path:
-    """The folder of a replica without a name: `parent`/HOST, or the agent's only folder if the host was renamed."""
+def default_folder(parent: Path, agent: str, *, joins: bool = False) -> Path:
+    """The folder of a replica without a name: `parent`/HOST, or the agent's only folder if the host was renamed.
+
+    A folder in which a replica runs may be that of another host, such as a container with the same mount.
+
+    Raises:
+        JournalInUse: that is so, and this replica `joins` no mesh. In a folder of its own, it might run all work twice.
+    """
     own = parent / host_name()
     if own.exists():
         return own
     folders = [path.parent for path in parent.glob(f"*/{store.FILE_NAME}")]
     found = [folder for folder in folders if read_identity(folder) == (agent, folder.name)]
-    return found[0] if len(found) == 1 else own
+    if len(found) != 1:
+        return own
+    if not _is_in_use(found[0]):
+        return found[0]
+    if joins:
+        return own
+    raise JournalInUse(
+        f"a replica of {agent} is running in {found[0]}: stop it first. To run a second replica, give this one --join "
+        "and no --new. To run a separate mesh, give it --name"
+    )
+
+
+def _is_in_use(folder: Path) -> bool:
+    try:
+        os.close(take_lock(folder))
+    except JournalInUse:
+        return True
+    return False
 
 
 def host_name() -> str:

@@ -1,17 +1,20 @@
 """What `Replica(bootstrap_expect=)` needs of a real host: a seed list, a name, and a journal that keeps its promise."""
 
 import socket
+from contextlib import closing
 
 import pytest
 from tests.agents import new_agent
 
 from actonce import ConfigError, Replica
+from actonce.core.errors import JournalInUse
 from actonce.core.journal import BOOTSTRAP, VIEW, Row
 from actonce.server import seeds
 from actonce.server.identity import default_folder, host_name
 from actonce.server.seeds import SeedResolver
 from actonce.storage.sqlite import store
 from actonce.storage.sqlite.journal import open_store
+from actonce.storage.sqlite.maintenance import held
 
 pytestmark = pytest.mark.anyio
 
@@ -96,6 +99,14 @@ def test_host_names_become_distinct_valid_names(monkeypatch, tmp_path):
 def make_journal(folder, agent="kevin"):
     folder.mkdir(exist_ok=True)
     return open_store(folder, agent, folder.name, rejoin=False)
+
+
+def test_the_folder_of_a_running_replica_is_not_taken_for_ones_own(tmp_path):
+    with closing(make_journal(tmp_path / "neighbour")[0]), held(tmp_path / "neighbour"):
+        assert default_folder(tmp_path, "kevin", joins=True) == tmp_path / host_name()
+        with pytest.raises(JournalInUse, match="give this one --join"):
+            default_folder(tmp_path, "kevin")
+    assert default_folder(tmp_path, "kevin", joins=True) == tmp_path / "neighbour"
 
 
 def test_the_journal_keeps_the_name_when_the_host_is_renamed(tmp_path):
