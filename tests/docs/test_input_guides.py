@@ -6,6 +6,7 @@ import hmac
 import json
 import runpy
 import signal
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -117,6 +118,10 @@ async def test_the_webhooks_take_the_curl_command_a_signed_request_and_a_cloud_e
         path = words[1].partition("/hook/")[2]
         assert await deliver(replica, path, headers, words[-1]) == ("order/1", "Packing seeds")
         assert await deliver(replica, "github", signed, body) == ("issue/1", "issues: opened")
+        ping = json.dumps({"zen": "Hello"}).encode()
+        signature = "sha256=" + hmac.new(SECRET.encode(), ping, hashlib.sha256).hexdigest()
+        pinged = signed | {"X-GitHub-Delivery": "2", "X-GitHub-Event": "ping", "X-Hub-Signature-256": signature}
+        assert await deliver(replica, "github", pinged, ping) == ("issue/2", "ping: ignored")
         _, result = await deliver(
             replica, "uploads", {"Content-Type": "application/cloudevents+json"}, json.dumps(event)
         )
@@ -321,6 +326,34 @@ def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(agent
             return await client.request(method, url)
 
     assert asyncio.run(request()).json() == "You said: hello"
+
+
+FAILING_REPLICA = """
+import asyncio
+
+
+@asynccontextmanager
+async def unlucky(app):
+    async with lifespan(app):
+        asyncio.get_running_loop().call_later(0.5, app.state.replica._fail, actonce.JournalError("the disk is full"))
+        yield
+
+
+app = FastAPI(lifespan=unlucky)
+"""
+
+
+@pytest.mark.slow
+def test_the_server_ends_with_a_failure_if_its_embedded_replica_fails(tmp_path):
+    """For systemd's `Restart=on-failure`, an end by SIGTERM is as clean as the status 0."""
+    require("fastapi")
+    require("uvicorn")
+    (tmp_path / "bot.py").write_text('from actonce import Agent\nagent = Agent("helper")')
+    (tmp_path / "app.py").write_text(embedding_app().replace(":7420", ":0") + FAILING_REPLICA)
+    server = [sys.executable, "-m", "uvicorn", "app:app", "--port", "0"]
+    ended = subprocess.run(server, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert ended.returncode == 1
+    assert "replica a failed: the disk is full" in ended.stderr
 
 
 # Typed values
