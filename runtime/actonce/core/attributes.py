@@ -18,8 +18,6 @@ ATTRIBUTES_MAX: Final = 32
 NAME_CHARS_MAX: Final = 64
 TEXT_BYTES_MAX: Final = 256
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_FLOAT = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+(?:[eE][-+]?[0-9]+)?|[eE][-+]?[0-9]+)")
-"""A number of JSON with a fraction or an exponent."""
 
 AttributeValue: TypeAlias = Key | float | bool | None
 """Text, a number or a boolean. None removes an attribute. A UUID is stored as its text, as it is in a key."""
@@ -141,8 +139,12 @@ def _is_found(value: AttributeValue, text: str) -> bool:
 
 
 def _as_number(text: str) -> str:
-    """The `compared_text` of the float that a text spells, or else the text itself."""
-    return compared_text(float(text)) if _FLOAT.fullmatch(text) else text
+    """The `compared_text` of the float that our JSON writes as exactly this text, or else the text itself."""
+    try:
+        number = float(text)
+    except ValueError:
+        return text
+    return compared_text(number) if json.dumps(number) == text else text
 
 
 def searches_for(where: Mapping[str, str]) -> tuple[tuple[bytes, ...], ...]:

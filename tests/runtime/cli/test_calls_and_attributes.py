@@ -138,7 +138,7 @@ async def test_where_finds_each_value_that_explain_prints(replica):
         assert await found(shown) == [f"desk/{key}"], shown
         typed = value if isinstance(value, str) else json.dumps(value)
         assert await found(f"x={typed}") == [f"desk/{key}"], typed
-    assert (await found("x=40.00"), await found("x=1.1"), await found("x=1e999")) == (["desk/0"], [], [])
+    assert await found("x=1.1") == await found("x=1e999") == []
 
 
 async def test_every_command_with_filters_obeys_where(replica):
