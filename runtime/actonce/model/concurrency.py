@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from hashlib import blake2b
+from typing import NamedTuple
 
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.core.naming import key_text
 from actonce.model.conversations import KeyFunction, call_payload_function, check_key_function
+from actonce.model.rate import Rate
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,16 +34,35 @@ class Concurrency:
         check_key_function(self.key, option="key")
 
 
-def group_of(kind: str, concurrency: Concurrency, payload: object) -> str:
+class Groups(NamedTuple):
+    """The ids of a task's concurrency group and of its rate key. Each is "" if it has none."""
+
+    concurrency: str
+    rate: str
+
+    @classmethod
+    def read(cls, text: str) -> Groups:
+        """Parse `Policy.group`."""
+        concurrency, _, rate = text.partition(" ")
+        return cls(concurrency, rate)
+
+    @property
+    def text(self) -> str:
+        """The value of `Policy.group`. No id holds a blank."""
+        return f"{self.concurrency} {self.rate}" if self.rate else self.concurrency
+
+
+def group_of(kind: str, limit: Concurrency | Rate, payload: object) -> str:
     """The id of the tasks that share a limit with this one. It holds a digest, because a key may be personal data.
 
     Raises:
         PayloadInvalid: the function raised, or returned no valid key.
     """
-    if concurrency.key is None:
+    if limit.key is None:
         return kind
-    key = call_payload_function("concurrency key", kind, concurrency.key, payload)
+    what = "rate key" if isinstance(limit, Rate) else "concurrency key"
+    key = call_payload_function(what, kind, limit.key, payload)
     try:
         return f"{kind}/{blake2b(key_text(key).encode(), digest_size=12).hexdigest()}"
     except PayloadInvalid as error:
-        raise PayloadInvalid(f"the concurrency key of a {kind!r} task: {error}") from None
+        raise PayloadInvalid(f"the {what} of a {kind!r} task: {error}") from None

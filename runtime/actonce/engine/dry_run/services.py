@@ -16,7 +16,7 @@ from typing import Never
 from actonce.core.limit_headers import LimitNotice
 from actonce.core.world import HandlerRunner, HandlerWorld, nothing
 from actonce.engine.engine import Engine
-from actonce.engine.handler.services import ErasureRequests, HandlerServices, QuestionLog, Submissions, Turns
+from actonce.engine.handler.services import ErasureRequests, HandlerServices, QuestionLog, Rates, Submissions, Turns
 from actonce.features.effects.outbox import EffectLog, Plan
 from actonce.features.quotas.api import LimitNotices
 from actonce.features.quotas.pool import Pool
@@ -164,6 +164,14 @@ class _NoSubmissions(Submissions):
         return 0
 
 
+class _NoRates(Rates):
+    def lacks_key(self, run: Run, reply: Callable[[bool], None]) -> None:
+        reply(False)
+
+    def admit(self, run: Run, new_key: str, reply: Callable[[], None]) -> None:
+        reply()
+
+
 class _NoTurns(Turns):
     def lacks_terms(self, run: Run) -> bool:
         return False
@@ -283,6 +291,7 @@ def dry_services(
         streams=_NoStreams(),
         chats=_NoQuestions(),
         conversations=_NoTurns(),
+        rates=_NoRates(),
         erasures=_NoErasures(),
         for_steps=replace(
             real.for_steps, world=world, gate=gate, barrier=barrier, steps=steps, values=values, before_new=before_new

@@ -64,6 +64,14 @@ class Turns(Protocol):
     def check_gather(self, run: Run, tasks: Iterable[str], reply: Callable[[], None]) -> None: ...
 
 
+class Rates(Protocol):
+    """What a handler needs of `RateGate`."""
+
+    def lacks_key(self, run: Run, reply: Callable[[bool], None]) -> None: ...
+
+    def admit(self, run: Run, new_key: str, reply: Callable[[], None]) -> None: ...
+
+
 class QuestionLog(Protocol):
     """What a handler needs of `Chats`."""
 
@@ -98,6 +106,7 @@ class HandlerServices(ThreadBridge):
     inbox: Submissions
     children: Children
     conversations: Turns
+    rates: Rates
     passing: Passing
     quotas: Quotas
     memory: Memory

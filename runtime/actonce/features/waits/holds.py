@@ -74,6 +74,11 @@ class Holds:
 
         self._when_known(run, unload)
 
+    def hold_until(self, run: Run, source: str, until_ms: int) -> None:
+        """Stop a run, and give up its claim until this time. All members must have read what it knows."""
+        self._executor.unload(run)
+        self._write(run, "", source, (), until_ms=until_ms)
+
     def hold_for_reminders(self, run: Run, *, count: int, needs: Sequence[str]) -> None:
         """Unload a running turn, and replay it once no other turn can run. All members must have read what it knows.
 

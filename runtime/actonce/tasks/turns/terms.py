@@ -1,8 +1,8 @@
 """Completes the options of a submission, its `Terms`, with those that depend on its payload.
 
-A kind can declare three functions of the payload. `conversation=` names the task's conversation, `interrupt=` says
-whether it interrupts the running turn, and `concurrency=` names the group whose limit it shares. This module unpacks
-the payload and calls them, so it runs the user's code.
+A kind can declare four functions of the payload. `conversation=` names the task's conversation, `interrupt=` says
+whether it interrupts the running turn, and `concurrency=` and `rate=` name the tasks whose limits it shares. This
+module unpacks the payload and calls them, so it runs the user's code.
 
 A *user's chat* is a conversation that belongs to the holder of a user token (`core/user_keys.py`). A key from outside
 must not name one, since another end user may have chosen that key.
@@ -82,7 +82,7 @@ def with_functions(terms: Terms, spec: TaskSpec, packed: bytes, *, opens_users: 
         PayloadInvalid: the payload does not fit its type, or a function failed.
     """
     name_conversation = None if terms.conversation else spec.conversation
-    if name_conversation is None and spec.interrupt is None and spec.concurrency is None:
+    if name_conversation is None and spec.interrupt is None and spec.concurrency is None and spec.rate is None:
         return terms
     if (refusal := refusal_in(packed)) is not None:  # a placeholder for an item that could not be stored
         raise PayloadInvalid(refusal)
@@ -96,4 +96,12 @@ def with_functions(terms: Terms, spec: TaskSpec, packed: bytes, *, opens_users: 
         terms = replace(terms, interrupts=bool(interrupts))
     if spec.concurrency is not None:
         terms = replace(terms, group=group_of(spec.kind, spec.concurrency, payload))
+    if spec.rate is not None:
+        terms = replace(terms, rate_key=group_of(spec.kind, spec.rate, payload))
     return terms
+
+
+def rate_key_of(spec: TaskSpec, packed: bytes) -> str:
+    """Return the rate key alone, for a task that was stored without it. Raises as `with_functions` does."""
+    assert spec.rate is not None
+    return group_of(spec.kind, spec.rate, unpack_for_helper(packed, spec.payload_type, what="the payload"))

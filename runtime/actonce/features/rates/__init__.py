@@ -1,0 +1,1 @@
+"""Counts the starts of tasks under a `rate=`."""
