@@ -7,6 +7,7 @@
     python -m tests.simulation.search 1 100 --incidents   # deadline=, and messages that race in ctx.first
     python -m tests.simulation.search 1 100 --cart        # calls, ctx.first, signals from a handler and attributes
     python -m tests.simulation.search 1 100 --wallet      # writes that a failure keeps, with deploys and retries
+    python -m tests.simulation.search 1 100 --pager       # a rate for each key, drawn, played and judged by pagers.py
     python -m tests.simulation.search 1 100 --quirks      # services that invite a wrong guess, as with a 408
     python -m tests.simulation.search 1 100 --slow-disks  # commits of up to 150 ms, and races with ctx.cancel
     python -m tests.simulation.search 1 100 --pair        # two members with a tie-breaker, and its outages

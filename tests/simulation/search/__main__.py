@@ -52,6 +52,7 @@ def parse_arguments():
     parser.add_argument("--incidents", action="store_true", help="draw deadlines, and messages in ctx.first")
     parser.add_argument("--cart", action="store_true", help="draw a cart with calls, signals and attributes")
     parser.add_argument("--wallet", action="store_true", help="draw orders that fail, are cancelled and are retried")
+    parser.add_argument("--pager", action="store_true", help="draw tasks under a rate for each key")
     parser.add_argument("--quirks", action="store_true", help="give the services quirks that invite a wrong guess")
     parser.add_argument("--slow-disks", action="store_true", help="add slow commits, and races with ctx.cancel")
     parser.add_argument("--pair", action="store_true", help="run two members with a tie-breaker, which may fail too")
@@ -61,7 +62,7 @@ def parse_arguments():
 
 
 def subject_of(arguments, seed):
-    names = ("members", "uneven", "incidents", "cart", "wallet", "quirks", "slow_disks", "pair")
+    names = ("members", "uneven", "incidents", "cart", "wallet", "pager", "quirks", "slow_disks", "pair")
     return Subject.draw(seed, **{name: getattr(arguments, name) for name in names})
 
 
@@ -79,6 +80,8 @@ def command_for(arguments, seed, number):
         words.append("--cart")
     if arguments.wallet:
         words.append("--wallet")
+    if arguments.pager:
+        words.append("--pager")
     if arguments.quirks:
         words.append("--quirks")
     if arguments.slow_disks:

@@ -93,6 +93,8 @@ def make_agent(mesh, world):
         mesh.wallet_tasks.declare(agent, world)
     if program.incidents:
         mesh.incident_tasks.declare(agent, world)
+    if program.pager:
+        mesh.pager_tasks.declare(agent, world)
     if program.races:
         mesh.race_tasks.declare(agent, world)
     conversation = (lambda key: CONVERSATION) if program.is_conversation else None

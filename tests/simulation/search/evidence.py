@@ -113,6 +113,8 @@ class Evidence:
     """By replica, a wallet's memory at the end."""
     submitted_at: dict[str, float] = field(default_factory=dict)
     """By key, when an alert was first sent."""
+    starts: dict[str, float] = field(default_factory=dict)
+    """By a page's key, when its handler first began."""
     victims: set[str] = field(default_factory=set)
     """The replicas that a fault has struck."""
 

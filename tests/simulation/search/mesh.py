@@ -17,6 +17,7 @@ from tests.simulation.search.evidence import COMMON_NAMES, PRIVATE_NAMES, Eviden
 from tests.simulation.search.faults import Faults
 from tests.simulation.search.incident_tasks import IncidentTasks
 from tests.simulation.search.operators import Operator
+from tests.simulation.search.pagers import PagerTasks
 from tests.simulation.search.races import RaceTasks
 from tests.simulation.search.services import Services
 from tests.simulation.search.setups import WITNESS
@@ -84,6 +85,7 @@ class Mesh(Lab):
         self.cart_tasks = CartTasks(self)
         self.incident_tasks = IncidentTasks(self)
         self.wallet_tasks = WalletTasks(self)
+        self.pager_tasks = PagerTasks(self)
         self.race_tasks = RaceTasks(self)
         self.changes = Changes(self)
         self.network.slow_peers_s |= setup.delays_s
@@ -187,7 +189,14 @@ class Mesh(Lab):
         self.faults.is_armed = True
         if self.setup.changes_roster or self.setup.deployed_guard:
             self.in_background(self.changes.run())
-        extras = (self.chore_tasks, self.cart_tasks, self.wallet_tasks, self.race_tasks, self.incident_tasks)
+        extras = (
+            self.chore_tasks,
+            self.cart_tasks,
+            self.wallet_tasks,
+            self.pager_tasks,
+            self.race_tasks,
+            self.incident_tasks,
+        )
         await asyncio.gather(self.run_turns(), *(tasks.run() for tasks in extras))
         self.faults.is_armed = False
         self.faults.end(self.faults.outage)

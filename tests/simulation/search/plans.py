@@ -11,7 +11,7 @@ class Place(StrEnum):
 
     ACTION = "post or effect of a turn"
     CALL = "other outside call"
-    STATEMENT = "statement of the chore"
+    STATEMENT = "statement of the chore, or start of a page"
     WRITE = "append of own entries"
     COPY = "append of other rows"
 

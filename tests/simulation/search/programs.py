@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from tests.simulation.search.carts import Cart
 from tests.simulation.search.chores import Chore, draw_chore
 from tests.simulation.search.incidents import Incidents
+from tests.simulation.search.pagers import Pager
 from tests.simulation.search.races import Race
 from tests.simulation.search.setups import SERVICES
 from tests.simulation.search.wallets import Wallet
@@ -170,6 +171,8 @@ class Program:
     """Nor has one with incidents."""
     wallet: Wallet | None = None
     """Nor has one with a wallet."""
+    pager: Pager | None = None
+    """Nor has one with a pager."""
     numbers_attempts: bool = False
     """Whether the attempts of a retry loop have different bodies."""
     gives_up: bool = False

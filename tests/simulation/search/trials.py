@@ -16,6 +16,7 @@ from tests.simulation.search.incidents import draw_incidents, judge_incidents
 from tests.simulation.search.known import KNOWN
 from tests.simulation.search.mesh import Mesh
 from tests.simulation.search.oracle import judge_history
+from tests.simulation.search.pagers import draw_pager, judge_pager
 from tests.simulation.search.plans import Plan, Point, every_plan, sample_plans, without_cuts
 from tests.simulation.search.programs import Generator, Program
 from tests.simulation.search.promises import broken_promises, compare_replicas, repeated_actions
@@ -67,6 +68,7 @@ class Subject:
         uneven=False,
         cart=False,
         wallet=False,
+        pager=False,
         quirks=False,
         slow_disks=False,
         incidents=False,
@@ -77,6 +79,8 @@ class Subject:
             program = Program(incidents=draw_incidents(seed))
         if wallet:
             program = Program(wallet=draw_wallet(seed))
+        if pager:
+            program = Program(pager=draw_pager(seed))
         setup = with_tie_breaker(draw_setup(seed, members="ab"), seed) if pair else draw_setup(seed, members=members)
         if quirks:
             setup = make_quirky(setup, seed)
@@ -171,6 +175,8 @@ class Subject:
             return list(judge_incidents(self.program.incidents, trial.evidence))
         if self.program.cart:
             return list(judge_cart(trial.evidence))
+        if self.program.pager:
+            return list(judge_pager(self.program.pager, trial.evidence))
         if self.program.wallet:
             is_certain = not (trial.evidence.victims or self.setup.is_flaky or self.program.wallet.deploys)
             return list(judge_wallet(self.program.wallet, trial.evidence, is_certain=is_certain))
