@@ -154,7 +154,7 @@ class Replica(Operations[Handle]):
                 `conversation_token`. "*" allows all, and needs a secret.
             cell: the name of this mesh among several that share the agent's work. The first is "home".
             directory: where the cells keep their layout, as "nats://HOST:4222/BUCKET".
-            per_cell_limits: each cell applies the whole of each quota and concurrency limit, and not its share.
+            per_cell_limits: each cell applies the whole of each quota, rate and concurrency limit, and not its share.
             take_slots: the code with which a restored cell, or one that is bootstrapped again, asks you to confirm that
                 no other mesh acts for its slots.
         """

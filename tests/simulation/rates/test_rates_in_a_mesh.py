@@ -209,7 +209,7 @@ def test_nothing_is_kept_of_a_key_whose_period_has_passed():
         lab.skip_time(120)
         await asyncio.sleep(5)
         lines = engine.claims.groups.rates
-        assert not (lines._lines or lines._line_of or lines._stalled or lines._timers._timers)
+        assert not any([lines._lines, lines._line_of, lines._stalled, lines._timers._timers])
         assert not engine.claims.groups._groups
         assert not any(STARTS in key for key in engine.ledger.state.cells)
         assert engine.ledger.archive.get(memory_key(place("m", STARTS, line_of("bob")))) is None

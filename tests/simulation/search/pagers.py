@@ -106,6 +106,4 @@ def judge_pager(pager, evidence):
         its_starts.sort()
         for (earlier_s, earlier), (later_s, later) in zip(its_starts, its_starts[pager.limit :], strict=False):
             if later_s - earlier_s < pager.period_s - CLOCK_ERROR_S:
-                yield Difference(
-                    "rate", f"{later} for {person} has started {later_s - earlier_s:.3f} s after {earlier}"
-                )
+                yield Difference("rate", f"{later} for {person} began {later_s - earlier_s:.3f} s after {earlier}")

@@ -30,6 +30,8 @@ from actonce.tasks.readiness import Readiness, failed_before, waits
 from actonce_crdt import PRIORITY_MAX, Policy, TaskState, Ticket
 
 TICKETS_PER_PUMP = 256
+LINES_PER_PUMP = 32
+"""Each may cost a read of the archive, and all are dirty after a restart."""
 RESUMED = PRIORITY_MAX + 1
 """The priority of a task that has run before. It gets a ticket ahead of all tasks that have not."""
 
@@ -213,13 +215,14 @@ class ConcurrencyGroups:
             self.awaiting_upgrade.clear()
             self._rescan(tasks)
         budget = TICKETS_PER_PUMP
+        lines_left = LINES_PER_PUMP
         # Groups come first, so that a line offers its next task only after the previous one has had its chance.
-        while (self._dirty or self.rates.dirty) and budget:
+        while budget and (self._dirty or (self.rates.dirty and lines_left)):
             if self._dirty:
                 budget -= self._issue(self._dirty.popitem()[0], owns)
             else:
                 self._offer(self.rates.dirty.popitem()[0], owns)
-                budget -= 1
+                lines_left -= 1
         if self.rates.dirty:
             self._wake()
 
