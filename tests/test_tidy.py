@@ -89,6 +89,7 @@ FEATURE_ORDER = (
     "schedules",
     "effects",
     "quotas",
+    "rates",
     "tokens",
     "conversations",
     "detector",
