@@ -6,6 +6,7 @@
 - `-m sample` selects a part of the quick tests: see `plugins/sample.py`.
 - `--seeds` selects the seeded tests of every tier, and no others: see `plugins/seeds.py`.
 - `--without-bugs` selects the tests of planted bugs of every tier, and no others: see `plugins/planting.py`.
+- `--loop uvloop` and `--loop eager` run the tests on another event loop: see `plugins/loops.py`.
 - A `Harness` starts at a fixed time: see `plugins/harness_start.py`.
 - A simulation's clock waits for anyio's worker threads: see `plugins/worker_threads.py`.
 - No test is given the ports of the stored cells: see `plugins/fixed_ports.py`.
@@ -33,6 +34,7 @@ from tests.plugins import (
     forks,
     gate,
     harness_start,
+    loops,
     modes,
     planting,
     sample,
@@ -64,6 +66,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(gate)
     pluginmanager.register(harness_start)
     pluginmanager.register(worker_threads)
+    pluginmanager.register(loops)
     pluginmanager.register(modes)
     pluginmanager.register(planting)
     pluginmanager.register(sample)

@@ -22,11 +22,11 @@ from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import InvalidURI, WebSocketException
 from websockets.uri import parse_uri
 
+from actonce.core.asyncio_stream import all_addresses
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
 from actonce.core.naming import as_seconds
 from actonce.core.values.payloads import well_formed
-from actonce.sinks.http_stream import all_addresses
 from actonce.sinks.routes import choose_proxy, tls_context
 from actonce_crdt import Json
 
@@ -151,7 +151,8 @@ class NostrSink:
             options |= {"proxy": None, **all_addresses(parse_uri(self.url).host)}
         else:
             options["proxy"] = self._proxy.url
-        return await connect(self.url, max_size=ANSWER_BYTES_MAX, open_timeout=None, **options)
+        # With any other `write_limit`, uvloop before 0.23 keeps the event until the loop's turn ends, after the gate.
+        return await connect(self.url, max_size=ANSWER_BYTES_MAX, open_timeout=None, write_limit=0, **options)
 
     def _auth_event(self, challenge: str) -> dict[str, Any]:
         tags = [["relay", self.url], ["challenge", challenge]]

@@ -154,6 +154,7 @@ async def test_a_forked_child_keeps_a_handler_of_the_program_and_cannot_use_the_
         signal.signal(signal.SIGTERM, before)
 
 
+@pytest.mark.skipif("config.option.loop == 'uvloop'", reason="the transports always run on asyncio's own loop")
 async def test_a_forked_child_does_not_keep_a_dialed_connection_open():
     with socket.create_server(("127.0.0.1", 0)) as server:
         dialed = await connect(Address(*server.getsockname()), asyncio.Protocol, within_s=WAIT_S, anywhere=False)

@@ -17,7 +17,7 @@ async def test_a_cancelled_connection_is_closed(turns, monkeypatch):
     opened = []
     monkeypatch.setattr(loop, "sock_connect", lambda one, address: opened.append(one) or connect(one, address))
     with socket.create_server(("127.0.0.1", 0)) as server:
-        connecting = asyncio.create_task(http_stream._connect(*server.getsockname()))
+        connecting = asyncio.create_task(http_stream._connect(*server.getsockname(), None))
         for _ in range(turns):
             await asyncio.sleep(0)
         connecting.cancel()

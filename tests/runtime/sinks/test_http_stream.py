@@ -48,14 +48,14 @@ async def test_a_sink_that_cannot_settle_doubts_keeps_no_connection(options: dic
 
 async def test_an_address_that_does_not_answer_does_not_hide_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
     begin_with_a_silent_address(monkeypatch)
-    async with serving(http(200, b"1")) as server, using(f"http://feed.example:{server.port}") as sink:
+    async with serving(http(200, b"1")) as server, using(f"http://localhost:{server.port}") as sink:
         assert await sink.publish("x", "k", 1, opened) == 1
 
 
 def begin_with_a_silent_address(monkeypatch: pytest.MonkeyPatch) -> None:
     """Any name has two addresses: one of this kind, as that of IPv6 where it leads nowhere, and this host's."""
     loop = asyncio.get_running_loop()
-    silent, connect = "192.0.2.1", loop.sock_connect
+    silent, connect, create = "127.0.0.2", loop.sock_connect, loop.create_connection
 
     async def resolve(host: str, port: int, **_: Any) -> list[Any]:
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port)) for address in (silent, "127.0.0.1")]
@@ -63,6 +63,10 @@ def begin_with_a_silent_address(monkeypatch: pytest.MonkeyPatch) -> None:
     async def reach(sock: socket.socket, address: tuple[str, int]) -> None:
         await (asyncio.Event().wait() if address[0] == silent else connect(sock, address))
 
+    async def create_connection(protocol: Any, host: str, port: int, **options: Any) -> Any:
+        return await (asyncio.Event().wait() if host == silent else create(protocol, host, port, **options))
+
+    monkeypatch.setattr(loop, "create_connection", create_connection)  # uvloop's does not use `sock_connect`
     monkeypatch.setattr(loop, "getaddrinfo", resolve)
     monkeypatch.setattr(loop, "sock_connect", reach)
 

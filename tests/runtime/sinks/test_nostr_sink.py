@@ -47,11 +47,12 @@ async def test_half_an_emoji_is_replaced() -> None:
     assert [event["content"] for event in relay.arrivals] == ["cut \ufffd"]
 
 
+@pytest.mark.skipif("config.option.loop == 'uvloop'", reason="uvloop tries a name's addresses one after the other")
 async def test_a_relay_with_an_address_that_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     relay = Relay()
     async with relaying(relay):
         begin_with_a_silent_address(monkeypatch)
-        sink = NostrSink(f"ws://relay.example:{relay.port}", SECRET)
+        sink = NostrSink(f"ws://localhost:{relay.port}", SECRET)
         await sink.publish(sink.stamped("hello", AT), "k", 1, opened)
     assert len(relay.arrivals) == 1
 

@@ -1,4 +1,4 @@
-"""The async client's connection, against a plain socket."""
+"""The connection of the async client and the sinks, against a plain socket."""
 
 import asyncio
 import select
@@ -8,7 +8,7 @@ import ssl
 import httpcore
 import pytest
 
-from actonce.client.asyncio_stream import AsyncioStream
+from actonce.core.asyncio_stream import AsyncioStream
 
 pytestmark = pytest.mark.anyio
 
