@@ -105,6 +105,31 @@ def test_a_store_of_one_process_is_kept_with_a_warning(caplog):
     assert "InMemoryStore, is not replicated" in caplog.text
 
 
+@pytest.mark.parametrize("eager_start", [False, True], ids=["lazy", "eager"])
+def test_a_rerun_gives_branches_the_thread_in_their_recorded_order(eager_start):
+    agent = new_agent("threads")
+
+    @agent.task("chat", retries=1)
+    async def chat(ctx, _):
+        words = "ab" if ctx.attempt == 1 else "ba"
+        first_has_ended = asyncio.Event()
+
+        async def say(word):
+            if word == "b" and ctx.attempt == 1:
+                await first_has_ended.wait()
+            state = await CHAT.ainvoke({"log": [word]})
+            first_has_ended.set()
+            return word, state["log"]
+
+        logs = await asyncio.gather(*[asyncio.create_task(say(word), eager_start=eager_start) for word in words])
+        if ctx.attempt == 1:
+            raise RuntimeError("once more")
+        return dict(logs)
+
+    with Harness(agent) as bot:
+        assert bot.submit("chat", conversation="ada").result(within="1h") == {"a": ["a"], "b": ["a", "b"]}
+
+
 def test_a_named_thread_is_apart(turn):
     named = durable(build(), thread="labels")
     assert [turn(saying(CHAT, "a")), turn(saying(named, "b")), turn(saying(named, "c", ADA))] == [

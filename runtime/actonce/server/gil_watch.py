@@ -11,6 +11,7 @@ that was inside a call throughout the stall remains a suspect.
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import os
 import sys
@@ -75,10 +76,13 @@ class GilWatch:
         self._stall_s = stall_s
         self._open: dict[int, _Span] = {}
         self._long: deque[_Span] = deque(maxlen=SPANS_MAX)
+        self._loops: dict[int, asyncio.AbstractEventLoop] = {}
+        """The handler loop, by its thread."""
         self._stopped = threading.Event()
 
     def start(self, name: str, report: Callable[[GilStall], None]) -> None:
-        """Start the thread, on which `report` is called."""
+        """Start the thread, on which `report` is called. Call it on the handler loop."""
+        self._loops[threading.get_ident()] = asyncio.get_running_loop()
         threading.Thread(name=f"actonce-{name}-watchdog", target=self._watch, args=(report,), daemon=True).start()
 
     def stop(self) -> None:
@@ -160,7 +164,11 @@ class GilWatch:
         active = self._open.copy()
         frames = sys._current_frames()
         places = {thread: _place(frame) for thread, frame in frames.items()}
-        inherited = {thread: _inherited_run(frame) for thread, frame in frames.items() if thread not in active}
+        inherited = {
+            thread: _inherited_run(frame, self._loops.get(thread))
+            for thread, frame in frames.items()
+            if thread not in active
+        }
         del frames
         holders = _possible_holders(before, _read_usage({}), held_s=held_s, wakes=wakes)
         spans = [
@@ -250,8 +258,11 @@ def _possible_holders(
     return busy or ran
 
 
-def _inherited_run(frame: types.FrameType | None) -> Run | None:
+def _inherited_run(frame: types.FrameType | None, loop: asyncio.AbstractEventLoop | None) -> Run | None:
     """The run for which a thread works through asyncio or anyio: in a task that it created, or in `to_thread`."""
+    # The frames do not show the task on uvloop, or while an eager task runs inside the code that has made it.
+    if loop is not None and (task := asyncio.current_task(loop)) is not None:
+        return task.get_context().get(_run)
     while frame is not None:
         context: object = None
         match frame.f_globals.get("__name__"), frame.f_code.co_qualname:

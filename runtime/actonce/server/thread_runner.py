@@ -108,21 +108,21 @@ class _Job:
 
     def __init__(self, runner: ThreadRunner) -> None:
         self._runner = runner
-        self._task: asyncio.Task[None] | None = None
+        self._task: asyncio.Task[Any] | None = None
         self._began = False
 
     def begin(self, job: Callable[[], Coroutine[Any, Any, None]]) -> asyncio.Task[None]:
         """Create the task. Call it on the handler loop."""
 
         async def run() -> None:
+            self._task = asyncio.current_task()  # not after `create_task`: an eager task may have ended by then
             self._began = True
             try:
                 await job()
             finally:
                 self._task = None  # the run outlives its job, and must not keep the task's context variables alive
 
-        self._task = asyncio.get_running_loop().create_task(run())
-        return self._task
+        return asyncio.get_running_loop().create_task(run())
 
     def cancel(self) -> None:
         """From the engine. The task exists by then: `start` was posted before."""

@@ -4,10 +4,12 @@ import asyncio
 import select
 import socket
 import ssl
+from contextlib import suppress
 
 import httpcore
 import pytest
 
+from actonce.core import asyncio_stream
 from actonce.core.asyncio_stream import AsyncioStream
 
 pytestmark = pytest.mark.anyio
@@ -59,3 +61,35 @@ async def test_bytes_in_clear_never_enter_a_tls_connection(ends):
     await stream.read(1, 30)
     with pytest.raises(httpcore.ConnectError):
         await stream.start_tls(ssl.create_default_context(), "localhost", 5)
+
+
+def give_each_name(monkeypatch, *addresses):
+    async def resolve(host, port, **_):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port)) for address in addresses]
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
+
+
+async def test_a_name_whose_addresses_all_refuse_cannot_be_reached(monkeypatch):
+    give_each_name(monkeypatch, "127.0.0.1", "127.0.0.1")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with pytest.raises(httpcore.ConnectError, match="Errno"):
+            await AsyncioStream.connect("localhost", closed.getsockname()[1], 30)
+
+
+@pytest.mark.parametrize("turns", [*range(1, 12), 1000])
+async def test_a_race_leaves_no_connection_open_whenever_it_is_cancelled(monkeypatch, turns):
+    give_each_name(monkeypatch, *["127.0.0.1"] * 3)
+    monkeypatch.setattr(asyncio_stream, "NEXT_ADDRESS_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        connecting = asyncio.create_task(AsyncioStream.connect("localhost", server.getsockname()[1], 30))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        connecting.cancel()
+        with suppress(asyncio.CancelledError):
+            await (await connecting).aclose()
+        while select.select([server], [], [], 0)[0]:
+            with server.accept()[0] as other, suppress(ConnectionResetError):
+                other.settimeout(30)
+                assert await asyncio.to_thread(other.recv, 1) == b""

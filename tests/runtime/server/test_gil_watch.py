@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import threading
 
 import anyio.to_thread
 import pytest
@@ -21,9 +22,13 @@ async def in_a_task(function):
 async def test_work_that_a_handler_hands_on_belongs_to_its_run_and_later_work_does_not(elsewhere):
     run = object()
     owners = []
+    loops = {threading.get_ident(): asyncio.get_running_loop()}
+
+    def find_run():
+        return _inherited_run(sys._getframe(), loops.get(threading.get_ident()))
 
     async def job():
-        owners.append(await elsewhere(lambda: _inherited_run(sys._getframe())))
+        owners.append(await elsewhere(find_run))
 
     await asyncio.create_task(GilWatch(stall_s=1).track(run, job))
     await job()

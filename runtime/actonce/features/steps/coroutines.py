@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, TypeVar
 
 from actonce.core.errors import NonRetryable
-from actonce.features.steps.calls import current_task
+from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.functions import inside
 
 KEPT_MIN = 64
@@ -48,16 +48,27 @@ class Coroutines:
         self._calls_outside_steps = 0
         self._steps_with_calls: set[str] = set()
         self._forgotten = ""
+        self._eager_loop: asyncio.AbstractEventLoop | None = None
+        """The handler's loop, if it has a task factory, which may begin each task as it is made."""
+        self._of_this_turn: set[object] = set()
+        """On such a loop, the coroutines that were made in its current turn."""
 
     def lead(self) -> None:
         """Note that the current asyncio task runs the handler."""
         self._branches[asyncio.current_task()] = ""
+        loop = asyncio.get_running_loop()
+        if loop.get_task_factory() is not None:
+            self._eager_loop = loop
 
     def add(self, method: str, coroutine: Coroutine[Any, Any, _Result]) -> Coroutine[Any, Any, _Result]:
         """Keep the coroutine that this method has made, and return it."""
         step = inside.get() or ""
         self._made[coroutine] = _Made(method, step)
         self._branches.setdefault(current_task(), step)
+        if self._eager_loop is not None and is_on_loop(self._eager_loop):
+            if not self._of_this_turn:
+                self._eager_loop.call_soon(self._of_this_turn.clear)
+            self._of_this_turn.add(coroutine)
         self._calls += 1
         if step:
             self._steps_with_calls.add(step)
@@ -85,7 +96,8 @@ class Coroutines:
             return
         for coroutine, made in list(self._made.items()):
             is_in_scope = not step or made.step == step
-            if coroutine.cr_frame is not None and is_in_scope and _give_up_if_forgotten(coroutine):
+            is_new = coroutine in self._of_this_turn
+            if coroutine.cr_frame is not None and is_in_scope and _give_up_if_forgotten(coroutine, is_new=is_new):
                 caller = f"step {made.step!r}" if made.step else "the handler"
                 self._forgotten = (
                     f"{caller} has returned without awaiting its call of `{made.method}`, which did nothing"
@@ -134,13 +146,19 @@ class Coroutines:
         return awaited
 
 
-def _give_up_if_forgotten(coroutine: Any) -> bool:
-    """Return whether a coroutine has neither begun nor been cancelled. If so, see to it that it never begins."""
-    if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
+def _give_up_if_forgotten(coroutine: Any, *, is_new: bool) -> bool:
+    """Return whether a coroutine has neither begun nor been cancelled. If so, see to it that it never begins.
+
+    Args:
+        is_new: it was made in this turn of the loop. An eager task of it has begun, but counts as any other task would.
+    """
+    has_begun = inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED
+    if has_begun and not is_new:
         return False
     tasks = asyncio.all_tasks() if current_task() else ()
     task = next((one for one in tasks if one.get_coro() is coroutine), None)
-    if task is None:
+    if task is not None:
+        return not task.cancelling() and task.cancel()
+    if not has_begun:
         coroutine.close()
-        return True
-    return not task.cancelling() and task.cancel()
+    return not has_begun

@@ -152,7 +152,8 @@ class Link:
                 branch, number = self._branch(task)
             if branch is THREAD_BRANCH and arguments is not None:
                 branch = branch._replace(legacy=identity.of_plain_arguments(*arguments))
-        statement, items = self._source.calling_statement() if is_step else (b"", [])
+        coroutine = None if task is None else task.get_coro()
+        statement, items = self._source.calling_statement(coroutine) if is_step else (b"", [])
         return Scope(
             step=inside.get(),
             skippable=skippable.get(),

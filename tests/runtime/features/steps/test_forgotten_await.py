@@ -50,6 +50,55 @@ def test_an_asyncio_task_that_has_not_begun_fails_the_task():
         outcome(leaves_a_task_behind)
 
 
+def eager_outcome(job):
+    with Harness(release(job)) as bot:
+        bot._replica.loop.set_task_factory(asyncio.eager_task_factory)
+        return bot.submit("job").result(within="1d"), bot.posts()
+
+
+def test_an_eager_task_that_is_left_behind_fails_the_task_too():
+    with pytest.raises(TaskFailed, match="add `await`"):
+        eager_outcome(leaves_a_task_behind)
+
+
+async def awaits_its_task(ctx, payload):
+    await asyncio.create_task(ctx.post("out", "hello"))
+
+
+async def gathers(ctx, payload):
+    await asyncio.gather(ctx.post("out", "hello"), ctx.uuid())
+
+
+async def has_a_task_group(ctx, payload):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(ctx.post("out", "hello"))
+
+
+async def cancels_at_once(ctx, payload):
+    await ctx.post("out", "hello")
+    asyncio.create_task(ctx.wait_for("never")).cancel()
+
+
+async def leaves_a_loser(ctx, payload):
+    calls = [ctx.post("out", "hello"), ctx.wait_for("never")]
+    await asyncio.wait(map(asyncio.create_task, calls), return_when=asyncio.FIRST_COMPLETED)
+
+
+async def leaves_a_branch_that_waits(ctx, payload):
+    async def listen():
+        await ctx.wait_for("never")
+
+    await ctx.post("out", "hello")
+    asyncio.create_task(listen())  # noqa: RUF006
+
+
+@pytest.mark.parametrize(
+    "job", [awaits_its_task, gathers, has_a_task_group, cancels_at_once, leaves_a_loser, leaves_a_branch_that_waits]
+)
+def test_a_correct_program_succeeds_with_eager_tasks(job):
+    assert eager_outcome(job) == (None, ["hello"])
+
+
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_without_the_check_the_post_is_lost(bug_patch):
     bug_patch.setattr(Coroutines, "check_awaited", lambda *_: None)

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 from functools import partial
+from itertools import product
 
 import pytest
 from tests.runtime.features.steps.scripted import Script
@@ -45,7 +46,8 @@ class Weather(Script):
 
 @pytest.mark.parametrize("style", ["text", "dict", "model", "closure", "key"])
 @pytest.mark.parametrize(
-    ("way", "first"), [("gather", "abc"), ("gather", "ab"), ("group", "abc"), ("staggered", "abc"), ("staggered", "a")]
+    ("way", "first"),
+    [("gather", "abc"), ("gather", "ab"), ("group", "abc"), *product(["staggered", "eager"], ["abc", "a"])],
 )
 def test_a_replay_in_another_order(style, way, first):
     """The first run gets through `first`, and the replay goes backwards."""
@@ -56,7 +58,7 @@ def test_a_replay_in_another_order(style, way, first):
         cities = "cba" if script.crashes else first
 
         async def branch(city):
-            if way == "staggered":
+            if way in ("staggered", "eager"):
                 await script.lab.lapse(cities.index(city))
             return await script.step(ctx, style, city)
 
@@ -64,7 +66,7 @@ def test_a_replay_in_another_order(style, way, first):
             found = await asyncio.gather(*(script.step(ctx, style, city) for city in cities))
         else:
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(branch(city)) for city in cities]
+                tasks = [group.create_task(branch(city), eager_start=way == "eager") for city in cities]
             found = [task.result() for task in tasks]
         await script.crash()
         return found

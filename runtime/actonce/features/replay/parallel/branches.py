@@ -45,6 +45,8 @@ class Branches:
         """The tasks by their digest, and also by their legacy digest. None stands for a task in a worker process."""
         self._siblings: set[asyncio.Task[Any]] = set()
         """The tasks that `find_siblings` has found."""
+        self._sought: set[object] = set()
+        """The functions whose tasks it will look for again in the next turn of the event loop."""
         self._late_s: dict[str, float] = {}
         """By operation id, the time from which the delays of the records after it count, if one of them came late."""
         self.reached_s = {"": now_s}
@@ -65,11 +67,21 @@ class Branches:
 
     def find_siblings(self, task: object) -> None:
         """Add the tasks that run the same function as this one, though they have made no operation yet."""
-        if isinstance(task, asyncio.Task) and task in self._known and task not in self._siblings:
-            for other in asyncio.all_tasks():
-                if _code_of(other) is _code_of(task) and other not in self._siblings:
-                    self._siblings.add(other)
-                    self.add(self._known.get(other) or identity.of_coroutine(other.get_coro()), other)
+        if not isinstance(task, asyncio.Task) or task not in self._known or task in self._siblings:
+            return
+        code = _code_of(task)
+        if code not in self._sought:
+            self._add_tasks_of(code)
+            # An eager task runs as it is made, so the siblings after it exist only in the next turn of the event loop.
+            self._sought.add(code)
+            task.get_loop().call_soon(self._add_tasks_of, code)
+
+    def _add_tasks_of(self, code: object) -> None:
+        self._sought.discard(code)
+        for task in asyncio.all_tasks():
+            if _code_of(task) is code and task not in self._siblings:
+                self._siblings.add(task)
+                self.add(self._known.get(task) or identity.of_coroutine(task.get_coro()), task)
 
     def has_silent_sibling(self, task: object) -> bool:
         """Whether a sibling that `find_siblings` has found is still on its way to its first operation."""

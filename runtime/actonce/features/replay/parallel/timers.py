@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import math
+import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest
@@ -196,7 +197,9 @@ def _held_by(coroutine: object) -> Iterator[Timer]:
     """Yield the timers in a coroutine's local variables and open `with` blocks."""
     held = gc.get_referents(coroutine)
     in_cells = gc.get_referents(*(cell for cell in held if isinstance(cell, CellType)))  # as in `asyncio.wait`
-    yield from (handle for handle in (*held, *in_cells) if isinstance(handle, asyncio.TimerHandle))
+    # uvloop's handle has the methods of asyncio's, but is no subclass of it.
+    uvloop_handle = getattr(sys.modules.get("uvloop.loop"), "TimerHandle", asyncio.TimerHandle)
+    yield from (handle for handle in (*held, *in_cells) if isinstance(handle, (asyncio.TimerHandle, uvloop_handle)))
     for manager in _open_managers(held):
         if isinstance(manager, asyncio.Timeout | anyio.CancelScope):
             yield manager
