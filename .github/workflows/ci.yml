@@ -20,7 +20,7 @@ jobs:
       matrix:
         command:
           - run readme static quick
-          - run slow manual lab
+          - run slow loops manual lab
     runs-on: ubuntu-latest
     timeout-minutes: 35
     container: &container
