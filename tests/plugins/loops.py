@@ -1,7 +1,8 @@
 """`--loop uvloop` and `--loop eager` run the tests on the event loops that a program may embed a replica in.
 
 Both replace the loop that `asyncio.run` and the async tests get. `eager` also sets its task factory on the loops of the
-simulator and of `Harness`, which cannot be uvloop's. Processes that a test starts keep asyncio's own loop.
+simulator and of `Harness`, which cannot be uvloop's. Processes that a test starts keep asyncio's own loop. So does
+an engine, with its transports and lock services, whose tests therefore need not pass on uvloop.
 """
 
 import asyncio
