@@ -35,7 +35,7 @@ class _Job:
         self._process = process
         self._block = block
         self._began = False
-        self.task = process.loop.create_task(run())
+        self.task = process.loop.create_task(run(), eager_start=False)  # never inside the engine's own turn
 
     def cancel(self) -> None:
         self._process.guard(self._cancel)
