@@ -1,18 +1,15 @@
-"""What other services send: rate-limit headers, the responses of sinks, and the records and answers of locks."""
+"""What other services send: rate-limit headers, the responses of sinks, and the answers of lock services."""
 
 import base64
 import json
-import math
 
 import httpx
-from tests.fuzz.mutation import mutate_headers, mutate_json, mutate_response, one_of_each, sequence_of
+from tests.fuzz.mutation import mutate_headers, mutate_json, mutate_response, sequence_of
 from tests.fuzz.registry import Refused, target
 
-from actonce.core import lock_records
 from actonce.core.limit_headers import COOL_S_MAX, RETRY_AFTER_S_MAX, read_complaint, retry_after_s
 from actonce.core.lock_address import parse_lock_url
 from actonce.core.lock_service import LockConflict, LockRefused, LockUnreachable
-from actonce.core.ownership import Member
 from actonce.locks.etcd import EtcdLocks
 from actonce.sinks import responses
 from actonce.sinks.http import describe_response, receipt_of
@@ -104,19 +101,6 @@ async def nostr_relay(messages):
     relay = Relay(messages)
     await exchange.publish(relay, {"id": "e"}, lambda: None)
     await exchange.authenticate(relay, lambda challenge: {"id": "a"})
-
-
-SESSION = lock_records.SessionRecord(session="a:1", journal="j", ttl_ms=5_000, beat=1)
-TASK = lock_records.taken(None, "k/1", 1, SESSION, Member("a", 1), [Member("b", 2)], 1_000)
-RECORDS = [(type(one), lock_records.encode(one)) for one in (SESSION, TASK, lock_records.ConversationRecord("k/1", 1))]
-
-
-@target(seeds=RECORDS, mutate=one_of_each(None, mutate_json), refusals=(LockRefused,), share=30)
-def lock_record(seed):
-    record = lock_records.decode(seed[0], "key", seed[1])
-    if isinstance(record, lock_records.TaskRecord):
-        assert all(math.isfinite(lock_records.member_of(name).incarnation) for name in record.readers)
-        lock_records.encode(lock_records.taken(record, "k/1", 2, SESSION, Member("b", 2), [], 2_000))
 
 
 ETCD = [

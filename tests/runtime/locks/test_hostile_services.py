@@ -2,19 +2,16 @@
 
 import asyncio
 import gc
-import json
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 
-from actonce.core.lock_records import SessionRecord, TaskRecord, decode, encode
 from actonce.lab.sim.loop import VirtualLoop
-from actonce.locks import LockConflict, LockError, LockRefused, LockUnreachable, Register, open_locks
+from actonce.locks import LockConflict, LockError, LockUnreachable, Register, open_locks
 from actonce.locks import etcd as etcd_locks
 from actonce.locks import nats as nats_locks
 from actonce.server.locks import EdgeLocks
@@ -182,30 +179,6 @@ def test_one_that_cannot_be_closed_does_not_keep_a_replica_from_its_end(
     with caplog.at_level(logging.WARNING, "actonce"), asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(end())
     assert ["could not be closed" in record.getMessage() for record in caplog.records] == [True]
-
-
-TASK = TaskRecord("reply/m", "held", "a:1", "journal", 10_000, 1, 0, 1_700_000_000_000, ("a:1",), doubtful=False)
-SESSION = SessionRecord("a:1", "journal", 10_000, 1)
-
-
-@pytest.mark.parametrize("record", [TASK, SESSION], ids=["task", "session"])
-@pytest.mark.parametrize(
-    "value", [-1, 10**400, True, None, "x", 1.5, ["a"], ["a:"], ["a:-1"], ["a:\u0661"], ["a:" + "9" * 99], "abc", DEEP]
-)
-def test_registers_that_somebody_else_wrote_are_refused(record: Any, value: Any) -> None:
-    """None of them may reach sums and names that fail on the engine's loop."""
-    assert decode(type(record), "key", encode(record)) == record
-    if value is DEEP:
-        with pytest.raises(LockRefused, match="did not write"):
-            decode(type(record), "key", DEEP)
-        return
-    for name, known in asdict(record).items():
-        changed = json.dumps({**asdict(record), name: value}).encode()
-        if type(value) is type(known) and isinstance(known, str | bool):
-            decode(type(record), "key", changed)
-        else:
-            with pytest.raises(LockRefused, match="did not write"):
-                decode(type(record), "key", changed)
 
 
 @pytest.fixture(autouse=True)

@@ -13,7 +13,6 @@ from tests.docs.pages import DOCS, blocks
 from tests.processes import WAIT_S, Process
 
 from actonce import Client, ConfigError, Replica, TaskFailed
-from actonce.core.lock_service import LockConflict, LockUnreachable, Register
 from actonce.lab.processes import Network, Rig
 from actonce.server.process import exclusive
 from actonce.server.process.child import WorkerProcess
@@ -38,33 +37,6 @@ async def serve(ctx, command):
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: None)  # it lives to report a success
     program = await asyncio.create_subprocess_exec("sh", "-c", command)
     return await program.wait()
-
-
-class Locks:
-    """A lock service in memory."""
-
-    where = "memory"
-
-    def __init__(self):
-        self.is_down = False
-        self._registers = {}
-        self._revision = 0
-
-    async def get(self, key):
-        if self.is_down:
-            raise LockUnreachable("it is down")
-        return self._registers.get(key)
-
-    async def put(self, key, value, expected):
-        found = await self.get(key)
-        if expected != (found.revision if found else 0):
-            raise LockConflict(key)
-        self._revision += 1
-        self._registers[key] = Register(value, self._revision)
-        return self._revision
-
-    async def aclose(self):
-        pass
 
 
 def write_script(path, text):
@@ -169,21 +141,6 @@ async def test_a_program_that_its_supervisor_stops_has_neither_succeeded_nor_fai
     async with serving():
         await machines.started(2)
         assert machines.events() == ["start", "term", "start"]
-
-
-@pytest.mark.slow
-async def test_a_fenced_daemon_runs_only_while_its_lock_service_answers(machines, short_waits):
-    locks = Locks()
-    fenced = new_agent("ops", guard="fenced")
-    fenced.lock(locks)
-    fenced.task("serve", executor="process", exclusive=True, timeout=None, retries=0)(serve)
-    async with serving(declared=fenced):
-        await machines.started(1)
-        locks.is_down = True
-        await machines.until("SIGTERM", lambda: machines.events("term"), WAIT_S)
-        locks.is_down = False
-        await machines.started(2)
-    assert machines.events() == ["start", "term"] * 2
 
 
 @pytest.mark.soak

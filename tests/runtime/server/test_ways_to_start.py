@@ -16,7 +16,7 @@ from actonce import CallableSink, ConfigError, NotSettled, Replica
 from actonce.core.http_protocol import http_token
 from actonce.lab.processes import free_port
 
-WAYS_ON = ("start a third one", "`actonce witness`", 'guard="available"')
+WAYS_ON = ("a tie-breaker with --lock", "start a third replica", "`actonce witness`", 'guard="available"')
 REFUSAL = "--new cannot go with --join"
 
 BOT = """

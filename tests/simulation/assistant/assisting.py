@@ -210,10 +210,6 @@ async def stop_under_a_majority():
     await stop_goes_ahead_of_the_queue("majority")
 
 
-async def stop_under_a_lock():
-    await stop_goes_ahead_of_the_queue("fenced")
-
-
 async def stop_is_no_answer_to_an_unloaded_question():
     chat = Assistant(settings=UNLOADING)
     await chat.form()
@@ -363,10 +359,6 @@ async def limit_under_a_majority():
     await busy_user_delays_nobody_else("majority")
 
 
-async def limit_under_a_lock():
-    await busy_user_delays_nobody_else("fenced")
-
-
 async def dead_owner_returns_with_tickets_that_nobody_read():
     chat = Assistant()
     await chat.form()
@@ -413,7 +405,6 @@ SCENARIOS = (
     messages_never_stop_coming,
     taken_message_answers_no_question,
     stop_under_a_majority,
-    stop_under_a_lock,
     stop_is_no_answer_to_an_unloaded_question,
     stop_comes_before_the_turn_has_begun,
     stop_crosses_the_claim_of_the_next_turn,
@@ -425,7 +416,6 @@ SCENARIOS = (
     deletion_waits_for_the_hook,
     busy_user_delays_nobody_else,
     limit_under_a_majority,
-    limit_under_a_lock,
     dead_owner_returns_with_tickets_that_nobody_read,
     turn_with_the_only_ticket_loses_the_head,
 )

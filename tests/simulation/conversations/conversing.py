@@ -316,7 +316,8 @@ async def heal_leaves_two_heads(make):
     assert chat.result(5) == chat.items()[:-1]
 
 
-async def _long_partition(chat):
+async def majority_in_a_long_partition(make):
+    chat = make(guard="majority")
     await chat.form(ranking="abc")
     await chat.say("a", 0, post=True)
     await chat.ended(0, "b")
@@ -333,18 +334,11 @@ async def _long_partition(chat):
     await chat.acting()
     await chat.say("a", 2, post=True)
     await chat.expect([0, 1, 3, 2])
-    assert was_accepted == (chat.options["guard"] == "fenced")  # a minority refuses it
+    assert not was_accepted  # a minority refuses it
 
 
-async def majority_in_a_long_partition(make):
-    await _long_partition(make(guard="majority"))
-
-
-async def fenced_in_a_long_partition(make):
-    await _long_partition(make(guard="fenced"))
-
-
-async def _holder_is_lost(chat):
+async def majority_holder_is_lost(make):
+    chat = make(guard="majority")
     await chat.form(ranking="abc")
     await chat.say("a", 0, work_s=4.0)
     await chat.say("a", 1)
@@ -356,14 +350,6 @@ async def _holder_is_lost(chat):
     chat.heal()
     chat.start("a")
     await chat.expect([0, 1])
-
-
-async def majority_holder_is_lost(make):
-    await _holder_is_lost(make(guard="majority"))
-
-
-async def fenced_holder_is_lost(make):
-    await _holder_is_lost(make(guard="fenced"))
 
 
 async def archived_and_expired_predecessors(make):
@@ -429,10 +415,6 @@ async def unloaded_turn_under_a_majority(make):
     await _answer_after_restarts(make(settings=replace(LAN, unload_after_s=0.2), guard="majority"))
 
 
-async def unloaded_turn_under_a_lock(make):
-    await _answer_after_restarts(make(settings=replace(LAN, unload_after_s=0.2), guard="fenced"))
-
-
 async def unloaded_turn_is_cancelled(make):
     chat = make(settings=replace(LAN, unload_after_s=0.2, slots=1), guard="majority")
     await chat.form(ranking="abc")
@@ -456,7 +438,6 @@ SCENARIOS = (
     yes_is_queued_behind_the_turn_that_waits,
     unloaded_turn_keeps_the_head_through_restarts,
     unloaded_turn_under_a_majority,
-    unloaded_turn_under_a_lock,
     unloaded_turn_is_cancelled,
     answer_comes_too_late,
     changing_replicas_with_wrong_clocks,
@@ -471,9 +452,7 @@ SCENARIOS = (
     winning_outcome_arrives_after_the_next_turn,
     heal_leaves_two_heads,
     majority_in_a_long_partition,
-    fenced_in_a_long_partition,
     majority_holder_is_lost,
-    fenced_holder_is_lost,
     archived_and_expired_predecessors,
 )
 

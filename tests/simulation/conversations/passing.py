@@ -129,7 +129,7 @@ async def answer_arrives_during_a_reminder(guard="available", wait="approval", *
 async def under_faults(seed):
     """Three turns wait in a row, while reminders fall due and replicas die, or are cut off."""
     rng = dice(seed, "passing")
-    guard = ("available", "majority", "fenced")[seed % 3]
+    guard = "majority" if seed % 3 else "available"
     settings = replace(EAGER_ARCHIVE if seed % 2 else LAN, unload_after_s=rng.choice([0.1, 10]))
     lab = Waiting(seed=seed, guard=guard, settings=settings)
     lab.skew(rng.choice("abc"), rng.choice([-3, 0, 3]))

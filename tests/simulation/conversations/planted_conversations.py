@@ -6,7 +6,6 @@ from tests.simulation.conversations import conversing
 import actonce.features.conversations.service
 from actonce.core.ownership import Member
 from actonce.features.conversations.messages import Messages
-from actonce.guards.fenced import Fenced
 from actonce.guards.guard import Guards
 from actonce.guards.turn_grants import TurnGrants
 from actonce.tasks.barrier import ReplicationBarrier
@@ -93,10 +92,6 @@ def guard_skipped(patch):
     patch.setattr(Guards, "of", lambda self, kind: self._guards["available"])
 
 
-def only_the_turn_is_locked(patch):
-    patch.setattr(Fenced, "_conversation_to_enter", lambda self, hold: None)
-
-
 def only_voters(patch):
     """Not a bug under a majority: each replica owns the turns that were submitted to it, and starts without a wait."""
     starts_before_its_claim_is_read(patch)
@@ -130,6 +125,5 @@ PLANTED = (
     (delegate_starts_at_once, conversing.delegate_has_not_read_the_previous_outcome),
     (items_sorted_by_commit_time, conversing.winning_outcome_arrives_after_the_next_turn),
     (guard_skipped, conversing.majority_in_a_long_partition),
-    (only_the_turn_is_locked, conversing.fenced_in_a_long_partition),
     (only_the_turn_is_granted, conversing.two_owners_claim_two_turns),
 )

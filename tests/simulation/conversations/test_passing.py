@@ -21,7 +21,7 @@ def test_an_answer_waits_for_the_running_reminder(wait):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
+@pytest.mark.parametrize("guard", ["available", "majority"])
 def test_the_owner_dies_during_the_reminder(guard):
     assert run(lambda: answer_arrives_during_a_reminder(guard, "message", kills=True)) == []
 

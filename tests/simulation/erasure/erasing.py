@@ -297,7 +297,7 @@ async def a_child_outlives_its_turn():
 
 async def under_faults(seed):
     rng = dice(seed, "erasure")
-    guard = rng.choice(["available", "available", "majority", "fenced"])
+    guard = rng.choice(["available", "available", "majority", "majority"])
     lab = Assistant(seed=seed, settings=rng.choice([LAN, EAGER_ARCHIVE]), guard=guard)
     lab.force_skew(rng.choice("abc"), rng.choice([0, 0, 20, -20, 3600]))
     await lab.form()
@@ -329,7 +329,7 @@ async def under_faults(seed):
     lab.heal()
     if not lab.is_up(victim):
         lab.start(victim)
-    assert await lab.answer(eraser, "new") == EMPTY  # under a lock, it may wait for an outcome of the victim
+    assert await lab.answer(eraser, "new") == EMPTY
     for _ in range(2):
         await lab.lapse(rng.uniform(0, 3))
         lab.restart(rng.choice("abc"))

@@ -35,10 +35,9 @@ def test_scenario(scenario, settings):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("guard", ["majority", "fenced"])
 @pytest.mark.parametrize("scenario", CONNECTED)
-def test_scenario_under_a_guard(scenario, guard):
-    run(lambda: scenario(guard=guard))
+def test_scenario_under_a_guard(scenario):
+    run(lambda: scenario(guard="majority"))
 
 
 def test_a_child_is_erased_after_its_turn_has_expired():

@@ -26,7 +26,7 @@ class Guarded(Lab):
         self.guard, self.fails, self.kills, self.fails_after_s = guard, True, 0, 0.0
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
-        agent = new_agent("kevin", guard=self.guard, locks="etcd://simulated")
+        agent = new_agent("kevin", guard=self.guard)
         agent.sink("room", FeedSink(feed, world))
 
         @agent.task("tries", guard=self.guard, retries=0)

@@ -133,27 +133,3 @@ def test_an_undecided_claim_does_not_block_the_retry_that_has_voided_it():
         assert await mesh.result(task) == "yes"
 
     run(scenario)
-
-
-def test_a_replicated_step_returns_without_a_lease_and_the_next_post_waits_for_one():
-    returned = []
-
-    async def report(ctx, mesh):
-        async def think():
-            mesh.locks.down = True
-            await asyncio.sleep(5)
-            return "idea"
-
-        returned.append(await ctx.step("think", think))
-        return await ctx.post("out", returned[-1])
-
-    async def scenario():
-        mesh = Voters(report, "a", guard="fenced")
-        await mesh.form()
-        task = mesh.begin()
-        await mesh.lapse(6)
-        assert (returned, mesh.posts) == (["idea"], [])
-        mesh.locks.end_faults()
-        assert (await mesh.result(task), mesh.posts) == ("sent", ["idea"])
-
-    run(scenario)

@@ -19,9 +19,8 @@ from actonce.core.placement import Traits
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.guards.majority import Majority
-from actonce.guards.task_locks import TaskLocks
 from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Burst, Crash, Mix, Partition, Plan
+from actonce.lab.sim.plan import Burst, Mix, Partition, Plan
 from actonce.lab.sim.run import Run, Scenario, Work
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
@@ -42,7 +41,7 @@ async def tried_again_by_another(guard: GuardName, timeout_s: float) -> bool:
     cluster.fails = False
     cluster.start("d")
     await cluster.sure(lambda: cluster.all_see(4))
-    await asyncio.sleep(1.0)  # by now the lock service has been told as well
+    await asyncio.sleep(1.0)
     cluster.engine("b").commands.retry(task, lambda word: None)
     if not await cluster.until(lambda: len(cluster.feed.posts) == 1, timeout_s):
         return False
@@ -53,7 +52,7 @@ async def tried_again_by_another(guard: GuardName, timeout_s: float) -> bool:
     return True
 
 
-@pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
+@pytest.mark.parametrize("guard", ["available", "majority"])
 def test_a_guarded_task_that_failed_is_tried_again_by_another(guard: GuardName) -> None:
     assert run(tried_again_by_another, guard, 10.0)
 
@@ -64,51 +63,11 @@ def test_without_its_word_the_first_holder_keeps_a_reopened_task(bug_patch: pyte
     assert not run(tried_again_by_another, "majority", 30.0)
 
 
-@pytest.mark.slow
-def test_without_its_epoch_the_service_calls_a_reopened_task_done(bug_patch: pytest.MonkeyPatch) -> None:
-    bug_patch.setattr("actonce.guards.task_locks._is_void", lambda record, hold: False)
-    assert not run(tried_again_by_another, "fenced", 30.0)
-
-
-def test_what_was_done_after_a_retry_stays_done_at_the_service() -> None:
-    """A retry voids the record of the attempt that failed, never that of a later one."""
-
-    async def scenario(patch: Callable[[], None]) -> int:
-        cluster = Guarded("ab", "fenced")
-        key = next(f"k{n}" for n in range(1000) if first_of(f"tries/k{n}", "ab") == "a")
-        task = f"tries/{key}"
-        await cluster.meet("ab")
-        cluster.submit("a", "tries", "hello", key)
-        assert await cluster.over(task)
-        cluster.fails = False
-        patch()
-        await asyncio.sleep(1.0)
-        read = cluster.engine("a").ledger.state.tasks
-        cluster.engine("b").commands.retry(task, lambda word: None)
-        assert await cluster.until(lambda: read[task].reopen is not None, 1.0)
-        cluster.cut("a", "b")  # what a does now, b is not to hear of
-        cluster.cut("b", "a")
-        await asyncio.sleep(12.0)
-        return sum(1 for _ in cluster.history.of("begin"))
-
-    def forget() -> None:
-        patch.setattr(TaskLocks, "_given_back", stale)
-
-    given_back = TaskLocks._given_back
-
-    def stale(self: TaskLocks, hold: Any, record: Any, revision: int, done: Any) -> Any:
-        return replace(given_back(self, hold, record, revision, done), epoch=1)
-
-    assert run(scenario, lambda: None) == 2
-    with pytest.MonkeyPatch.context() as patch:
-        assert run(scenario, forget) > 2
-
-
 def stepwise(guard: GuardName) -> Callable[[SimWorld, Feed], Agent]:
     """Three steps, a post after each."""
 
     def make_agent(world: SimWorld, feed: Feed) -> Agent:
-        agent = new_agent("kevin", guard=guard, locks="etcd://simulated")
+        agent = new_agent("kevin", guard=guard)
         agent.sink("room", FeedSink(feed, world))
 
         async def model(prompt: str) -> str:
@@ -178,15 +137,6 @@ def test_steps_that_a_majority_need_not_keep_run_again(monkeypatch: pytest.Monke
     assert any(" again at " in text for text in run(run_again, 1, CUT))
 
 
-@pytest.mark.seeds(slow=[1], soak=[2, 3])
-def test_steps_of_fenced_tasks(seed: int) -> None:
-    async def steps() -> list[str]:
-        plan: Plan = (Burst(1.0, 10), Partition(2.0, ("a",), 5.0), Crash(3.0, "b", 1.0), Burst(5.0, 10))
-        return (await Run(seed, STEPWISE, stepwise("fenced"), plan).outcome()).violations
-
-    assert run(steps) == []
-
-
 def test_a_delegated_task_waits_for_what_it_comes_after() -> None:
     async def scenario() -> None:
         cluster = Guarded("abc", settings=replace(LAN, slots=2))
@@ -230,5 +180,35 @@ def test_the_death_of_a_delegate_counts_and_what_kills_is_not_handed_round() -> 
         assert cluster.kills == 1, "it was handed to the next one"
         assert state.done is None
         assert cluster.engine("a").poison.deaths(state) == 1
+
+    run(scenario)
+
+
+class Upgraded(Guarded):
+    """`a` runs the version before, in which the kind had no guard."""
+
+    def _agent(self, world: SimWorld, feed: Feed) -> Agent:
+        agent = super()._agent(world, feed)
+        if world.name == "a":
+            agent.tasks["tries"] = replace(agent.tasks["tries"], guard="available")
+        return agent
+
+
+@pytest.mark.parametrize("far_s", [0.0, 0.05])
+def test_what_a_version_without_the_guard_delegates_is_granted_first_and_runs_once(far_s: float) -> None:
+    """Also where b is far from a, and hears what c granted it before it hears of the claim."""
+
+    async def scenario() -> None:
+        cluster = Upgraded("abc", "majority", replace(LAN, slots=8), tuple("abc"))
+        cluster.fails = False
+        await cluster.meet("abc")
+        cluster.network.slow_s[frozenset("ab")] = far_s
+        keys = [f"k{n}" for n in range(40) if first_of(f"tries/k{n}", "abc") == "a"]
+        for key in keys:
+            cluster.submit("a", "tries", "hello", key)
+        assert await cluster.until(lambda: len({*cluster.feed.keys()}) == len(keys), 20.0)
+        await asyncio.sleep(1.0)
+        assert len(cluster.feed.posts) == len(keys)
+        assert len({post.replica for post in cluster.feed.posts}) > 1
 
     run(scenario)

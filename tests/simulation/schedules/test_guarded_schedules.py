@@ -11,7 +11,7 @@ from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.world import SimWorld
-from actonce.model.agent import Agent, GuardName
+from actonce.model.agent import Agent
 
 pytestmark = pytest.mark.slow
 
@@ -19,23 +19,25 @@ KIND = "cron:tick"
 
 
 class Sides(Clockwork):
-    """A slot every five seconds, a handler that takes three."""
+    """A slot every five seconds, a handler that takes three. Two replicas have a tie-breaker."""
 
-    def __init__(self, names: str, guard: GuardName) -> None:
+    def __init__(self, names: str) -> None:
         super().__init__(1, names, "*/5 * * * * *", overlap="skip", work_s=3.0)
-        self.guard, self.roster = guard, tuple(names) if guard == "majority" else ()
+        self.is_pair = len(names) == 2
+        self.roster = () if self.is_pair else tuple(names)
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
         agent = super()._agent(world, feed)
-        agent.lock("etcd://simulated")
-        agent.tasks[KIND] = replace(agent.tasks[KIND], guard=self.guard)
+        if self.is_pair:
+            agent.lock("etcd://simulated")
+        agent.tasks[KIND] = replace(agent.tasks[KIND], guard="majority")
         return agent
 
 
-@pytest.mark.parametrize(("guard", "names"), [("fenced", "ab"), ("majority", "abc")])
-def test_the_side_that_waits_ends_no_slot_of_the_side_that_acts(guard: GuardName, names: str) -> None:
+@pytest.mark.parametrize("names", ["ab", "abc"])
+def test_the_side_that_waits_ends_no_slot_of_the_side_that_acts(names: str) -> None:
     async def scenario() -> None:
-        cluster = Sides(names, guard)
+        cluster = Sides(names)
         await cluster.form()
         for cut in range(5):
             await cluster.at(34.0 + 40 * cut)

@@ -30,6 +30,8 @@ MIX = Mix(
 
 def chat_agent(guard, world, feed):
     agent = new_agent("kevin", guard=guard)
+    if guard == "fenced":
+        agent.lock("etcd://simulated")
     agent.sink("room", with_drawn_properties(FeedSink(feed, world)))
 
     async def think(message):

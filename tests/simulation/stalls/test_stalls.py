@@ -21,9 +21,7 @@ slow = pytest.mark.slow
 # Disks
 
 
-@pytest.mark.parametrize(
-    "case", first_is_quick([{}, {"journal": False}, {"guard": "majority"}, {"guard": "fenced"}, {"names": "ab"}])
-)
+@pytest.mark.parametrize("case", first_is_quick([{}, {"journal": False}, {"guard": "majority"}, {"names": "ab"}]))
 def test_the_others_go_on_without_a_hung_disk(case):
     run(lambda: stalling.one_disk_hangs(**case))
 
@@ -124,7 +122,7 @@ def test_a_lone_replica_with_a_hung_disk_is_not_ready():
     run(scenario)
 
 
-@pytest.mark.parametrize("guard", first_is_quick(["available", "majority", "fenced"]))
+@pytest.mark.parametrize("guard", first_is_quick(["available", "majority"]))
 def test_a_caller_at_the_hung_replica_gets_the_outcome_that_counts(guard):
     async def scenario():
         mesh = Chats(guard=guard)
@@ -152,13 +150,13 @@ def test_a_caller_at_the_hung_replica_gets_the_outcome_that_counts(guard):
 
 @pytest.mark.promise("a handler blocks its event loop")
 @slow
-@pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
+@pytest.mark.parametrize("guard", ["available", "majority"])
 def test_a_handler_may_block_its_loop(guard):
     run(stalling.a_handler_blocks_its_loop, guard)
 
 
 @slow
-@pytest.mark.parametrize("guard", ["available", "fenced"])
+@pytest.mark.parametrize("guard", ["available", "majority"])
 def test_a_loop_that_is_blocked_for_good_is_excluded(guard):
     run(stalling.a_loop_is_blocked_for_good, guard)
 
@@ -287,27 +285,15 @@ def test_sources_on_a_minority_hold_guarded_turns_back():
     run(stalling.sources_on_a_minority)
 
 
-@pytest.mark.parametrize(
-    ("guard", "is_apart", "has_locks", "expected"),
-    [
-        ("available", True, True, Submitted),
-        ("fenced", True, True, Submitted),
-        ("fenced", False, False, Submitted),
-        ("fenced", True, False, NotSettled),
-    ],
-)
-def test_other_guards_refuse_a_turn_only_where_it_cannot_run(guard, is_apart, has_locks, expected):
+def test_a_minority_accepts_a_turn_without_a_guard():
     async def scenario():
-        mesh = Chats(guard=guard)
+        mesh = Chats(guard="available")
         await mesh.form()
-        if is_apart:
-            mesh.isolate("c")
-        if not has_locks:
-            mesh.locks.unreachable.add("c")
+        mesh.isolate("c")
         await mesh.lapse(6.0)
         answers = mesh.offer("c", "yes")
         await mesh.sure(lambda: answers)
-        assert isinstance(answers[0], expected)
+        assert isinstance(answers[0], Submitted)
 
     run(scenario)
 

@@ -381,9 +381,8 @@ def test_scenario(scenario):
     simulate(scenario)
 
 
-@pytest.mark.parametrize("guard", ["majority", "fenced"])
-def test_guarded_tasks_wake(guard):
-    simulate(lambda: every_way_to_wake(guard))
+def test_guarded_tasks_wake():
+    simulate(lambda: every_way_to_wake("majority"))
 
 
 @pytest.mark.seeds(slow=[1], soak=range(2, 12))

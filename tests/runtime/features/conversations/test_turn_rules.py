@@ -33,7 +33,7 @@ def test_a_failing_turn_writes_nothing_and_keeps_the_head_only_for_its_retries()
     run(scenario)
 
 
-@pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
+@pytest.mark.parametrize("guard", ["available", "majority"])
 def test_a_cancelled_turn_ends_at_once_wherever_it_stands(guard):
     async def scenario():
         chat = Chat(guard=guard)

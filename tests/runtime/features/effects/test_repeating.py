@@ -14,7 +14,6 @@ from tests.runtime.harness import run
 from actonce.core.breaker import BACKOFF_S, FAILURES_MAX
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.features.effects.api import CLOCK_ERROR_S
-from actonce.guards.guard import Available
 from actonce_crdt import Doubt, Intent, pack_value
 
 
@@ -23,18 +22,6 @@ def timed(room: Room) -> list[float]:
     sent_at = list[float]()
     room.watch = lambda: sent_at.append(asyncio.get_running_loop().time())
     return sent_at
-
-
-def test_all_posts_wait_once_for_what_an_earlier_holder_of_the_lock_may_have_sent(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(Available, "unknown_since", lambda *args: 0.0)
-    room = Room()
-    room.dedupe_window_s = math.inf
-    sent_at = timed(room)
-    assert run(attempt, room, ["x", "y", "z"])[0]
-    first, _, third = sent_at
-    assert third - first < room.publish_timeout_s
 
 
 def test_nothing_waits_for_a_moment_at_which_its_key_may_be_forgotten() -> None:
