@@ -1,4 +1,4 @@
-"""`explore`: runs a test's scenario on three replicas, once for each fault at each point."""
+"""`explore`: runs a test's scenario on two or three replicas, once for each fault at each point."""
 
 from __future__ import annotations
 
@@ -11,12 +11,13 @@ import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError
+from actonce.lab.sim.locks import SIMULATED_URL
 from actonce.model.agent import Agent
 from actonce.testing.faults import DEFAULT_KINDS, Fault, check_kinds, list_faults, parse_fault
 from actonce.testing.harness import Harness
@@ -63,13 +64,14 @@ def explore(
     agent: Agent,
     scenario: Callable[[Harness], object],
     *,
+    replicas: int = 3,
     faults: Iterable[str] = DEFAULT_KINDS,
     sample: int | None = None,
     seed: int = 0,
     only: str | None = None,
     **options: Any,
 ) -> Exploration:
-    """Run `scenario(bot)` on three replicas: twice without a fault, and then once for each fault at each point.
+    """Run `scenario(bot)` on several replicas: twice without a fault, and then once for each fault at each point.
 
     Each run gets a new `Harness`, but all runs and replicas share the test's global variables. A pass prints and
     returns its `trials`, its `takeovers`, the trials that `needed_operator`, and the side effects that replays
@@ -82,8 +84,9 @@ def explore(
 
     - "crash": The replica dies, and another takes over. A request that has left still arrives.
     - "cut": The replica loses its peers, and the answer to its open side effect comes late. It returns when the others
-      are at rest, or are about to finish the task.
-    - "offline": The replica is cut off, its steps and side effects fail meanwhile, and it loses the lock service.
+      are at rest, or are about to finish the task. In a pair, it loses the tie.
+    - "alone": The replica of a pair is cut off, wins the tie, and goes on alone. A pair tries this with each "cut".
+    - "offline": The replica is cut off, its steps and side effects fail meanwhile, and it loses the tie-breaker.
     - "fail": One call fails. A step raises `ConnectionRefusedError`. A side effect cannot connect "before" it happens,
       or loses its answer "during" it. Unless an effect is `atomic`, its failed connection needs an operator too.
     - "slow": A side effect times out at once, as with `TimeoutError`, and its service acts later: just within the
@@ -104,7 +107,7 @@ def explore(
       would lose.
     - Each call of the harness takes a moment of virtual time, and a failover takes some seconds, so assert no exact
       times. A `deadline=` ends only those tasks that miss it without a fault.
-    - `bot.crash` and `bot.deploy` restart all three replicas.
+    - `bot.crash` and `bot.deploy` restart all replicas.
     - Skipping days is cheap. It lets keys and idle conversations expire and renews budgets, but it does not refill a
       rate limit.
     - A wait for a rate limit, a lookup or `asyncio.sleep` passes heartbeat by heartbeat, so shorten those of more than
@@ -112,6 +115,7 @@ def explore(
 
     Args:
         scenario: a sync function that resets its fakes, drives the harness, and asserts what must hold.
+        replicas: 3, or 2 for a pair with a tie-breaker. That is simulated, whether or not the agent declares one.
         faults: the kinds to try: by default "crash", "cut", "offline", "fail", "slow", "rerun", "repair" and "disk".
             With "cancel", the scenario must accept a cancelled task too.
         sample: run only this many trials, drawn by `seed`. Those of "disk" are taken last.
@@ -124,7 +128,10 @@ def explore(
         ConfigError: an option is invalid, or the scenario runs no handler or does not repeat itself.
     """
     __tracebackhide__ = True
-    kinds = check_kinds(faults)
+    if type(replicas) is not int or replicas not in (2, 3):
+        raise ConfigError(f"replicas={replicas!r}: use 3, or 2 for a pair with a tie-breaker")
+    is_pair = replicas == 2
+    kinds = check_kinds(faults, is_pair=is_pair)
     if sample is not None and (type(sample) is not int or sample < 1):
         raise ConfigError(f"sample={sample!r}: use a number of trials above zero")
     options = {"start": datetime.now(UTC), **options, "seed": seed}
@@ -134,8 +141,8 @@ def explore(
     with closing(TrialLoop()) as loop:
         durations: dict[str, float] = {}
         overdue: set[tuple[str, int]] = set()
-        run = partial(_run, agent, scenario, loop, options, durations, overdue)
-        chosen = _find_faults(run, kinds) if only is None else [parse_fault(only)]
+        run = partial(_run, agent, scenario, replicas, loop, options, durations, overdue)
+        chosen = _find_faults(run, kinds) if only is None else [parse_fault(only, is_pair=is_pair)]
         has_deadlines = any(spec.deadline_s for spec in agent.tasks.values())
         if only is not None and (chosen[0].kind == "slow" or has_deadlines):
             with _muted_log(), suppress(AssertionError):  # this run only measures the calls and the tasks
@@ -160,16 +167,18 @@ class _TrialHarness(Harness):
 
     _fake_timeout_s_max = 2.0  # leaves a slow service the time in which a lookup misses
 
-    def __init__(self, agent: Agent, make_trial: Callable[..., Trial], options: dict[str, Any]) -> None:
+    def __init__(self, agent: Agent, replicas: int, make_trial: Callable[..., Trial], options: dict[str, Any]) -> None:
+        self._replicas = replicas
         self._make_trial = make_trial
         super().__init__(agent, **options)
 
     def _start(self, agent: Agent, **options: Any) -> Trial:
-        self.trial = self._make_trial(agent, **options)
+        self.trial = self._make_trial(agent, replicas=self._replicas, **options)
         return self.trial
 
     def _adapt_guards(self, agent: Agent) -> Agent:
-        return agent
+        needs_lock = self._replicas == 2 or agent.is_fenced
+        return replace(agent, locks=SIMULATED_URL) if needs_lock else agent
 
 
 def _find_faults(run: Callable[[Fault | None], Trial], kinds: list[str]) -> list[Fault]:
@@ -203,6 +212,7 @@ def _draw_sample(faults: list[Fault], count: int, seed: int) -> list[Fault]:
 def _run(
     agent: Agent,
     scenario: Callable[[Harness], object],
+    replicas: int,
     loop: TrialLoop,
     options: dict[str, Any],
     durations: dict[str, float],
@@ -210,7 +220,8 @@ def _run(
     fault: Fault | None,
 ) -> Trial:
     __tracebackhide__ = True
-    bot = _TrialHarness(agent, partial(Trial, fault=fault, durations=durations, overdue=overdue, loop=loop), options)
+    make_trial = partial(Trial, fault=fault, durations=durations, overdue=overdue, loop=loop)
+    bot = _TrialHarness(agent, replicas, make_trial, options)
     try:
         with bot:
             returned = scenario(bot)

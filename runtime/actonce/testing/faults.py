@@ -9,7 +9,7 @@ from actonce.core.errors import ConfigError
 from actonce.testing.points import Points
 
 DEFAULT_KINDS = ("crash", "cut", "offline", "fail", "slow", "rerun", "repair", "disk")
-KINDS = (*DEFAULT_KINDS, "cancel")
+KINDS = (*DEFAULT_KINDS, "cancel", "alone")
 
 
 class Fault(NamedTuple):
@@ -32,21 +32,25 @@ class Fault(NamedTuple):
             return True
         if self.kind == "disk" or operation not in ("post", "effect"):
             return False
-        return moment == "during" or (moment == "before" and self.kind not in ("cut", "rerun"))
+        return moment == "during" or (moment == "before" and self.kind not in ("cut", "alone", "rerun"))
 
 
-def check_kinds(kinds: Iterable[str]) -> list[str]:
-    """Return the kinds as a list. Raises `ConfigError` if one is unknown, or there is none."""
+def check_kinds(kinds: Iterable[str], *, is_pair: bool) -> list[str]:
+    """Return the kinds to try. Raises `ConfigError` if one is unknown or cannot happen, or there is none."""
     found = list(dict.fromkeys([kinds] if isinstance(kinds, str) else kinds))
     if not found or not set(found) <= set(KINDS):
         raise ConfigError(f"{found!r} are no faults: choose from {', '.join(KINDS)}")
+    if "alone" in found and not is_pair:
+        raise ConfigError("only a replica of a pair can go on alone: pass replicas=2")
+    if is_pair and "cut" in found and "alone" not in found:  # either side of a cut may win the tie
+        found.insert(found.index("cut") + 1, "alone")
     return found
 
 
-def parse_fault(text: str) -> Fault:
+def parse_fault(text: str, *, is_pair: bool) -> Fault:
     """Read the name of a trial. Raises `ConfigError`."""
     kind, _, point = str(text).partition(" ")
-    check_kinds([kind])
+    check_kinds([kind], is_pair=is_pair)
     Points().add_trap(point)
     if kind == "repair" and not point.startswith("after"):
         raise ConfigError(f"{text!r} is no trial: a repair comes after an operation, as in 'repair after post room'")

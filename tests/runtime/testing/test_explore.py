@@ -261,6 +261,8 @@ async def async_scenario(bot):
     [
         ({"faults": ["flood"]}, "choose from crash, cut"),
         ({"faults": []}, "choose from crash, cut"),
+        ({"replicas": 1}, "use 3, or 2 for a pair"),
+        ({"only": "alone before post room"}, "pass replicas=2"),
         ({"sample": 0}, "above zero"),
         ({"only": "crash sometime"}, "is no crash point"),
         ({"only": "crash after step absent"}, "never came to its point"),

@@ -264,13 +264,10 @@ PROGRAMS = [
     lock_service,
     rate_limit,
 ]
+SAMPLES = [pytest.param(3, marks=pytest.mark.slow), pytest.param(None, marks=pytest.mark.soak)]
 
 
-@pytest.mark.parametrize("program", PROGRAMS)
-@pytest.mark.parametrize(
-    "sample", [pytest.param(3, marks=pytest.mark.slow), pytest.param(None, marks=pytest.mark.soak)]
-)
-def test_a_right_program_passes(program, sample):
+def explore_program(program, **options):
     agent = new_agent("shop")
     agent.sink("room", FileSink("room.jsonl"))
     drive = program(agent)
@@ -279,4 +276,16 @@ def test_a_right_program_passes(program, sample):
         bank.clear()
         drive(bot)
 
-    assert explore(agent, scenario, sample=sample).takeovers
+    return explore(agent, scenario, **options)
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+@pytest.mark.parametrize("sample", SAMPLES)
+def test_a_right_program_passes(program, sample):
+    assert explore_program(program, sample=sample).takeovers
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+@pytest.mark.parametrize("sample", SAMPLES)
+def test_a_right_program_passes_on_a_pair(program, sample):
+    assert len(explore_program(program, replicas=2, sample=sample).trials) >= 3

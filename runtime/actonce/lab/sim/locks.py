@@ -24,6 +24,8 @@ from actonce.lab.sim.process import Process
 
 T = TypeVar("T")
 WHERE = "sim://locks"
+SIMULATED_URL = "etcd://simulated"
+"""For an agent that needs a tie-breaker and declares none. A simulation puts its own service behind any URL."""
 
 
 @dataclass(slots=True)
