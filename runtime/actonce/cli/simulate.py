@@ -147,7 +147,7 @@ def simulate(target: str, payloads: tuple[str, ...], plan: str | None, as_json: 
 
     The fault "offline" refuses a replica's posts, fails its lookups, and loses the answer to a post that is under way.
     So handlers may get `EffectFailed`, and a post that they give up counts as missing. The functions of steps and
-    effects still work, and so does a lock service.
+    effects still work, and so does a tie-breaker.
 
     Exit status 1 if a rule was violated, a handler is not deterministic, or all tasks of a kind failed. Ctrl-C shows
     the results so far. On a terminal, the report explains its counts.

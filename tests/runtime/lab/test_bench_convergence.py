@@ -261,6 +261,19 @@ def test_a_guard_delays_tasks_instead_of_doubling_them(deliver: str) -> None:
         assert majority["delayed_everywhere"] > 0
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_users", [False, True], ids=["own agent", "user's agent"])
+def test_one_side_of_a_pair_with_a_tie_breaker_goes_on(is_users: bool, tmp_path: Path) -> None:
+    (tmp_path / "paired.py").write_text(AGENT.replace("majority", "fenced"))
+    chosen = ("--agent", f"{tmp_path / 'paired.py'}:agent") if is_users else ("--guard", "fenced")
+    done = run("--replicas", "2", *chosen, "--partition", "8s", "--seeds", "1", "--json")
+    assert done.exit_code == 0, done.output
+    found = json.loads(done.stdout)
+    assert (found["lost"], found["doubled"], found["doubled_bound"], found["delayed_everywhere"]) == (0, 0, 0, 0)
+    assert 0 < found["refused"] < found["tasks"]
+    assert found["missing_entries"] > 50  # the winner's work
+
+
 def test_a_task_is_delayed_if_a_replica_that_knew_it_got_through_only_after_the_heal() -> None:
     majority = {"both": True, "elsewhere": True, "queued": False}
     minority = {"both": True, "elsewhere": False, "nowhere": False, "queued": False}
@@ -286,6 +299,7 @@ def test_a_system_that_ignores_the_option_to_drop_packets_is_refused(monkeypatch
         (("--entries", "9", "--guard", "both"), "leave out --entries"),
         (("--partition", "1s,2h"), "durations above 0 and at most 1h"),
         (("--real", "--cut", "break"), "--cut break is for the simulation"),
+        (("--real", "--guard", "fenced"), "--guard fenced is for the simulation"),
         (("--cut", "drop"), "--cut drop needs --real"),
         (("--replicas", "65", "--guard", "majority"), "a roster has at most 64 voters"),
         (("--agent", "actonce.lab.demo.agent:agent", "--guard", "majority"), "--agent runs with its own guards"),

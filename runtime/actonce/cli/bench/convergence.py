@@ -115,9 +115,9 @@ class Case(NamedTuple):
 )
 @click.option(
     "--guard",
-    type=click.Choice([*GUARDS, "both"]),
-    help=f"The guard of all tasks. Default: `both`, side by side; with --entries or over {COMPARED_MAX} replicas, "
-    "`available`.",
+    type=click.Choice([*GUARDS, "fenced", "both"]),
+    help="The guard of all tasks. `fenced` is `majority` with a simulated tie-breaker: with --replicas 2, it tries a "
+    f"pair. Default: `both`, the first two side by side; with --entries or over {COMPARED_MAX} replicas, `available`.",
 )
 @click.option(
     "--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Write a chart (`actonce install bench`)."
@@ -176,7 +176,7 @@ def convergence(
     if plot is not None:
         check_plot(plot)
     if real:
-        check_real(context, sizes)
+        check_real(context, sizes, guards)
     cut = choose_cut(cut, real)
     setup = replace(setup, partition_s=lengths[-1], keeps_links=cut == "hold")
 
@@ -188,6 +188,8 @@ def convergence(
         varied = replace(setup, replicas=case.replicas, partition_s=case.partition_s)
         if guarded:
             return run_trial(seed, replace(varied, voting=True), partial(own_agent, guard="majority"))
+        if case.guard == "fenced":
+            return run_trial(seed, replace(varied, voting=True, breaks_ties=True), partial(own_agent, guard="fenced"))
         return run_trial(seed, varied, make_agent)
 
     settings = {**described(setup, real), "cut": cut, "seeds": seeds, "first": first, "machine": machine()}
@@ -299,10 +301,11 @@ def make_setup(target: str | None, payloads: tuple[str, ...], options: dict[str,
     if not work:
         raise ConfigError(f"agent {agent.name!r} has no task to submit: give one with --payload KIND=JSON")
     voting = any(spec.guard == "majority" for spec in agent.tasks.values())
-    return replace(setup, work=work, voting=voting, is_own_agent=False), Adopted(agent, target)
+    breaks_ties = voting and (agent.is_fenced or agent.locks is not None)
+    return replace(setup, work=work, voting=voting, breaks_ties=breaks_ties, is_own_agent=False), Adopted(agent, target)
 
 
-def check_real(context: click.Context, sizes: list[int]) -> None:
+def check_real(context: click.Context, sizes: list[int], guards: tuple[str, ...]) -> None:
     """
     Raises:
         ConfigError: options that only the simulation has, or too many processes.
@@ -311,6 +314,8 @@ def check_real(context: click.Context, sizes: list[int]) -> None:
     if given:
         names = {"target": "agent", "payloads": "payload"}
         raise ConfigError(f"--{names.get(given[0], given[0])} is for the simulation: leave it out, or --real")
+    if "fenced" in guards:
+        raise ConfigError("--guard fenced is for the simulation, which supplies the tie-breaker: leave out --real")
     if sizes[-1] > REAL_MAX:
         raise ConfigError(f"--replicas {sizes[-1]}: at most {REAL_MAX} real processes")
 

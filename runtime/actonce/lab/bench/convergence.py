@@ -22,6 +22,7 @@ from itertools import count
 
 from actonce.core.settings import LAN, Settings
 from actonce.engine.engine import Engine
+from actonce.engine.status import pairs
 from actonce.engine.status.reporting import task_state
 from actonce.lab.bench.floor import Missing, measure_missing
 from actonce.lab.bench.healing import Healed, count_delayed
@@ -34,6 +35,7 @@ from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import effect_tasks
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.locks import SIMULATED_URL
 from actonce.lab.sim.run import MakeAgent, Work
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
@@ -72,6 +74,8 @@ class Setup:
     settings: Settings = LAN
     voting: bool = False
     """Some kind of task needs a majority: then all replicas vote."""
+    breaks_ties: bool = False
+    """The agent has a tie-breaker too. The autopilot then chooses the voters, and either half of a pair may go on."""
     work: tuple[Work, ...] = (Work("reply", lambda number: {"n": number}),)
     is_own_agent: bool = True
     """The agent is `own_agent`, so the right posts and memory are known."""
@@ -108,6 +112,8 @@ class Setup:
 def own_agent(world: SimWorld, feed: Feed, guard: GuardName = "available") -> Agent:
     """Posts once for each message, to a feed that takes everything and can be asked."""
     agent = Agent("bench", guard=guard)
+    if guard == "fenced":
+        agent.lock(SIMULATED_URL)
     agent.sink("room", FeedSink(feed, world))
     agent.task("reply")(post_and_remember)
     return agent
@@ -154,13 +160,15 @@ class Trial:
         self.setup = setup
         self.seed = seed
         self.cut: Cut = make_cut(setup.shape, setup.names)
-        roster = tuple(setup.names) if setup.voting else ()
+        roster = tuple(setup.names) if setup.voting and not setup.breaks_ties else ()
         self.cluster = Cluster(seed, setup.names, make_agent, setup.settings, roster)
         self.cluster.traces_entries = False
         network = self.cluster.network
         network.delay_s = setup.delay_s
         network.loss = setup.loss
         network.bytes_per_s = setup.bytes_per_s
+        self.cluster.locks.delay_s = setup.delay_s
+        self.cluster.locks.slow_share = 0.0
         self.meter = Meter(self.cluster)
         self.load = Load(self.cluster, setup, random.Random(f"{seed}/load"))
         self.problems: list[str] = []
@@ -244,6 +252,8 @@ class Trial:
         def whole() -> bool:
             engines = self.engines.values()
             complete = all(len(engine.membership.view.members) == size for engine in engines)
+            if self.setup.breaks_ties and size == 2:
+                return complete and all(map(pairs.is_armed, engines))
             return complete and (not self.setup.voting or all(engine.electorate.votes for engine in engines))
 
         if not await self.cluster.until(whole, FORM_S):
