@@ -24,8 +24,10 @@ def test_one_dead_replica_is_a_warning_and_a_lost_majority_is_on_every_page(page
     banners = page.locator(".banners")
     missing = page.locator("main").get_by_role("status")
     expect(page.get_by_text("healthy")).to_be_visible()
+    expect(page.locator(".failover")).to_have_text("The mesh can lose any one replica now.")
 
     replicas.kill("c")
+    expect(page.locator(".failover")).to_have_text("The mesh cannot lose a or b now.")
     expect(missing).to_contain_text("1 of 3 voters is unreachable: c. Work goes on")
     expect(missing).to_have_text(warning_of_the_command(replicas, "1 of 3 voters"))
     expect(missing).to_be_in_viewport()
