@@ -61,6 +61,7 @@ get_node_clients() {
 get_programs() {
     apt-get update >"$scratch/apt.txt" 2>&1 || true # without root, the machine's lists must do
     get_debian /usr/bin/etcd --version etcd-server
+    get_debian /usr/sbin/pgbouncer --version pgbouncer libc-ares2 libevent-2.1-7
     get_debian /usr/bin/strace "-qq -e trace=none true" strace libunwind8
     get_debian /usr/sbin/nginx -v nginx
     get_debian /usr/bin/caddy version caddy

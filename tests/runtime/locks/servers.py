@@ -17,7 +17,6 @@ from actonce.locks import LockService, open_locks
 from actonce.locks.contract_suite import put_until
 
 T = TypeVar("T")
-WITHOUT_ETCD = "ACTONCE_WITHOUT_ETCD"
 
 
 class Server:
@@ -38,6 +37,13 @@ class Server:
 
     def hang(self) -> None:
         self._child.freeze()
+
+    def close(self) -> None:
+        """Stop it for good."""
+        self.stop()
+
+    def until(self, what: str, condition: Callable[[], object]) -> None:
+        self._child.until(what, condition)
 
     def client(self) -> LockService:
         return open_locks(self.url, tls=self.tls)
@@ -67,14 +73,19 @@ def nats_server(folder: Path, *options: str, jetstream: bool = True) -> Server:
     return Server(folder, command, "nats")
 
 
-def etcd_server(folder: Path, *options: str, scheme: str = "http") -> Server:
-    """Skips where there is no etcd; on CI that is a failure, unless CI itself says, loudly, that it goes without."""
-    program = shutil.which("etcd")
+def find_program(name: str, *, without: str) -> str:
+    """Skips if it is missing; on CI that is a failure, unless the variable `without` says that CI goes without it."""
+    program = shutil.which(name)
     if program is None:
-        say = "etcd is not here, so its tests do NOT run: apt-get install etcd-server"
-        if os.environ.get("CI") and not os.environ.get(WITHOUT_ETCD):
+        say = f"{name} is not on the PATH, so its tests do NOT run: see tests/README.md"
+        if os.environ.get("CI") and not os.environ.get(without):
             pytest.fail(say)
         pytest.skip(say)
+    return program
+
+
+def etcd_server(folder: Path, *options: str, scheme: str = "http") -> Server:
+    program = find_program("etcd", without="ACTONCE_WITHOUT_ETCD")
     peer_port = free_port()
 
     def command(port: int, data: Path) -> list[str]:
@@ -97,4 +108,4 @@ def running(server: Server) -> Iterator[Server]:
         server.wait()
         yield server
     finally:
-        server.stop()
+        server.close()

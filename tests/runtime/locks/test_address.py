@@ -1,5 +1,6 @@
 """URLs of lock services, and what an agent without one is told."""
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from actonce import LAN, Agent, Replica
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
 from actonce.core.lock_service import LockRefused
-from actonce.locks import parse_lock_url
+from actonce.locks import open_locks, parse_lock_url
 from actonce.locks.nats import NatsLocks
 from actonce.server.engine_thread import Setup
 
@@ -47,7 +48,48 @@ def test_the_wrong_part_is_named(url: str, cause: str) -> None:
         parse_lock_url(url)
 
 
-@pytest.mark.parametrize("url", ["nats://me:secret@host:0/x", "nats:/me:secret@host/x"])
+@pytest.mark.parametrize(
+    ("url", "where"),
+    [
+        ("postgresql://db.example/app", "postgresql://db.example/app"),
+        ("postgres://me:secret@db.example:6432/my-app?sslmode=require", "postgresql://db.example:6432/my-app"),
+        ("postgresql+tls://one,[::1]:5433/app", "postgresql+tls://one,[::1]:5433/app"),
+        ("postgresql://me@db.example", "postgresql://db.example/"),
+        ("postgresql:///app?host=/cloudsql/project:region:name", "postgresql:///app"),
+        ("postgresql://%2Frun%2Fpostgresql/app", "postgresql://%2Frun%2Fpostgresql/app"),
+        ("postgresql://?service=app", "postgresql:///"),
+        ("postgresql://me@server:secret@db.example/app", "postgresql://db.example/app"),
+        ("postgresql://me:1/secret@secret?secret#@db.example/app", "postgresql://db.example/app"),
+        ("postgresql://db.example:5432?password=secret@secret", "postgresql://db.example:5432/"),
+    ],
+)
+def test_urls_of_postgres_are_shown_without_credentials(url: str, where: str) -> None:
+    address = parse_lock_url(url)
+    assert address.where == where
+    assert "secret" not in repr(address)
+
+
+def test_without_psycopg_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "psycopg", None)
+    monkeypatch.delitem(sys.modules, "actonce.locks.postgres", raising=False)
+    new_agent("kevin").lock("postgresql://127.0.0.1/app")  # a test of the agent needs no driver
+    with pytest.raises(ConfigError, match="actonce install postgres"):
+        open_locks("postgresql://127.0.0.1/app")
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "nats://me:secret@host:0/x",
+        "nats:/me:secret@host/x",
+        "etcd://host/x?password=secret",
+        "postgresql://me:secret",
+        "postgresql://me:secret?a=secret@host/app",
+        "postgresql://host/app&password=secret",
+        "postgresql+asyncpg://host/app?password=secret",
+        "host=db.example password=secret",
+    ],
+)
 def test_credentials_are_not_repeated(url: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse_lock_url(url)
@@ -74,7 +116,7 @@ def test_without_a_lock_service() -> None:
     with pytest.raises(ConfigError, match=r"pay: guard='fenced' needs a lock service: declare one with agent\.lock"):
         Replica(fenced_agent(), name="a", data="unused")
     with pytest.raises(ConfigError, match="is not the URL of a lock service"):
-        fenced_agent().lock("postgres://host")
+        fenced_agent().lock("redis://host")
     assert CliRunner().invoke(commands, ["run", "nowhere:agent", "--name", "a", "--lock", "nats://h"]).exit_code != 0
 
 
