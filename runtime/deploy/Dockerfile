@@ -1,8 +1,9 @@
 # Build from the root of the checkout: docker build -f runtime/deploy/Dockerfile -t actonce-bot:0.1 .
 FROM python:3.15-slim
 
+# The extras are the clients of the tie-breakers. That of etcd needs none.
 RUN --mount=type=bind,target=/source \
-    pip install --no-cache-dir --constraint /source/constraints.txt /source
+    pip install --no-cache-dir --constraint /source/constraints.txt "/source[nats,postgres]"
 
 # A new named volume takes its owner from this folder.
 RUN useradd --uid 10001 --user-group --home-dir /var/lib/actonce --create-home actonce

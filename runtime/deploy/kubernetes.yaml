@@ -44,9 +44,10 @@ kind: StatefulSet
 metadata:
   name: bot
 spec:
-  replicas: 3
+  replicas: 3 # or 2, with a tie-breaker in the secret bot-lock
   serviceName: bot-peers
   # No pod is ready before all replicas have met. After an outage, a lone first pod would act on stale state.
+  # With this policy, a rollout may stop a pod while another is down. So apply a change only when all are ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -89,6 +90,8 @@ spec:
               value: /etc/actonce/secret
             - name: ACTONCE_SLOTS
               value: auto
+          envFrom:
+            - secretRef: { name: bot-lock, optional: true } # ACTONCE_LOCK, for a pair
           ports:
             - name: actonce
               containerPort: 7420
@@ -111,6 +114,8 @@ spec:
             preStop:
               sleep: { seconds: 10 }
           # No CPU limit: a throttled replica misses heartbeats.
+          # If a worker process runs out of memory, Kubernetes kills its replica too, unless the kubelet has
+          # `singleProcessOOMKill`.
           resources:
             requests: { cpu: 250m, memory: 512Mi }
           securityContext:

@@ -86,7 +86,8 @@ def kubernetes():
     (container,) = spec["template"]["spec"]["containers"]
     maps = {one["metadata"]["name"]: one["data"] for one in objects if one["kind"] == "ConfigMap"}
     for source in container["envFrom"]:
-        environment |= maps[source["configMapRef"]["name"]]
+        if "configMapRef" in source:
+            environment |= maps[source["configMapRef"]["name"]]
     environment |= {one["name"]: one["value"] for one in container["env"]}
     names = [f"{stateful_set['metadata']['name']}-{index}" for index in range(spec["replicas"])]
     return [Host(name, spec["serviceName"], arguments, environment) for name in names]

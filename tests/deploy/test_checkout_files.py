@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import shutil
 import sys
 import zipfile
@@ -77,7 +78,7 @@ def test_the_build_context_has_all_that_the_dockerfile_installs(tmp_path):
         else:
             shutil.copy(ROOT / path, tmp_path / path)
     options = re.search(r"pip install --no-cache-dir (.*)", DOCKERFILE.read_text())[1].replace("/source", ".")
-    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir=dist", *options.split(), cwd=tmp_path)
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir=dist", *shlex.split(options), cwd=tmp_path)
     (wheel,) = (tmp_path / "dist").iterdir()
     with zipfile.ZipFile(wheel) as archive:
         assert "actonce/cli/run.py" in archive.namelist()
@@ -93,6 +94,25 @@ def test_compose_accepts_the_file_and_keeps_the_released_volumes(tmp_path):
     assert [volume["name"] for volume in configured["volumes"].values()] == [f"actonce_data-{name}" for name in "abc"]
     build = configured["services"]["a"]["build"]
     assert DOCKERFILE.samefile(f"{build['context']}/{build['dockerfile']}")
+
+
+@pytest.mark.slow
+def test_compose_runs_one_replica_of_a_pair_with_the_url_from_its_secret_file(tmp_path):
+    copy = shutil.copytree(DEPLOY, tmp_path / "runtime" / "deploy")
+    command = (program("docker-compose"), "--file", str(copy / "compose.pair.yaml"), "config", "--format", "json")
+    variables = {"AGENT_SECRET": "secret", "DOCKER_HOST": f"unix://{tmp_path}/no-engine"}
+    assert "lock.secret" in call(*command, **variables).stderr, "without a tie-breaker, it must not start"
+
+    url = "postgresql://shop:p%24ss@db.example/app?sslmode=require&application_name=bot"
+    (tmp_path / "lock.secret").write_text(f"ACTONCE_LOCK={url}\n")
+    result = call(*command, **variables)
+    assert (result.returncode, result.stderr) == (0, "")
+    (replica,) = json.loads(result.stdout)["services"].values()
+    environment = replica["environment"]
+    assert (environment["ACTONCE_LOCK"], environment["ACTONCE_BOOTSTRAP_EXPECT"]) == (url, "2")
+    assert set(environment) <= {parameter.envvar for parameter in run_command.params}
+    assert (replica["network_mode"], replica.get("hostname"), replica.get("ports")) == ("host", None, None)
+    assert (replica["build"]["context"], replica["init"]) == (str(tmp_path), True)
 
 
 @pytest.mark.slow

@@ -42,9 +42,10 @@ kind: StatefulSet
 metadata:
   name: assistant
 spec:
-  replicas: 3
+  replicas: 3 # or 2, with a tie-breaker in the secret assistant-lock
   serviceName: assistant-peers
   # No pod is ready before all founders have met. After an outage, a lone first pod would act on stale state.
+  # With this policy, a rollout may stop a pod while another is down. So apply a change only when all are ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -79,7 +80,7 @@ spec:
         - name: replica
           image: registry.example.org/assistant:1
           env: # the pod's host name is the replica's name
-            - name: ACTONCE_BOOTSTRAP_EXPECT
+            - name: ACTONCE_BOOTSTRAP_EXPECT # keep it equal to `replicas`
               value: "3"
             - name: ACTONCE_ENV_FILE
               value: /etc/actonce/.env
@@ -91,6 +92,7 @@ spec:
               value: auto
           envFrom:
             - configMapRef: { name: assistant-shop, optional: true }
+            - secretRef: { name: assistant-lock, optional: true } # ACTONCE_LOCK, for a pair
           ports:
             - name: actonce
               containerPort: 7420
@@ -115,6 +117,8 @@ spec:
             preStop:
               sleep: { seconds: 10 }
           # No CPU limit: a throttled replica misses heartbeats.
+          # If a worker process runs out of memory, Kubernetes kills its replica too, unless the kubelet has
+          # `singleProcessOOMKill`.
           resources:
             requests: { cpu: 250m, memory: 1Gi }
           securityContext:
