@@ -31,16 +31,20 @@ class Stage(Mesh):
         seed: int,
         environment: dict[str, str],
         special: dict[str, dict[str, str]],
+        names: str = NAMES,
+        voting: str = f"--roster={','.join(NAMES)}",
     ) -> None:
         """
         Args:
             environment: of all replicas.
             special: of single ones, by name.
+            names: of the replicas, one letter each. Further nodes stay empty.
+            voting: the option that decides who votes.
         """
         self.wire = Wire(nodes, seed)
         self.diary = Reader(folder / "diary")
         self.feed = Feed(host=nodes[0].address, port=FEED_PORT, delay_ms=FEED_DELAY_MS)
-        self._hosts = dict(zip(NAMES, nodes[1:], strict=True))
+        self._hosts = dict(zip(names, nodes[1 : 1 + len(names)], strict=True))
         self._special = special
         secret = folder / "secret"
         secret.write_text(secrets.token_hex(32))
@@ -51,7 +55,7 @@ class Stage(Mesh):
             "ACTONCE_BENCH_DIARY": str(folder / "diary"),
         }
         network = Network({name: f"{node.address}:{PORT}" for name, node in self._hosts.items()})
-        options = [f"--roster={','.join(NAMES)}", f"--secret-file={secret}"]
+        options = [voting, f"--secret-file={secret}"]
         super().__init__(folder, network, AGENT, common | environment, options)
 
     def make_replica(self, name: str, environment: Mapping[str, str]) -> Replica:
