@@ -113,7 +113,7 @@ def fenced_agent() -> Agent:
 
 def test_without_a_lock_service() -> None:
     """It says what to do."""
-    with pytest.raises(ConfigError, match=r"pay: guard='fenced' needs a lock service: declare one with agent\.lock"):
+    with pytest.raises(ConfigError, match=r"pay: guard='fenced' needs a tie-breaker: declare one with agent\.lock"):
         Replica(fenced_agent(), name="a", data="unused")
     with pytest.raises(ConfigError, match="is not the URL of a lock service"):
         fenced_agent().lock("redis://host")

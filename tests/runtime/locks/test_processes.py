@@ -1,14 +1,13 @@
-"""Three real replicas, a real feed, a real lock server that is killed with SIGKILL and started again under load."""
+"""A pair of real replicas, a real feed, and a real tie-breaker that is killed and started again under load."""
 
 import asyncio
+import json
 from collections import Counter
-from collections.abc import Callable, Iterator
 from contextlib import suppress
-from pathlib import Path
-from typing import Any
 
 import pytest
-from tests.runtime.locks.servers import Server, etcd_server, nats_server, running
+from tests.runtime.locks.postgres_servers import Postgres
+from tests.runtime.locks.servers import etcd_server, nats_server, running
 
 from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.wire import Unreached
@@ -16,102 +15,82 @@ from actonce.lab.wire import Unreached
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 WAIT_S = 60.0
-NAMES = "abc"
+BEYOND_A_FAILOVER_S = 4.0
+PASSWORD = "ses@me"
 
 AGENT = """
 import asyncio, os
 from actonce import Agent, Context, HttpSink
+
+feed = os.environ["ACTONCE_DEMO_FEED"]
 agent = Agent("kevin")
-agent.sink("room", HttpSink(os.environ["ACTONCE_DEMO_FEED"] + "/posts", timeout_s=0.5))
+agent.sink("room", HttpSink(feed + "/posts", lookup_url=feed + "/posts?key={key}", lookup_lag_s=0, timeout_s=2))
 
 @agent.task("pay", guard="fenced")
-async def pay(ctx: Context, number: int) -> int:
-    await asyncio.sleep(0.02 * (number % 10))
-    await ctx.post("room", {"n": number, "part": 1})
-    await asyncio.sleep(0.02 * (number % 10))
-    await ctx.post("room", {"n": number, "part": 2})
-    return ctx.fence
+async def pay(ctx: Context, number: int) -> None:
+    await ctx.post("room", {"number": number, "part": 1})
+    await asyncio.sleep(0.1 * (number % 10))
+    await ctx.post("room", {"number": number, "part": 2})
 """
 
 
 class Payers(FeedMesh):
-    """The feed never deduplicates, and the sink does not ask it."""
+    """The feed never deduplicates."""
 
-    def __init__(self, folder: Path, locks: str) -> None:
+    def __init__(self, folder, url):
         (folder / "bot.py").write_text(AGENT)
         target = f"{folder}/bot.py:agent"
-        strict = {"PYTHONWARNINGS": "error"}
-        super().__init__(folder, len(NAMES), 0, target, strict, ["--lock", locks], feed_delay_ms=0, cuttable=False)
+        options = ["--lock", url, "--log-level=debug"]
+        super().__init__(folder, 2, 0, target, {"PYTHONWARNINGS": "error"}, options, feed_delay_ms=0, cuttable=False)
 
-    async def submit(self, numbers: range) -> None:
-        """Each to all at once, as a relay does."""
+    async def submit(self, name, numbers):
         for number in numbers:
             body = {"kind": "pay", "payload": number, "key": str(number)}
-            calls = (replica.wire.ask("POST", "/submit", body, limit_s=WAIT_S) for replica in self.replicas)
-            assert {status for status, _ in await asyncio.gather(*calls)} <= {200, 202}
+            status, answer = await self.named(name).wire.ask("POST", "/submit", body, limit_s=WAIT_S)
+            assert status in (200, 202), answer
 
-    async def until_status(self, what: str, name: str, condition: Callable[[dict[str, Any]], object]) -> None:
-        async def holds() -> object:
+    async def until_status(self, what, names, condition):
+        async def holds():
             with suppress(Unreached):
-                return condition(await self.named(name).get("/status"))
+                return all([condition(await self.named(name).get("/status")) for name in names])
 
-        await self.until(f"{name}: {what}", holds)
+        await self.until(what, holds, interval_s=0.1)
 
 
-@pytest.fixture(params=["nats", "etcd"])
-def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
+@pytest.fixture(params=["postgres", "nats", "etcd"])
+def server(request, tmp_path):
     (tmp_path / "locks").mkdir()
-    with running({"nats": nats_server, "etcd": etcd_server}[request.param](tmp_path / "locks")) as server:
+    make = {"postgres": Postgres, "nats": nats_server, "etcd": etcd_server}[request.param]
+    with running(make(tmp_path / "locks")) as server:
         yield server
 
 
-async def test_the_lock_service_is_killed_under_load(server: Server, tmp_path: Path) -> None:
-    """Tasks wait, nothing doubles, `status` says why; a replica is killed meanwhile as well."""
-    async with Payers(tmp_path, server.url) as mesh:
-
-        async def has_posted() -> bool:
-            return len(await mesh.posts()) >= 10
-
-        await mesh.submit(range(30))
-        await mesh.until("posts", has_posted)
+async def test_a_pair_needs_its_tie_breaker_only_when_a_replica_fails(server, tmp_path):
+    url = server.url.replace("postgres@", "").replace("://", f"://postgres:{PASSWORD}@")  # no server asks for it
+    async with Payers(tmp_path, url) as mesh:
+        await mesh.until_status("the pair", "ab", lambda status: status["locks"]["is_armed"])
+        await mesh.submit("a", range(10))
         server.stop()
-        await mesh.submit(range(30, 45))
-        why = f"waiting for the lock service {server.url}: connection refused, for "
-        for name in NAMES:
-            await mesh.until_status("it says why", name, lambda status: why in " ".join(status["degraded"]))
-            await mesh.until_status("its lease runs out", name, lambda status: status["locks"]["lease_s"] is None)
-        explained = [await replica.get("/explain/pay/44") for replica in mesh.replicas]
-        assert all(facts["waits"].startswith("waiting for the lock service") for facts in explained)
-        posted = len(await mesh.posts())
+        await mesh.submit("b", range(10, 20))
+        await mesh.until_status("work without the store", "ab", lambda status: status["tasks"]["done"] == 20)
+
+        await mesh.submit("a", range(20, 30))
         await mesh.named("b").child.akill()
-        await mesh.until_status("b is given up", "a", lambda status: status["view"]["members"] == ["a", "c"])
-        mesh.start(mesh.named("b"))
-        await mesh.until_whole()
-        assert len(await mesh.posts()) == posted, "something left without a lease"
-        assert posted < 90
+        warning = f"the tie-breaker {server.url.replace('postgres@', '')} cannot be used: connection refused"
+        await mesh.until_status("the warning", "a", lambda status: warning in " ".join(status["degraded"]))
+        posted = len(await mesh.posts())
+        await asyncio.sleep(BEYOND_A_FAILOVER_S)
+        assert len(await mesh.posts()) == posted < 60, "a went on alone without the tie-breaker"
+        status_in_trouble = await mesh.named("a").get("/status")
+        assert not status_in_trouble["locks"]["is_armed"]
+
         server.start()
-        await mesh.submit(range(45, 60))
-        for name in NAMES:
-            await mesh.until_status("all is done", name, lambda status: status["tasks"]["done"] == 60)
-            await mesh.until_status("no trouble", name, lambda status: status["locks"]["trouble"] is None)
-        check_posts(await mesh.posts(), await mesh.named("a").get("/posts?limit=1000"))
+        await mesh.until_status("a to go on alone", "a", lambda status: status["tasks"]["done"] == 30)
+        mesh.start(mesh.named("b"))
+        await mesh.until_status("the pair again", "ab", lambda status: status["locks"]["is_armed"])
+        posts = await mesh.posts()
 
-
-def check_posts(posts: list[dict[str, Any]], effects: list[dict[str, Any]]) -> None:
-    """Each effect once, in the order of fences; one that is missing stands in the list of doubts."""
-    counts = Counter(post["key"] for post in posts)
-    assert max(counts.values()) == 1, [key for key, count in counts.items() if count > 1]
-    skipped = {f"{row['effect']}" for row in effects if row["state"] == "skipped"}
-    missing = {f"kevin/pay/{number}/#{part}" for number in range(60) for part in (1, 2)} - {
-        key_of(post) for post in posts
-    }
-    assert missing <= skipped
-    fences: dict[str, int] = {}
-    for post in posts:
-        task = key_of(post).rpartition("/")[0]
-        assert post["fence"] >= fences.get(task, 1)
-        fences[task] = post["fence"]
-
-
-def key_of(post: dict[str, Any]) -> str:
-    return str(post["key"]).strip('"').replace("%23", "#")
+    counts = Counter((post["body"]["number"], post["body"]["part"]) for post in posts)
+    assert counts == {(number, part): 1 for number in range(30) for part in (1, 2)}
+    logs = [replica.child.log.read_text() for replica in mesh.replicas]
+    assert PASSWORD not in json.dumps([status_in_trouble, logs])

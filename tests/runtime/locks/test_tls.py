@@ -16,6 +16,7 @@ from tests.transports.certificates import Authority
 from actonce import Replica, Tls
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
+from actonce.guards.tie_breaker import PROBE_KEY
 from actonce.locks import LockError, LockRefused, open_locks
 
 
@@ -61,15 +62,19 @@ def test_both_sides_need_a_trusted_certificate(kind, tmp_path):
             os.utime(stranger.cert, (1, 1))
             assert await read(locks) is not None
 
-        async def fenced():
+        async def declared():
             agent = new_agent("kevin")
             agent.lock(server.url, tls=server.tls)
-            agent.task("pay", guard="fenced")(lambda ctx, payload: "paid")
+            agent.task("pay")(lambda ctx, payload: "paid")
             async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True) as replica:
-                assert await (await replica.submit("pay", None)).result(60) == "paid"
+                locks = server.client()
+                async with contextlib.aclosing(locks), asyncio.timeout(60):
+                    while await locks.get(PROBE_KEY) is None:  # noqa: ASYNC110
+                        await asyncio.sleep(0.05)
+                assert (await replica.status())["locks"]["trouble"] is None
 
         asyncio.run(renewed())
-        asyncio.run(fenced())
+        asyncio.run(declared())
 
 
 @pytest.mark.slow
