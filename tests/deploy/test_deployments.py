@@ -1,5 +1,6 @@
 """The command lines and environments of the shipped files, on real processes."""
 
+import json
 import shutil
 import signal
 import sys
@@ -7,6 +8,8 @@ import sys
 import pytest
 import yaml
 from click.testing import CliRunner
+from tests.runtime.locks.postgres_servers import Postgres
+from tests.runtime.locks.servers import running
 
 from actonce.cli.main import commands
 from actonce.cli.run import run
@@ -117,6 +120,23 @@ def test_hosts_with_a_list_of_names_form_one_mesh(deployment, order, tmp_path):
         form(site, order)
         site.processes[1].signal(signal.SIGTERM)
         assert site.processes[1].ended()[0] == 0
+
+
+@pytest.mark.soak
+@needs_loopback_addresses
+def test_two_pods_with_the_url_of_a_tie_breaker_survive_the_loss_of_one(tmp_path):
+    (replica,) = manifest("StatefulSet", "assistant")["template"]["spec"]["containers"]
+    assert {"secretRef": {"name": "assistant-lock", "optional": True}} in replica["envFrom"]
+    with running(Postgres(tmp_path)) as store, Site(tmp_path, kubernetes()[:2]) as site:
+        for index, host in enumerate(site.hosts):
+            host.environment |= {"ACTONCE_BOOTSTRAP_EXPECT": "2", "ACTONCE_LOCK": store.url}
+            site.start(index)
+        for process in site.processes.values():
+            process.line(": settled: ")
+        store.until("the pair", lambda: json.loads(ask(site, 1, "status", "--json"))["locks"]["is_armed"])
+        site.kill(0)
+        store.until("the failover", lambda: len(json.loads(ask(site, 1, "roster", "--json"))["voters"]) == 1)
+        assert "Hello, you" in ask(site, 1, "submit", "greet", '{"name": "you"}', "--key", "k", "--wait", "120")
 
 
 @pytest.mark.slow
