@@ -48,7 +48,7 @@ jobs:
       matrix:
         command:
           - release llama matrix upgrades frameworks projects processes
-          - release web_trial simulations without_bugs
+          - release web_trial pairs simulations without_bugs
           - release cold_starts seeds large_seeds
           - search 120
           - latest

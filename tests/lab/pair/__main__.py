@@ -3,11 +3,11 @@
     python -m tests.lab.pair [--short] [--store postgres|etcd|nats]... [--rate 10] [--folder DIR]
 
 With each store, and under load, each replica in turn is killed, frozen, and cut off from both its peer and the store.
-Then the two are cut off from each other, while both reach the store. `--short` takes each kind of fault only once.
+Then the two are cut off from each other, while both reach the store. `--short` has one kill, one freeze and that cut.
 
 The feed is always reachable and keeps duplicates. It must get exactly one post for each message. Before the faults,
-turns must run without a byte to the store. For each fault, the lab prints when new work began again, and when the last
-of the loser's running tasks did. The targets are 2 s and 3.5 s. It fails only at 10 s, because the machine may be busy.
+turns must run without a request to the store. For each fault, the lab prints when new work began again, and when the
+last of the loser's running tasks did. The targets are 2 s and 3.5 s. It fails only at 10 s, as the machine may be busy.
 
 Exit status: 0, 1 for any violation, and 75 if this machine lacks namespaces or a store. `ACTONCE_LAB_PLANT=unguarded`
 plants a bug, which the lab must find.
@@ -59,7 +59,7 @@ def try_store(name, folder, hosts, options):
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.lab.pair", description=__doc__.partition("\n")[0])
-    parser.add_argument("--short", action="store_true", help="four faults instead of seven")
+    parser.add_argument("--short", action="store_true", help="three faults instead of seven")
     parser.add_argument("--store", action="append", choices=STORES, help="by default all, one after the other")
     parser.add_argument("--rate", type=float, default=10.0, help="messages a second, each to both replicas")
     parser.add_argument("--folder", type=Path, help="where journals and logs stay; else they go when nothing was wrong")

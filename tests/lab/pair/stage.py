@@ -13,6 +13,8 @@ HOSTS = 4
 """Ours, the two replicas', and the store's."""
 WORK_S = 0.5
 READ_BYTES = 65_536
+KEEPALIVES = (b"PING\r\n", b"PONG\r\n")
+"""A client of NATS sends these on an idle connection too."""
 
 
 class PairStage(Stage):
@@ -37,8 +39,7 @@ class PairStage(Stage):
         """Wait until both replicas say that the pair can lose either."""
 
         async def is_paired():
-            rosters = [status["roster"] for status in await self.statuses()]
-            return all(len(one["voters"]) == 2 and one["can_decide"] and not one["indispensable"] for one in rosters)
+            return all(status["locks"]["is_armed"] for status in await self.statuses())
 
         await self.until_whole()
         await self.until("the pair to be able to lose either replica", is_paired, interval_s=0.1)
@@ -55,6 +56,6 @@ class PairStage(Stage):
     async def _copy(self, reader, writer, counts=False):
         with suppress(OSError), closing(writer):
             while data := await reader.read(READ_BYTES):
-                if counts:
+                if counts and data not in KEEPALIVES:
                     self.bytes_to_store += len(data)
                 writer.write(data)

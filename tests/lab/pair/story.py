@@ -12,7 +12,7 @@ from actonce.lab.bench.load import Endless
 from actonce.lab.demo.relay import Relay
 
 ALL_FAULTS = [*((fault, name) for fault in ("kill", "freeze", "cut off") for name in NAMES), ("split", NAMES)]
-SOME_FAULTS = [("kill", "a"), ("freeze", "b"), ("cut off", "a"), ("split", NAMES)]
+SOME_FAULTS = [("kill", "a"), ("freeze", "b"), ("split", NAMES)]
 KIND = "decide"
 """The kind of the lab's agent that has the default guard."""
 FAILOVER_LIMIT_S = 10.0
@@ -54,7 +54,7 @@ class Story:
             wanted = len(stage.feed.posts) + QUIET_TURNS
             await stage.until("some turns", lambda wanted=wanted: len(stage.feed.posts) >= wanted)
             if stage.bytes_to_store == bytes_before:
-                print(f"lab: {QUIET_TURNS} turns sent no byte to the store", flush=True)
+                print(f"lab: {QUIET_TURNS} turns made no request to the store", flush=True)
                 return
         self.violations.append(f"each batch of {QUIET_TURNS} turns came with requests to the store")
 
