@@ -16,6 +16,7 @@ plants a bug, which the lab must find.
 import argparse
 import asyncio
 import json
+import os
 import shutil
 import sys
 import tempfile
@@ -64,17 +65,24 @@ def main():
     parser.add_argument("--rate", type=float, default=10.0, help="messages a second, each to both replicas")
     parser.add_argument("--folder", type=Path, help="where journals and logs stay; else they go when nothing was wrong")
     options = parser.parse_args()
-    folder = options.folder or Path(tempfile.mkdtemp(prefix="actonce-pair-"))
-    violations = []
-    status = 0
+    is_root = os.getuid() == 0
     try:
         isolate()
         hosts = nodes(HOSTS)
-        for name in options.store or STORES:
+    except Unavailable as error:
+        print(f"lab: NOT RUN: this machine does not let us make network namespaces: {error}")
+        return NOT_RUN
+    folder = options.folder or Path(tempfile.mkdtemp(prefix="actonce-pair-"))
+    violations = []
+    status = 0
+    for name in options.store or STORES:
+        try:
+            if name == "postgres" and not is_root:
+                raise Unavailable("in a user namespace we are root alone, and PostgreSQL refuses to run as root")
             violations += try_store(name, folder / name, hosts, options)
-    except (Unavailable, pytest.skip.Exception) as error:
-        print(f"lab: NOT RUN: {error}")
-        status = NOT_RUN
+        except (Unavailable, pytest.skip.Exception) as error:
+            print(f"lab: NOT RUN with {name}: {error}")
+            status = NOT_RUN
     if violations:
         print(f"lab: the logs are in {folder}")
         return 1
