@@ -4,6 +4,7 @@ import asyncio
 import logging
 import shutil
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 from urllib.parse import quote
@@ -42,15 +43,25 @@ def put(url, value, expected, key="k"):
 class TestPostgres(LockContract):
     @pytest.fixture
     def bench(self, start):
-        """With these defaults, a crash would lose the last writes, and the loser of a race would get an error."""
-        lazy = ("synchronous_commit=off", "wal_writer_delay=10s")
-        return start(Postgres, *lazy, "default_transaction_isolation=serializable")
+        """With these defaults, a crash would lose the last writes."""
+        return start(Postgres, "synchronous_commit=off", "wal_writer_delay=10s")
 
 
 class TestBehindPgBouncer(LockContract):
     @pytest.fixture
     def bench(self, start):
         return start(PgBouncer, start(Postgres))
+
+
+def test_the_loser_of_a_race_gets_a_conflict_whatever_the_default_isolation(start):
+    server = start(Postgres, "default_transaction_isolation=serializable")
+    revision = put(server.url, b"open", 0)
+    with ThreadPoolExecutor(1) as thread, server.connect() as winner:
+        with winner.transaction():
+            winner.execute("UPDATE actonce_locks SET revision = revision + 1")
+            loser = thread.submit(put, server.url, b"mine", revision)
+            server.until("the loser to wait", lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        assert isinstance(loser.exception(), LockConflict)
 
 
 def test_a_pooled_connection_keeps_none_of_our_settings(start):
