@@ -123,6 +123,7 @@ def test_a_failed_release_check_hides_no_later_job(run, tmp_path):
         ln -s /bin/true "$bin/python"
         take_copy() {{ cd "$checkout"; }}
         project_trial() {{ :; }}
+        pair_trial() {{ :; }}
         llama() {{ :; }}
         matrix() {{ false; }}
     """

@@ -32,14 +32,14 @@ class Stage(Mesh):
         environment: dict[str, str],
         special: dict[str, dict[str, str]],
         names: str = NAMES,
-        voting: str = f"--roster={','.join(NAMES)}",
+        options: Sequence[str] = (f"--roster={','.join(NAMES)}",),
     ) -> None:
         """
         Args:
             environment: of all replicas.
             special: of single ones, by name.
             names: of the replicas, one letter each. Further nodes stay empty.
-            voting: the option that decides who votes.
+            options: of `actonce run`, beside the secret.
         """
         self.wire = Wire(nodes, seed)
         self.diary = Reader(folder / "diary")
@@ -55,8 +55,7 @@ class Stage(Mesh):
             "ACTONCE_BENCH_DIARY": str(folder / "diary"),
         }
         network = Network({name: f"{node.address}:{PORT}" for name, node in self._hosts.items()})
-        options = [voting, f"--secret-file={secret}"]
-        super().__init__(folder, network, AGENT, common | environment, options)
+        super().__init__(folder, network, AGENT, common | environment, [*options, f"--secret-file={secret}"])
 
     def make_replica(self, name: str, environment: Mapping[str, str]) -> Replica:
         own = {**environment, "ACTONCE_LAB_HOST": f"host-{name}", **self._special.get(name, {})}

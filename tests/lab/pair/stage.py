@@ -12,6 +12,8 @@ STORE_NODE = 3
 HOSTS = 4
 """Ours, the two replicas', and the store's."""
 WORK_S = 0.5
+SLOTS = 500
+"""So many that no task waits for one, which would count as part of a failover."""
 READ_BYTES = 65_536
 KEEPALIVES = (b"PING\r\n", b"PONG\r\n")
 """A client of NATS sends these on an idle connection too."""
@@ -26,7 +28,7 @@ class PairStage(Stage):
         self._store_host = nodes[STORE_NODE]
         url = store.url.replace("127.0.0.1", self._store_host.address)
         environment = {"ACTONCE_BENCH_WORK_S": str(WORK_S)}
-        super().__init__(folder, nodes, 1, environment, {}, names=NAMES, voting=f"--lock={url}")
+        super().__init__(folder, nodes, 1, environment, {}, names=NAMES, options=[f"--lock={url}", f"--slots={SLOTS}"])
 
     async def launch(self):
         with ThreadPoolExecutor(1) as thread:  # it enters the store's namespace for good, and the socket stays there

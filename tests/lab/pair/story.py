@@ -44,6 +44,8 @@ class Story:
                 self._messages.stop = True
             if await self.stage.converge(len(self._messages)) != 1:
                 self.violations.append("the replicas did not finish all tasks, or disagree about them")
+            counts = self._posts_by_message()
+            self.violations += [f"the feed got no post for {one.id}" for one in self._messages[:] if not counts[one.id]]
         finally:
             self._count_posts()
 
@@ -146,6 +148,4 @@ class Story:
     def _count_posts(self):
         counts = self._posts_by_message()
         self.facts |= {"messages": len(self._messages), "posts": counts.total()}
-        for message in self._messages[:]:
-            if counts[message.id] != 1:
-                self.violations.append(f"the feed got {counts[message.id]} posts for {message.id}")
+        self.violations += [f"the feed got {count} posts for {one}" for one, count in counts.items() if count > 1]

@@ -1,6 +1,5 @@
 """A pair of real replicas, a real feed, and a real tie-breaker that is killed and started again under load."""
 
-import asyncio
 import json
 from collections import Counter
 from contextlib import suppress
@@ -15,7 +14,6 @@ from actonce.lab.wire import Unreached
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 WAIT_S = 60.0
-BEYOND_A_FAILOVER_S = 4.0
 PASSWORD = "ses@me"
 
 AGENT = """
@@ -78,11 +76,10 @@ async def test_a_pair_needs_its_tie_breaker_only_when_a_replica_fails(server, tm
         await mesh.named("b").child.akill()
         warning = f"the tie-breaker {server.url.replace('postgres@', '')} cannot be used: connection refused"
         await mesh.until_status("the warning", "a", lambda status: warning in " ".join(status["degraded"]))
-        posted = len(await mesh.posts())
-        await asyncio.sleep(BEYOND_A_FAILOVER_S)
-        assert len(await mesh.posts()) == posted < 60, "a went on alone without the tie-breaker"
+        await mesh.until_status("b to be given up", "a", lambda status: status["view"]["members"] == ["a"])
+        await mesh.until_status("the pair to be unarmed", "a", lambda status: not status["locks"]["is_armed"])
         status_in_trouble = await mesh.named("a").get("/status")
-        assert not status_in_trouble["locks"]["is_armed"]
+        assert not status_in_trouble["roster"]["can_decide"], "a went on alone without the tie-breaker"
 
         server.start()
         await mesh.until_status("a to go on alone", "a", lambda status: status["tasks"]["done"] == 30)

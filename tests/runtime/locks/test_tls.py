@@ -34,9 +34,9 @@ def secured(kind, folder, authority):
         yield server
 
 
-async def read(locks):
+async def read(locks, key="is-there"):
     try:
-        return await locks.get("is-there")
+        return await locks.get(key)
     finally:
         await locks.aclose()
 
@@ -62,15 +62,15 @@ def test_both_sides_need_a_trusted_certificate(kind, tmp_path):
             os.utime(stranger.cert, (1, 1))
             assert await read(locks) is not None
 
+        def has_probe():
+            return asyncio.run(read(server.client(), PROBE_KEY))
+
         async def declared():
             agent = new_agent("kevin")
             agent.lock(server.url, tls=server.tls)
             agent.task("pay")(lambda ctx, payload: "paid")
             async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True) as replica:
-                locks = server.client()
-                async with contextlib.aclosing(locks), asyncio.timeout(60):
-                    while await locks.get(PROBE_KEY) is None:  # noqa: ASYNC110
-                        await asyncio.sleep(0.05)
+                await asyncio.to_thread(server.until, "the replica's first write", has_probe)
                 assert (await replica.status())["locks"]["trouble"] is None
 
         asyncio.run(renewed())
