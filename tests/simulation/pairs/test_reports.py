@@ -174,3 +174,22 @@ def test_the_loser_says_why_it_waits():
         await pair.sure(lambda: "has let the other voter go on alone" in pair.warnings("a"), 5)
 
     run(scenario)
+
+
+@pytest.mark.parametrize("how", ["kill", "pause"])
+def test_a_survivor_gives_no_wrong_advice_while_it_takes_over(how):
+    async def scenario():
+        pair = await Pair().arm()
+        getattr(pair, how)("a")
+        warnings = set()
+        while pair.voters("b") != "b":
+            warnings.add(pair.warnings("b"))
+            if "a" not in {member.name for member in pair.engine("b").membership.view.members}:
+                assert metric(pair, "b") == 0
+            await asyncio.sleep(0.05)
+        said = " ".join(warnings)
+        assert "until the tie-breaker has decided" in said
+        assert "roster recover" not in said
+        assert "the others are a majority" not in said
+
+    run(scenario)

@@ -40,8 +40,10 @@ def _missing_voters(engine: Engine) -> str | None:
     missing = sorted(voter[0] for voter in version.voters if _is_missing(engine, voter))
     if not missing or not elections.needs_votes(engine):
         return None
-    consequence = "Work goes on, because the others are a majority."
     heard = sorted(voter[0] for voter in version.voters if electorate.hears(voter))
+    if len(heard) < version.majority:  # a death is proven a moment before the last answer is too old to count
+        return None
+    consequence = "Work goes on, because the others are a majority."
     if len(heard) <= version.majority:
         consequence += f" It stops if one more fails, so keep these running: {', '.join(heard)}."
     return (

@@ -7,15 +7,27 @@ from actonce.engine.status.results import TieBreakerStatus
 from actonce.guards.tie_breaker import Found
 
 THEN_WAITS = "If one of two voters fails, the other waits."
+DECIDING = (
+    "the other voter does not answer. Tasks wait until the tie-breaker has decided which replica goes on. "
+    "Wait a few seconds."
+)
 SAME_LOCK = "Give all replicas the same --lock."
 
 
 def is_armed(engine: Engine) -> bool:
     """Whether the roster has two voters, each of which could go on without the other."""
-    version = engine.electorate.version
-    if version is None or len(version.voters) != 2 or not engine.electorate.is_stable:
+    electorate = engine.electorate
+    if electorate.version is None or len(electorate.version.voters) != 2 or _trouble(engine):
         return False
-    return engine.pairing.is_usable
+    return electorate.is_stable and electorate.is_majority(engine.membership.view.members) and engine.pairing.is_usable
+
+
+def is_deciding(engine: Engine) -> bool:
+    """Whether a voter of a pair that misses the other can expect the tie-breaker's answer in a moment."""
+    tie_breaker = engine.pairing.tie_breaker
+    if tie_breaker is None or engine.membership.settled is None:
+        return False
+    return tie_breaker.found is Found.OPEN and not tie_breaker.problem
 
 
 def facts(engine: Engine) -> TieBreakerStatus | None:
