@@ -17,7 +17,9 @@ from tests.runtime.harness import dice, run
 from tests.simulation.pairs.pairs import Pair
 
 from actonce.core.settings import LAN
+from actonce.guards.roster import BALLOT_MAX
 from actonce.lab.sim.elections import ELECTIONS
+from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.locks import LockStore
 
 SETTINGS = replace(
@@ -31,6 +33,8 @@ SETTINGS = replace(
     start_alone_after_s=1.0,
 )
 """Short times, since idle heartbeats cost CPU time."""
+LONG_LEASES = replace(SETTINGS, contact_window_s=2.0, suspicion_s=2.0, grace_s=1.0)
+CONNECT_S_MAX = 1.5
 FAULTS = 24
 ORDER_S = 0.7
 SETTLE_S = 60.0
@@ -45,10 +49,15 @@ WEIGHTS = {
     "hide_store": 2,
     "slow_store": 2,
     "wipe_store": 2,
-    "swap": 3,
+    "swap": 2,
+    "die_in_turn": 3,
+    "die_handing_over": 2,
+    "lose_store_at_bid": 2,
     "mend_one": 5,
     "mend_all": 8,
 }
+LASTS_S = {"die_in_turn": 5, "die_handing_over": 3, "lose_store_at_bid": 3}
+"""The faults that have several parts."""
 
 
 class WatchedStore(LockStore):
@@ -60,12 +69,25 @@ class WatchedStore(LockStore):
         return revision
 
 
+class SlowlyConnecting(FeedSink):
+    """Takes its time before the gate, so that a replica can lose a tie while it is about to send."""
+
+    async def publish(self, body, key, fence, gate):
+        await asyncio.sleep(self._world.rng.uniform(0.0, CONNECT_S_MAX))
+        return await super().publish(body, key, fence, gate)
+
+
 class Storm(Pair):
     def __init__(self, seed):
         self.rng = dice(seed, "storm")
         super().__init__("abc" if self.rng.random() < 0.2 else "ab", seed=seed, settings=SETTINGS)
         self.locks = WatchedStore(self._rng("locks"), lost_share=self.rng.choice((0.0, 0.0, 0.1)))
         self.locks.on_write = self.step_taken
+        self.is_uneven = self.rng.random() < 0.25
+        """Whether b has longer leases than a, and a winner claims all tasks at once. Only the guard then protects."""
+        self.on_accept = None
+        self.adopted = set()
+        """The roster versions that any replica has taken for decided."""
         self.stepped = asyncio.Event()
         self.last_writer = "a"
         self.leaving = {}
@@ -75,7 +97,14 @@ class Storm(Pair):
         self.log = []
         self.counts = Counter()
 
+    def agent_on(self, world, feed):
+        agent = super().agent_on(world, feed)
+        if self.is_uneven:
+            agent.sinks["bank"] = SlowlyConnecting(feed, world)
+        return agent
+
     def start(self, name, *, new=False):
+        self.settings = LONG_LEASES if self.is_uneven and name == "b" else SETTINGS
         engine = super().start(name, new=new)
         write = engine.electorate.write
         impose = engine.electorate.impose
@@ -84,11 +113,16 @@ class Storm(Pair):
             write(step)
             self.last_writer = name
             self.step_taken()
+            if step.act == "accept" and self.on_accept is not None:
+                self.on_accept(name, step)
 
         def counted_impose(version):
             self.counts["ties broken"] += 1
             impose(version)
+            if self.is_uneven:
+                engine.world.call_later(0.01, lambda: claim_all(engine))
 
+        engine.ledger.changed.subscribe(lambda keys: self.adopted.add(engine.electorate.version))
         engine.electorate.write = watched_write
         engine.electorate.impose = counted_impose
         return engine
@@ -161,6 +195,41 @@ class Storm(Pair):
         for other in self.peers_of(name):
             self.do_mend_one(other)
 
+    def do_die_in_turn(self, name):
+        """A replica dies, and the next one works without it. Then that dies too, and the first returns."""
+        self.kill(name)
+        if self.rng.random() < 0.5:
+            self.loop.call_later(2.4, self.do_wipe_store, name)
+        self.loop.call_later(2.5, self.do_swap, self.peers_of(name)[0])
+
+    def do_die_handing_over(self, name):
+        """A replica that leaves dies just as its acceptance has got out. It restarts without its peers."""
+
+        def restart_alone():
+            self.kill(name)
+            self.isolate(name)
+            self.loop.call_later(0.1, self.do_mend_one, name)
+
+        def on_accept(author, step):
+            if author == name:
+                self.on_accept = None
+                for other in self.peers_of(name):
+                    self.do_hide_store(other)
+                    self.cut(other, name)
+                self.loop.call_later(0.02, restart_alone)
+
+        self.on_accept = on_accept
+        self.do_leave(name)
+
+    def do_lose_store_at_bid(self, name):
+        def on_accept(author, step):
+            if step.ballot[0] >= BALLOT_MAX:
+                self.on_accept = None
+                self.locks.down = True
+
+        self.on_accept = on_accept
+        self.isolate(name)
+
     def do_mend_one(self, name):
         if not self.is_up(name):
             if not self.is_leaving(name):
@@ -170,9 +239,8 @@ class Storm(Pair):
             self.resume(name)
 
     def do_mend_all(self, name):
+        self.on_accept = None
         self.heal()
-        if self.rng.random() < 0.8:
-            self.locks.end_faults()
         for each in self.names:
             self.do_mend_one(each)
 
@@ -214,8 +282,10 @@ class Storm(Pair):
             self.log.append(f"{self.loop.time():.3f} {fault} {name}")
             self.counts[fault] += 1
             getattr(self, f"do_{fault}")(name)
-            if fault == "mend_all" and self.rng.random() < 0.6:
-                await self.until(self.is_redundant, 5.0)
+            if fault == "mend_all":
+                await self.after_mending()
+            else:
+                await asyncio.sleep(LASTS_S.get(fault, 0))
         await asyncio.sleep(3)
         orders.cancel()
         has_recovered = await self.recover()
@@ -224,9 +294,23 @@ class Storm(Pair):
         findings = [*self.failures, *(f"{order} was paid twice" for order in self.paid_twice())]
         if not self.has_wiped_disk:  # these checkers read the entries, of which a wiped disk may have had the only copy
             findings += [finding for checker in ELECTIONS for finding in checker(self)]
+        numbers = Counter(version.number for version in self.adopted if version is not None)
+        findings += [f"roster {number} was adopted in two forms" for number, forms in numbers.items() if forms > 1]
         if not has_recovered and not self.has_lost_data:
             findings.append("all faults have ended, and the mesh has not recovered")
         return findings
+
+    async def after_mending(self):
+        """Replicas that are all in contact must be able to work, whatever the store does."""
+        is_whole = all(map(self.is_awake, self.names)) and not self.leaving and not self.has_wiped_disk
+        if is_whole and not await self.until(self.can_work, SETTLE_S):
+            self.failures.append("all replicas are in contact, and wait for the store")
+        if self.rng.random() < 0.8:
+            self.locks.end_faults()
+            await self.until(self.is_redundant, self.rng.choice((0.0, 5.0, 5.0)))
+
+    def can_work(self):
+        return all(engine.electorate.is_stable for engine in self.live())
 
     async def recover(self):
         """End the faults, those of the store last. Replicas that meet must not need it, unless a disk was lost."""
@@ -237,15 +321,29 @@ class Storm(Pair):
         self.locks.down = not self.has_wiped_disk
         limit_s = 10.0 if self.has_lost_data else SETTLE_S
         ends = self.loop.time() + limit_s
-        while (unpaid := set(self.orders) - set(self.payments())) and self.loop.time() < ends:
+        while (unpaid := self.unpaid()) and self.loop.time() < ends:
             for order in sorted(unpaid):
                 self.offer(order)
             await asyncio.sleep(1)
         self.locks.end_faults()
         return not unpaid and await self.until(self.is_redundant, limit_s)
 
+    def unpaid(self):
+        """An order with which three processes have died is rightly quarantined, and waits for an operator."""
+        outcomes = {order: self.engine("a").ledger.task(f"pay/{order}").done for order in self.orders}
+        quarantined = {order for order, done in outcomes.items() if done is not None and done.how == "aside"}
+        return set(self.orders) - set(self.payments()) - quarantined
+
     def is_redundant(self):
         return self.is_armed() if len(self.names) == 2 else all(self.voters(one) == self.names for one in self.names)
+
+
+def claim_all(engine):
+    """Claim the open tasks at once. The wait for their owner's failover timeout would hide a fault of the guard."""
+    for task in list(engine.claims.open):
+        state = engine.ledger.task(task)
+        if engine.me not in engine.claims.holders(state) and not engine.executor.has(task):
+            engine.claims._take(task, "pay", state)
 
 
 async def storm(seed):
