@@ -11,7 +11,6 @@ from typing import Any
 import anyio.to_thread
 
 from actonce import ConfigError, SyncClient, current_context
-from actonce.core.kinds import KindOrHandler
 from actonce.engine.handler import adapter_api
 
 log = logging.getLogger("actonce.handlers")
@@ -72,7 +71,7 @@ async def import_list(name: str, load: Callable[[], Any], dump: Convert) -> None
     conversation[marker] = True
 
 
-def read_list(client: Any, kind: KindOrHandler, key: Any, name: str, convert: Convert) -> Any:
+def read_list(client: Any, kind: str | Callable[..., Any], key: Any, name: str, convert: Convert) -> Any:
     """The converted items of a conversation's list; an awaitable of them unless the client is a `SyncClient`."""
     pages = _Pages(name)
 

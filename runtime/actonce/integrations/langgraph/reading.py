@@ -13,7 +13,6 @@ from langgraph.pregel import Pregel
 from langgraph.types import StateSnapshot
 
 from actonce import Client, ConfigError, Replica, SyncClient
-from actonce.core.kinds import KindOrHandler, kind_name
 from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.graph import plain_copy
 from actonce.integrations.langgraph.history import read_whole
@@ -27,7 +26,7 @@ _Result = TypeVar("_Result")
 @overload
 def read_state(
     client: SyncClient,
-    kind: KindOrHandler,
+    kind: str | Callable[..., Any],
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -36,7 +35,7 @@ def read_state(
 @overload
 def read_state(
     client: Client | Replica,
-    kind: KindOrHandler,
+    kind: str | Callable[..., Any],
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -44,7 +43,7 @@ def read_state(
 ) -> Coroutine[Any, Any, StateSnapshot]: ...
 def read_state(
     client: Client | SyncClient | Replica,
-    kind: KindOrHandler,
+    kind: str | Callable[..., Any],
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -64,7 +63,7 @@ def read_state(
 @overload
 def read_history(
     client: SyncClient,
-    kind: KindOrHandler,
+    kind: str | Callable[..., Any],
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -73,7 +72,7 @@ def read_history(
 @overload
 def read_history(
     client: Client | Replica,
-    kind: KindOrHandler,
+    kind: str | Callable[..., Any],
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -81,7 +80,7 @@ def read_history(
 ) -> Coroutine[Any, Any, list[StateSnapshot]]: ...
 def read_history(
     client: Client | SyncClient | Replica,
-    kind: KindOrHandler,
+    kind: str | Callable[..., Any],
     key: object,
     graph: Any,
     config: RunnableConfig | None = None,
@@ -106,12 +105,12 @@ class _Fetched(Checkpointer):
 
 class _Reading:
     def __init__(
-        self, client: Any, kind: KindOrHandler, key: object, graph: Any, config: RunnableConfig | None
+        self, client: Any, kind: str | Callable[..., Any], key: object, graph: Any, config: RunnableConfig | None
     ) -> None:
         if not isinstance(graph, Pregel):
             raise ConfigError(f"reading a thread needs its compiled graph, not {type(graph).__name__}")
         self._client = client
-        self._conversation = (kind_name(kind), key)
+        self._conversation = (kind, key)
         self._graph: Any = graph
         self._config = with_thread(graph, config, default=str(key))
         self._thread_id: str = self._config["configurable"]["thread_id"]

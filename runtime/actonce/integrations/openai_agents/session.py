@@ -9,7 +9,6 @@ from typing import Any
 from agents import SessionSettings
 
 from actonce import ConfigError, Conversation, current_context
-from actonce.core.kinds import KindOrHandler
 from actonce.engine.handler import adapter_api
 from actonce.integrations.histories import import_list, read_list, unbundled
 from actonce.integrations.openai_agents.tools import result_in
@@ -80,7 +79,7 @@ class ConversationSession:
         return adapter_api.for_history(context.conversation)
 
 
-def read_history(client: Any, kind: KindOrHandler, key: object, *, name: str = DEFAULT_NAME) -> Any:
+def read_history(client: Any, kind: str | Callable[..., Any], key: object, *, name: str = DEFAULT_NAME) -> Any:
     """The items of a conversation's `ConversationSession`, oldest first; an empty list if it has none.
 
     Args:

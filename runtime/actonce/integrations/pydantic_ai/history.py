@@ -24,7 +24,6 @@ from pydantic_ai import (
 )
 
 from actonce import ConfigError
-from actonce.core.kinds import KindOrHandler
 from actonce.engine.handler import adapter_api
 from actonce.integrations.histories import bundled, import_list, read_list, unbundled
 from actonce.integrations.past_calls import NOT_FINISHED, CallLog, PastTurn
@@ -35,7 +34,7 @@ log = logging.getLogger("actonce.handlers")
 DEFAULT_NAME = "messages"
 
 
-def read_history(client: Any, kind: KindOrHandler, key: object, *, name: str = DEFAULT_NAME) -> Any:
+def read_history(client: Any, kind: str | Callable[..., Any], key: object, *, name: str = DEFAULT_NAME) -> Any:
     """The `ModelMessage` objects of a conversation, oldest first; an empty list if it has none.
 
     Args:
