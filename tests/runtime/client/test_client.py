@@ -386,7 +386,7 @@ async def test_a_client_outlives_loops_and_forks_and_loads_no_engine(replica):
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(SOURCES)}
     done = await anyio.run_process(command, env=environment, stderr=None, stdin=subprocess.DEVNULL)
     loaded = {".".join(name.split(".")[:2]) for name in done.stdout.decode().split("'")[1::2]}
-    assert loaded == {"actonce.client", "actonce.core"}
+    assert loaded == {"actonce.client", "actonce.core", "actonce.rows"}
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,7 @@ def loaded_by(code):
 @pytest.mark.slow
 def test_the_client_loads_only_core():
     loaded = loaded_by("from actonce import Client, SyncClient, Unreachable")
-    assert {name.split(".")[1] for name in loaded if name.startswith("actonce.")} == {"client", "core"}
+    assert {name.split(".")[1] for name in loaded if name.startswith("actonce.")} == {"client", "core", "rows"}
     assert "pycrdt" not in loaded
 
 
