@@ -331,6 +331,14 @@ def kept_chats(options: Options) -> list[str]:
     return [_repeat("python -m benchmarks.kept_chats", where), "", *table(("Measure", "Result"), rows)]
 
 
+def interfaces(options: Options) -> list[str]:
+    """Each interface at a usual size, and at ten times that."""
+    options.say("interfaces")
+    where = conditions(1)
+    lines = _output([sys.executable, "-m", "benchmarks.interfaces"])
+    return [_repeat("python -m benchmarks.interfaces", where), "", *lines]
+
+
 def scale(options: Options) -> list[str]:
     """`actonce bench scale`: three members and many followers."""
     command = ["scale", "--replicas", "10,100,1000"]
@@ -487,6 +495,7 @@ PARTS: dict[str, Callable[[Options], list[str]]] = {
     "archives": archives,
     "growth": growth,
     "scale": scale,
+    "interfaces": interfaces,
     "quota": quota,
     "document": document_operations,
     "size": document_sizes,
