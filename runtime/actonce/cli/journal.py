@@ -13,15 +13,15 @@ from typing import Any, BinaryIO
 
 import click
 
-from actonce.cli.client import Client
 from actonce.cli.failure import Failure
+from actonce.cli.lines import print_json, print_lines
 from actonce.cli.options import json_option
-from actonce.cli.show import print_json, print_lines
 from actonce.cli.target import check_at
 from actonce.model.loading import load_agent
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite.export_file import ExportReader
 from actonce.storage.sqlite.maintenance import Facts
+lazy from actonce.cli.client import Client
 
 FILE = click.Path(path_type=Path)
 PIPE = Path("-")

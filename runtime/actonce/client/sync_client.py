@@ -14,7 +14,7 @@ from actonce.client.session import Session
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
 from actonce.core.signatures import Fitting, Handler, MaybeAwaitable
-from actonce.core.values.typed import FunctionTypes
+lazy from actonce.core.values.typed import FunctionTypes
 
 
 class SyncClientHandle[Result = Any](BlockingTaskOperations[Result]):

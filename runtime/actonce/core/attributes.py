@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from actonce.core.errors import PayloadInvalid, PayloadTooLarge
 from actonce.core.naming import Key, as_text
-from actonce_crdt import Attributes, TaskState, unpack_value
+lazy from actonce_crdt import Attributes, TaskState, unpack_value
 
 ATTRIBUTES_MAX: Final = 32
 NAME_CHARS_MAX: Final = 64

@@ -57,6 +57,20 @@ def test_everyday_commands_load_no_engine():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("names", "unneeded"),
+    [
+        (["status", "submit", "signal", "dead"], {"rich", "websockets", "actonce_crdt", "actonce.features"}),
+        (["journal"], {"rich", "httpcore"}),
+    ],
+)
+def test_a_command_loads_no_library_before_it_needs_it(names, unneeded):
+    """Imports are most of the time that a command takes."""
+    loaded = loaded_by(f"from actonce.cli.main import commands\n[commands.commands[name] for name in {names}]")
+    assert loaded & unneeded == set()
+
+
+@pytest.mark.slow
 def test_public_modules_are_attributes_of_the_package():
     assert "actonce.errors" in loaded_by("import actonce\nactonce.errors.ActonceError, actonce.locks.LockError")
 

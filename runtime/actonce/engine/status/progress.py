@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from actonce.engine.status.results import CatchUpStatus
+lazy from actonce.engine.status.results import CatchUpStatus
 
 
 def progress_text(catch_up: CatchUpStatus) -> str:
