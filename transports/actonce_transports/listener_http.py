@@ -258,9 +258,10 @@ class HttpConnection(asyncio.Protocol):
             self._too_large()
         else:
             self._reader = verdict
-            self._waiting_reader = verdict if isinstance(verdict, WaitingReader) else None
             self.holds_large_body = self._is_uploading
-            self._pause_if_asked()
+            if verdict is not None and isinstance(verdict, WaitingReader):  # the check of a protocol is slow
+                self._waiting_reader = verdict
+                self._pause_if_asked()
 
     def _take(self, data: bytes) -> None:
         self._count(data)

@@ -19,7 +19,7 @@ import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, aclosing
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import lru_cache, partial
 
 import anyio
 
@@ -300,9 +300,15 @@ def _is_local(request: HttpRequest) -> bool:
     On Linux, the transport has already taken `loopback` from other users, such as that of a proxy. Any other local
     proxy is known only if it says that it asks for others. It may forward only webhooks, whose signatures it can check.
     """
-    host = re.sub(":[0-9]*$", "", request.headers.get("host", "")).strip("[]")
     for_others = "x-forwarded-for" in request.headers and not request.path.startswith(HOOK)
-    return request.loopback and not for_others and Address(host, 0).loopback
+    return request.loopback and not for_others and _names_loopback(request.headers.get("host", ""))
+
+
+@lru_cache(maxsize=16)
+def _names_loopback(host_header: str) -> bool:
+    """It is cached, because a request is admitted up to three times, and parsing an IP address is slow."""
+    host = re.sub(":[0-9]*$", "", host_header).strip("[]")
+    return Address(host, 0).loopback
 
 
 def _is_same(given: str, expected: str) -> bool:

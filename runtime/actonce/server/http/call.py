@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -22,6 +22,7 @@ from actonce.server.http.responses import Refused, Unencoded, json_response
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.streams import EventStreams
 from actonce.server.http.visit import POLL_S, Visit
+from actonce.server.http.waking import Wakeup
 from actonce.server.large_values import LargeValues, blob_bytes
 from actonce.tasks.intake.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
@@ -103,9 +104,12 @@ class Call:
         if guard == "available":
             yield
             return
-        with anyio.CancelScope() as connected, ExitStack() as watch:
-            watch.callback(self.commands.watch_cut_off(guard, connected.cancel))
-            yield
+        with anyio.CancelScope() as connected:
+            stop_watching = self.commands.watch_cut_off(guard, connected.cancel)
+            try:
+                yield
+            finally:
+                stop_watching()
         if connected.cancel_called or self.queries.is_cut_off(guard):
             raise error()
 
@@ -177,20 +181,26 @@ class Call:
 
 
 async def wait_for_reply(send: Send, limit_s: float, *, cancellable: bool = False) -> Any:
-    """Run `send(reply)` and wait for the reply. If `cancellable`, it returns the function that ends its wait."""
-    answered = anyio.Event()
+    """Run `send(reply)` and wait for the reply. If `cancellable`, it returns the function that ends its wait.
+
+    Raises:
+        TimeoutError: there is no reply after `limit_s`.
+    """
+    wakeup = Wakeup()
     answers = list[Any]()
 
     def reply(answer: Any) -> None:
         answers.append(answer)
-        answered.set()
+        wakeup.wake()
 
     stop: Any = send(reply)
     try:
-        if not answers:  # else a limit of 0 would be over before the answer that is there
-            with anyio.fail_after(limit_s):
-                await answered.wait()
+        if not answers:
+            await wakeup.wait(wakeup.now() + limit_s)
+        if not answers:
+            raise TimeoutError
     finally:
+        wakeup.close()
         if cancellable:
             stop()
     return answers[0]

@@ -171,10 +171,16 @@ class RouteTable:
             if any(_PLACEHOLDER.sub("{}", one.path) == _PLACEHOLDER.sub("{}", route.path) for one in family):
                 raise ValueError(f"{route.line} is declared twice")
             family.append(route)
+        self._without_placeholders = {(one.method, one.path): one for one in self.routes if not one.placeholders}
 
     def find(self, method: str, path: str) -> Route | None:
         """The route that answers, if there is one."""
-        return next((one for one in self._families.get(_family(method, path), ()) if one.pattern.fullmatch(path)), None)
+        if (route := self._without_placeholders.get((method, path))) is not None:
+            return route
+        for route in self._families.get(_family(method, path), ()):
+            if route.pattern.fullmatch(path):
+                return route
+        return None
 
     def nearest(self, method: str, path: str) -> Route | None:
         """The route whose scope and limits apply: its own, or the most general of its method and first segment.

@@ -1,8 +1,9 @@
-"""Wakes the readers of streams without a timer for each event. Use it on the engine thread."""
+"""Wakes requests without a cancel scope, and streams without a timer for each event. Use it on the engine thread."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 INTERVAL_S = 0.05
@@ -23,7 +24,8 @@ class Wakeup:
 
     def wait(self, deadline: float) -> asyncio.Future[None]:
         """Wait for the next `wake`, at most until the deadline. The deadline of an earlier wait may end it too."""
-        if self._timer is None or deadline < self._timer.when():
+        timer_due = math.inf if self._timer is None else self._timer.when()
+        if deadline < timer_due:
             self.close()
             self._timer = self._loop.call_at(deadline, self._time_out)
         self._waiter = self._loop.create_future()
