@@ -32,7 +32,7 @@ from benchmarks.waiting import LIMIT_S, alone
 
 TARGET = f"{interfaces_agent.__file__}:agent"
 FACTOR = 10
-USUAL = {"turns": 30, "events": 300, "waiting": 100, "tested": 10, "steps": 20, "days": 3, "explored": 1}
+USUAL = {"turns": 30, "events": 300, "waiting": 50, "tested": 10, "steps": 20, "days": 3, "explored": 1}
 
 
 class Stopwatch:
@@ -151,7 +151,8 @@ async def fill(mesh: Mesh, tasks: int) -> None:
     async with Client(mesh.replicas[0].address, timeout_s=LIMIT_S) as caller:
 
         async def all_wait() -> bool:
-            return len(await caller.tasks(where={"stage": "asking"}, limit=tasks)) == tasks
+            counts = (await caller.status())["tasks"]
+            return bool(counts["held"] == tasks)
 
         await asyncio.gather(*(caller.submit("approve", "tea", key=number) for number in range(tasks)))
         await mesh.until("all tasks to wait", all_wait, LIMIT_S, interval_s=0.5)

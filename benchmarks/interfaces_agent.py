@@ -33,7 +33,6 @@ async def reply(ctx: Context, text: str) -> str:
 @agent.task("approve")
 async def approve(ctx: Context, text: str) -> Any:
     await ctx.post("desk", await ctx.step("draft", shout, text))
-    ctx.set_attributes(stage="asking")
     return await ctx.wait_for("approval", timeout="30d")
 
 
