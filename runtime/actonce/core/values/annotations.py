@@ -110,8 +110,11 @@ def resolve(annotation: Any, *scopes: Scope) -> Any:
     """
     if isinstance(annotation, type):
         return annotation
-    holder = SimpleNamespace(__annotations__={"value": annotation})
     names: Scope = ChainMap(*scopes, _FALLBACK)  # type: ignore[arg-type]
+    # A nested function is new in each call, and so is resolved anew. The mere name of a class needs no evaluation.
+    if isinstance(annotation, str) and isinstance(named := names.get(annotation), type):
+        return named
+    holder = SimpleNamespace(__annotations__={"value": annotation})
     try:
         return typing.get_type_hints(holder, {}, names, include_extras=True)["value"]
     except Exception as error:  # an annotation may be any expression, or none

@@ -257,12 +257,14 @@ def _profile(frame: FrameType, event: str, argument: Any) -> None:
     if (writes := _writes.get()) is not None:
         with suppress(Exception):  # another library may have a method of the same name
             writes.see(frame, event, argument)
-    if event == "c_call":
-        is_wanted = use_of(argument.__qualname__) is not None
-    elif event == "return":
+    if event == "c_return" or detector.get() is None:  # in a test, the engine shares the thread
+        return
+    if event == "return":
         is_wanted = issubclass(type(argument), asyncio.Task)
+    elif str(frame.f_globals.get("__name__")).startswith("actonce."):  # no line of the app is blamed for our calls
+        return
     else:
-        is_wanted = event == "call" and not str(frame.f_globals.get("__name__")).startswith("actonce.")
+        is_wanted = event == "call" or use_of(argument.__qualname__) is not None
     if is_wanted and (watching := _outside_steps()) is not None:
         watching.see(frame, event, argument)
 
