@@ -9,9 +9,9 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property
+from functools import cached_property, reduce
 from itertools import accumulate, chain, compress, count, cycle, filterfalse, islice, pairwise, repeat, starmap
-from operator import is_, is_not, ne, not_, or_
+from operator import iadd, is_, is_not, ne, not_, or_
 from typing import Any
 
 from actonce.features.changes.objects import (
@@ -52,12 +52,14 @@ class Layer:
         contents = objects if type(objects[0]) in _OWN_CONTENT else list(contents_of(objects, self.kind))
         parts: tuple[Iterable[Any], ...]
         if self.kind is Kind.SEQUENCE:
-            parts = (map(len, contents), (), _flat(contents))
+            parts = ([map(len, contents)], (), contents)
         elif self.kind is Kind.SET:
-            parts = (map(len, contents), _flat(contents), ())
+            parts = ([map(len, contents)], contents, ())
         else:
-            parts = (map(len, contents), _flat(contents), _flat(map(dict.values, contents)))
-        sizes, keys, values = map(list, parts)
+            parts = ([map(len, contents)], contents, map(dict.values, contents))
+        # Each part is joined into a new list by `+=`, which copies a list or a dict without making an iterator for it.
+        new_lists: tuple[list[Any], ...] = ([], [], [])
+        sizes, keys, values = map(reduce, repeat(iadd), parts, new_lists, strict=False)
         return sizes, keys, values
 
     def has_changed(self) -> bool:

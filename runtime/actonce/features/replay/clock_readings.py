@@ -147,6 +147,11 @@ class Readings:
         return _digest(msgpack.packb([self._between, stamps]))
 
 
+def stamps_in(text: bytes) -> frozenset[bytes]:
+    """Return all in a step's input that looks like a time, whether or not it is a reading."""
+    return frozenset(_STEP_STAMP.findall(text))
+
+
 def _is_current(stamp: bytes, since_s: float, called_s: float) -> bool:
     """Whether a clock has shown this match of `_STEP_STAMP` between the two Unix times."""
     texts = [stamp.decode()]

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from tests.agents import new_agent
 
 from actonce import TaskFailed
+from actonce.core.values import images
 from actonce.core.values.images import image_of
 from actonce.features.replay import identity, long_lists
 from actonce.features.replay.long_lists import LongLists
@@ -139,6 +140,40 @@ def test_a_growing_list_is_hashed_once(monkeypatch):
     with Harness(agent) as bot:
         bot.submit("think").result()
     assert 0 < sum(hashed) < len(image_of(long_history())) * 2
+
+
+MONDAY_S = 1_894_006_800  # 2030-01-07 09:00:00 UTC
+TIMES = ["no time", "2001-02-03", "2030-01-07", "2030-01-07T09:00:00Z", "2030-01-07T09:00:30Z", MONDAY_S + 30]
+
+
+@given(st.lists(st.tuples(st.sampled_from(list(EDITS)), st.sampled_from(TIMES), st.sampled_from(TIMES)), max_size=6))
+def test_the_current_time_is_found_beside_a_growing_list_as_in_a_search_of_the_whole(edits):
+    messages = long_history()
+    remembering = LongLists()
+    for number, (edit, in_list, beside) in enumerate([("append", "", ""), *edits]):
+        EDITS[edit](messages, in_list)
+        call = (print, (messages, beside), {})
+        present = (MONDAY_S, MONDAY_S + 15 * number)  # so a time in an earlier message becomes a reading
+        found = identity.of_call(*call, packs=True, long_lists=remembering, present=present).readings
+        expected = identity.of_call(*call, packs=True, present=present).readings
+        assert (found and found.mark()) == (expected and expected.mark())
+
+
+def test_a_growing_list_is_searched_for_the_current_time_once(monkeypatch):
+    searched = []
+
+    def json_of(values):
+        searched.append(len(values))
+        return images.json_of(values)
+
+    monkeypatch.setattr(long_lists, "json_of", json_of)
+    monkeypatch.setattr(identity, "json_of", json_of)
+    identities = Identities(print, Packing.CONTINUED)
+    messages = long_history()
+    for _ in range(3):
+        identities.of_call(print, (messages,), {}, is_step=True)
+        messages.append({"role": "assistant", "content": "on 2001-02-03"})
+    assert searched == [70, 1, 1]
 
 
 @pytest.mark.parametrize("packing", [Packing.WHOLE, Packing.CONTINUED], ids=lambda packing: packing.name)
