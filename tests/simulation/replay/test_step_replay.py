@@ -105,7 +105,7 @@ def doubts_resent(patch):
     [
         (errors_forgotten, 1, "StepsChanged"),
         (numbered_by_arrival, 2, "another call's result"),
-        (doubts_resent, 2, "called by"),
+        (doubts_resent, 1, "called by"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
