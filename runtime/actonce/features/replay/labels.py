@@ -42,13 +42,13 @@ class Labels:
         self._waived_epoch = waived_epoch
         self._names = {label: record.group.target for label, record in history.records.items() if not record.has_key}
         """The labels that are taken, each with the name of its operation."""
-        self._taken_up_to = Counter[str]()
+        self._taken_up_to: Counter[str] = Counter()
         """By name, a count up to which all labels are taken, so that `peek` need not search from 1."""
-        self._calls = Counter[str]()
+        self._calls: Counter[str] = Counter()
         """By name, how far `next_call` has counted."""
         self.skipped: set[str] = set()
         """The ids of the operations in finished blocks, such as tool calls, which the run does not enter again."""
-        self._numbers = Counter[tuple[str, str]]()
+        self._numbers: Counter[tuple[str, str]] = Counter()
         """By type and scope, the highest number that a post or a child has."""
         self._positional = history.positional()
         """By label, the fingerprints of the positional outcomes that the run has not come to."""

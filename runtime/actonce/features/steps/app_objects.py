@@ -48,7 +48,9 @@ class AppObjects:
     def __init__(self, handler: Callable[..., Any]) -> None:
         self._handler = handler
         add_app_package(package_of(inspect.unwrap(handler)))
-        self._held: dict[int, object] = {}
+        # What the handler has captured is found without a search, which would first go through all its globals.
+        closure = captured(handler) if type(handler) is FunctionType else []
+        self._held: dict[int, object] = {id(one): one for one in closure}
         self._keys: dict[int, tuple[object, str]] = {}
         """By their ids, the objects that the app's dicts hold, each with its key."""
         self._classes: set[type] = set()
