@@ -24,7 +24,7 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import return_type
 from actonce.core.world import RunAsync
 from actonce.features.changes.http import mask_requested_urls
-from actonce.features.steps.threads import Reservation, is_async_function
+from actonce.features.steps.threads import Reservation
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
 """The label of the step whose function runs here, "" outside any step, or None where that is not known.
@@ -201,7 +201,7 @@ async def call(
         reservation: the call's place among the step threads. It is released when the thread is done, even if that is
             after the call was abandoned.
     """
-    if is_async_function(fn):
+    if inspect.iscoroutinefunction(fn):
         return await fn(*args, **kwargs)
     worker = _Worker()
 

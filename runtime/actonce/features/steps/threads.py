@@ -15,7 +15,6 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from contextvars import Context
 from dataclasses import dataclass
-from types import FunctionType, MethodType
 from typing import Any
 
 from actonce.model.run import Run
@@ -35,17 +34,9 @@ USES_THREAD = "actonce_uses_thread"
 log = logging.getLogger("actonce.handlers")
 
 
-def is_async_function(fn: Callable[..., Any]) -> bool:
-    """As `inspect.iscoroutinefunction`, which is slow for something that every step asks twice."""
-    function = fn.__func__ if type(fn) is MethodType else fn
-    if type(function) is FunctionType and function.__code__.co_flags & inspect.CO_COROUTINE:
-        return True
-    return inspect.iscoroutinefunction(fn)
-
-
 def uses_thread(fn: Callable[..., Any]) -> bool:
     """Whether a call of this step function takes a thread."""
-    return not is_async_function(fn) or getattr(fn, USES_THREAD, None) is True
+    return not inspect.iscoroutinefunction(fn) or getattr(fn, USES_THREAD, None) is True
 
 
 @dataclass(slots=True, eq=False)
