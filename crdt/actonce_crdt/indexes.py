@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 from functools import reduce
 from types import MappingProxyType
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 from .entries import Record
 from .memory import state as memory
@@ -120,16 +120,24 @@ class QuotaIndex(Index[QuotaState]):
     of_entries = True
 
 
+class Summary(Protocol):
+    """What a reader derives from the parts of one task, and extends by each new one."""
+
+    def add(self, part: Any, /) -> None: ...
+
+
 class PartIndex[S](Index[S]):
     """An index that also maps each task to its keys."""
 
-    __slots__ = ("_task_of", "of_task")
+    __slots__ = ("_task_of", "of_task", "summaries")
 
     def __init__(self, task_of: Callable[[S], str | None], *lattice: Any) -> None:
         super().__init__(*lattice)
         self._task_of = task_of
         self.of_task: dict[str, set[str]] = {}
         """Task id -> keys of what belongs to it."""
+        self.summaries: dict[str, Summary] = {}
+        """Task id -> what gets each new part of it. That is dropped when a part changes or goes."""
 
     def put(self, key: str, after: S | None) -> None:
         before = self._states.get(key)
@@ -142,6 +150,11 @@ class PartIndex[S](Index[S]):
             new = self._task_of(after)
         if old != new:
             _move(self.of_task, key, old, new)
+        if self.summaries and before != after:
+            if old is not None:
+                self.summaries.pop(old, None)
+            if new in self.summaries:
+                self.summaries[new].add(after)
 
 
 class PlaceIndex[S](Index[S]):
