@@ -54,6 +54,8 @@ from actonce_crdt.horizon.state import passes
 
 _MEMORY = MemoryRecord.__args__
 NO_STATE = TaskState()
+LONG_ROW_BYTES = 256 * 1024
+"""The view of such a row is kept for the next reader. A burst of calls to its task would decode it for each of them."""
 
 
 class Residency:
@@ -71,6 +73,8 @@ class Residency:
         self._archived_ids: dict[str, dict[Record, EntryId]] = {}
         """The ids of those rows' entries in the state, which cannot tell the task of a receipt without an intent."""
         self._ids = count()
+        self._long_view: tuple[bytes, State] | None = None
+        """The checksum and the view of the long row that was read last."""
         self._resubmitted: dict[str, None] = {}
         self._floors: tuple[Floor, ...] = ()
         self.has_dormant = False
@@ -92,8 +96,10 @@ class Residency:
         row = self.rows.get(task)
         if known is None and row is None and not self._archive.is_empty:
             row = self._archive.get(task_key(task))
-            records = read_contents(row.data).records if row is not None else []
-            known = fold_task(records)[0] if records else None
+            if row is not None and len(row.data) >= LONG_ROW_BYTES:
+                known = self._view_of_row(row).tasks.get(task)
+            elif row is not None and (records := read_contents(row.data).records):
+                known = fold_task(records)[0]
         if intact and row is not None and is_incomplete(row):
             raise ArchiveDamaged(f"the archived task {task!r} is damaged and is being fetched from a peer: try again")
         return NO_STATE if known is None else known
@@ -101,7 +107,14 @@ class Residency:
     def view_of(self, task: str) -> State:
         """A state that holds everything known about the task: the live one, or a copy made from its row."""
         row = None if self._state.knows(task) else self._archive.get(task_key(task))
-        return read_contents(row.data).view() if row is not None else self._state
+        return self._view_of_row(row) if row is not None else self._state
+
+    def _view_of_row(self, row: ArchiveRow) -> State:
+        if len(row.data) < LONG_ROW_BYTES:
+            return read_contents(row.data).view()
+        if self._long_view is None or self._long_view[0] != row.checksum:
+            self._long_view = (row.checksum, read_contents(row.data).view())
+        return self._long_view[1]
 
     def view_of_effect(self, key: str, *, intact: bool = False) -> State:
         """The same for the task of an effect.
