@@ -16,7 +16,7 @@ from actonce import (
     WaitTimeout,
     WrongState,
 )
-from actonce.features.waits import signals
+from actonce.features.waits import capacity
 from actonce.features.waits.calls import TaskCalls
 from actonce.testing import Harness, explore
 
@@ -205,7 +205,8 @@ def test_a_call_takes_one_reply_and_stays_open_after_a_bad_one():
 
 
 def test_calls_count_towards_the_limit_of_signals_but_replies_do_not(monkeypatch):
-    monkeypatch.setattr(signals, "SIGNALS_MAX", 3)
+    monkeypatch.setattr(capacity, "UNREAD_MAX", 3)
+    monkeypatch.setattr(capacity, "RECEIVED_MAX", 3)
     with Harness(shop(sync_cart)) as bot:
         task = bot.submit("cart")
         task.signal("other")

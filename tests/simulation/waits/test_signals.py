@@ -14,7 +14,7 @@ from tests.simulation.waits.waiting import ARCHIVING, QUICK, Desk, compact
 from actonce import CallableSink, NonRetryable, WaitTimeout, WrongState
 from actonce.core.http_protocol import http_token
 from actonce.engine.status.reporting import explain
-from actonce.features.waits import calls, signals
+from actonce.features.waits import signals
 from actonce.lab.sim.cluster import simulate
 from actonce.server.http.api import HttpApi, HttpRequest
 from actonce.tasks.barrier import ReplicationBarrier
@@ -116,7 +116,7 @@ async def row_of_a_handler_on_a_slow_link():
         async def feed(ctx, receiver):
             await ctx.wait_for("go")
             await ctx.signal(receiver, "row", "row")
-            has_row.extend(bool(engine.signals.named(receiver, "row")) for engine in desk.live())
+            has_row.extend(bool(engine.signals.mailbox(receiver).named("row")) for engine in desk.live())
 
     desk = Desk(declare, guard="majority", settings=replace(QUICK, unload_after_s=60.0))
     await desk.form()
@@ -209,7 +209,7 @@ def test_an_unknown_result_names_the_key_with_which_the_signal_counts_once():
         await desk.asleep(task)
         desk.isolate("a")
         status, answer = await post_signal(desk, "a", task=task, name="row")
-        assert (status, len(desk.engine("a").signals.named(task, "row"))) == (503, 1)
+        assert (status, len(desk.engine("a").signals.mailbox(task).named("row"))) == (503, 1)
         [key] = re.findall(r"send it again with key='(.+?)'", answer["error"])
         assert (await post_signal(desk, "b", task=task, name="row", key=key))[0] == 202  # b has not heard of it
         desk.heal()
@@ -412,11 +412,10 @@ def test_a_handler_that_reads_all_its_signals_gets_no_warning(handler, caplog):
 
 
 def wall_clocks_decide(patch):
-    def wakeup_of(signal):
+    def wakeup_of(self, run, signal):
         return signals.Wakeup(value=signal.key, sent_ms=signal.sent_ms, stamp=signal.sent_ms)
 
-    for module in (signals, calls):
-        patch.setattr(module, "wakeup_of", wakeup_of)
+    patch.setattr(signals.Signals, "wakeup_of", wakeup_of)
 
 
 def one_reader_is_enough(patch):

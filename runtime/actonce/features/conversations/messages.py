@@ -89,7 +89,7 @@ class Messages:
         return submission.payload
 
     def start(self, run: Run) -> int:
-        return len(self._ledger.state.effects_of(run.task))
+        return self._ledger.state.count_effects_of(run.task)
 
     def mark(self, run: Run, wait: OpenWait) -> int:
         return self.start(run) if wait.start == NOT_RECORDED else wait.start

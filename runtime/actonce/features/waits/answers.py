@@ -13,7 +13,7 @@ The rule is applied twice:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -22,10 +22,11 @@ from actonce.core.signal_names import sender_key
 from actonce.features.replay.history import is_record_of_child
 from actonce.features.replay.recorded import WAITS, is_approval
 from actonce.features.waits.beginnings import Begun, races, waits_for_signal
-from actonce.features.waits.questions import QUESTION_KEY, Question, question_key, read_notes, wait_subject
+from actonce.features.waits.mailbox import Mailbox, mailbox_of
+from actonce.features.waits.questions import QUESTION_KEY, Question, notes_in, question_key, wait_subject
 from actonce.features.waits.terms import Terms
 from actonce.features.waits.void_answers import void_among
-from actonce_crdt import NO_BASE, Condition, Signal, State, Step, TaskState, lineage, pack_value, read_note
+from actonce_crdt import NO_BASE, Condition, Note, Signal, State, Step, TaskState, lineage, pack_value, read_note
 
 _YES_AND_NO = (pack_value(True), pack_value(False))
 _HOW_TO_NAME = "Read the open question, and send its id as question=, or with --question"
@@ -50,7 +51,7 @@ def standing_waits(view: State, state: TaskState, now_ms: float) -> list[Conditi
         was_retried = state.reopen is not None and waiting.epoch <= state.reopen.epoch
         if was_retried:
             return []
-        has_moved_on = any(step.epoch > waiting.epoch for step in view.steps_of(waiting.key))
+        has_moved_on = mailbox_of(view, waiting.key).latest_epoch > waiting.epoch
         if has_moved_on:
             return []
     return [wait for wait in waiting.waits if not 0 < wait.until_ms <= now_ms]
@@ -66,6 +67,10 @@ class Answers:
         self._signals = signals
 
     @cached_property
+    def _mailbox(self) -> Mailbox:
+        return mailbox_of(self._view, self._task)
+
+    @cached_property
     def _steps(self) -> Sequence[Step]:
         """Without those of the other side of a partition, and those that an operator's retry has dropped."""
         return lineage(self._view.steps_of(self._task), NO_BASE)
@@ -79,7 +84,7 @@ class Answers:
 
     @cached_property
     def _chat_questions(self) -> list[tuple[str, Question]]:
-        return read_notes(self._view, self._task, Question)
+        return notes_in(self._mailbox.notes(Note.ASKED), Question)
 
     @cached_property
     def _ever_begun(self) -> list[Begun]:
@@ -99,12 +104,14 @@ class Answers:
         return self._own_id(next(begun, unrecorded))
 
     @cached_property
-    def _known_ids(self) -> set[str]:
-        return {*map(self._own_id, self._ever_begun), *(question.key for _, question in self._chat_questions)}
+    def _chat_ids(self) -> set[str]:
+        return {question.key for _, question in self._chat_questions}
 
     def is_id(self, key: str | None) -> bool:
         """Whether this is the id of a wait that has begun, open or closed. The form spares most keys the search."""
-        return key is not None and QUESTION_KEY.fullmatch(key) is not None and key in self._known_ids
+        if key is None or QUESTION_KEY.fullmatch(key) is None:
+            return False
+        return key in self._chat_ids or key in self._mailbox.wait_ids(self._name)
 
     def _ids_of_question(self, since_ms: int, terms: Terms) -> set[str]:
         """Return the id of a wait, and those of the earlier waits for the same question."""
@@ -151,11 +158,11 @@ class Answers:
 
     # When a wait looks for its answer
 
-    def counting_for(self, since_ms: int, terms: Terms) -> list[Signal]:
-        """Return the signals that a wait may take, oldest first. Some may be consumed or void."""
+    def counting_for(self, since_ms: int, terms: Terms) -> Callable[[Signal], bool]:
+        """Return a test for the signals that a wait may take. Some of those may be consumed or void."""
         # A chat's question that release 0.9.0 has asked has no terms, but its page sends the key.
         if Terms.QUESTION not in terms and not self._chat_questions:
-            return list(self._signals)
+            return lambda _: True
         own_ids = self._ids_of_question(since_ms, terms)
 
         def counts(signal: Signal) -> bool:
@@ -164,11 +171,12 @@ class Answers:
             key = sender_key(signal.id) if signal.keyed else None
             return key in own_ids or not (_needs_id(terms) or self.is_id(key))
 
-        return list(filter(counts, self._signals))
+        return counts
 
     def _valid_answers(self, since_ms: int) -> list[Signal]:
         void = void_among(self._view, self._signals)
-        return [signal for signal in self.counting_for(since_ms, self.terms_of(since_ms)) if signal.id not in void]
+        counts = self.counting_for(since_ms, self.terms_of(since_ms))
+        return [signal for signal in self._signals if counts(signal) and signal.id not in void]
 
     def _count_untaken(self, since_ms: int) -> int:
         """Return how many answers a standing wait could take, which its handler has not taken yet."""
@@ -182,6 +190,9 @@ class Answers:
     @property
     def has_question(self) -> bool:
         """Whether the latest wait for this name is an approval."""
+        has_ever_asked = any(waits_for_signal(self._mailbox.questions, self._name))
+        if not has_ever_asked:  # this spares all other signals a search of the task's steps
+            return False
         latest = next(waits_for_signal(reversed(self._steps), self._name), None)
         return latest is not None and Terms.QUESTION in latest.terms
 

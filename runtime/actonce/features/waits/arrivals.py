@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from actonce.features.waits.mailbox import mailbox_of
 from actonce.features.waits.service import OpenWait, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.storage.open_tasks import count_arrivals
 from actonce_crdt import Condition, Json
 
 
@@ -34,7 +34,4 @@ class Arrivals:
         return self._count(task) > condition.mark
 
     def _count(self, task: str) -> int:
-        """It leaves out those for an expired task with the same id, as the index of open tasks does."""
-        submission = self._ledger.task(task).task
-        since = submission.stamp if submission is not None else 0
-        return count_arrivals(signal for signal in self._ledger.view_of(task).signals_of(task) if signal.stamp > since)
+        return mailbox_of(self._ledger.view_of(task), task).received

@@ -113,7 +113,7 @@ def reason_of(view: State, task: str, number: int) -> str:
     return next((reason.text for subject, reason in read_notes(view, task, Reason) if subject == key), "")
 
 
-def value_types(view: State, task: str) -> dict[str, str]:
-    """Return the latest `Expected.description` for each signal that the task has awaited with a type."""
-    notes = sorted((step for step in view.steps_of(task) if step.name.endswith(_EXPECTS)), key=lambda step: step.stamp)
+def value_types(steps: Iterable[Step]) -> dict[str, str]:
+    """Return the latest `Expected.description` for each signal that these steps of a task await with a type."""
+    notes = sorted((step for step in steps if step.name.endswith(_EXPECTS)), key=lambda step: step.stamp)
     return {read_note(step)[1]: unpack_value(step.result) for step in notes}

@@ -68,6 +68,7 @@ class UnreadLog:
         """Handle new entries. A signal may arrive after the outcome, if another replica has accepted it meanwhile."""
         signals = self._ledger.state.signals
         resident = self._ledger.tasks.resident  # a new entry has loaded its task
+        keys = [key for key in keys if key not in signals or is_plain_signal(signals[key].name)]
         for task in dict.fromkeys([signals[key].task if key in signals else key for key in keys]):
             if task in resident and (done := resident[task].done) is not None and done.author == self._ledger.name:
                 self._warn(task, resident[task], done.stamp)

@@ -13,6 +13,7 @@ import msgspec
 from actonce.features.replay.operations import Answer
 from actonce.features.replay.recorded import VOID_ANSWER
 from actonce.features.steps.service import Steps
+from actonce.features.waits.mailbox import mailbox_of
 from actonce.model.run import Run
 from actonce_crdt import Note, Signal, State, pack_value, read_note, stamp_wall_s, unpack_value
 
@@ -43,7 +44,7 @@ def write_void_answer(steps: Steps, view: State, run: Run, void: Answer) -> None
 def void_among(view: State, named: Sequence[Signal]) -> set[str]:
     """The ids of the void ones among the signals of one task and name."""
     void: set[str] = set()
-    for step in view.steps_of(named[0].task) if named else ():
+    for step in mailbox_of(view, named[0].task).voiding if named else ():
         if step.name.startswith(named[0].name) and read_note(step)[:2] == (Note.VOIDED, named[0].name):
             voided = msgspec.convert(unpack_value(step.result), _Voided)
             # The answer's own stamp may be ahead of the note's, if a replica's clock is far ahead.

@@ -102,7 +102,7 @@ def test_the_wait_ignores_a_wrong_answer_that_was_accepted(monkeypatch):
 
 
 def test_a_wait_that_takes_any_accepted_answer_is_caught(monkeypatch, bug_patch):
-    bug_patch.setattr(Answers, "counting_for", lambda answers, *_: answers._signals)
+    bug_patch.setattr(Answers, "counting_for", lambda *_: lambda signal: True)
     with pytest.raises(AssertionError, match="9000"):
         check_with_a_lagging_replica(monkeypatch)
 
