@@ -6,13 +6,14 @@ from dataclasses import replace
 import pytest
 from tests.budgets.growth import NAMED_MAX, calls_of
 from tests.runtime.harness import Lab, run
+from tests.simulation.waits.waiting import compact
 
 from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.features.waits import bursts
 from actonce.features.waits.signals import Signals
 from actonce.testing import Harness
-from actonce_crdt import pack_value, unpack_value
+from actonce_crdt import State, pack_value, unpack_value
 
 WINDOW = 4
 HISTORY = 40
@@ -91,12 +92,28 @@ async def crowd(size):
         call(key)
     await lab.sure(lambda: len(replies) == size)
     assert [unpack_value(replies[key].stored) for key in range(size)] == list(range(size))
+    return lab
 
 
 def test_a_caller_in_a_crowd_costs_what_one_among_few_does():
     run(crowd, 1)  # the first run reads the handler's source
     alone, few, many = (calls_of(lambda size=size: run(crowd, size)).total() for size in (1, 11, 61))
     assert (many - alone) / 60 <= 1.1 * (few - alone) / 10
+
+
+def test_compaction_does_not_read_all_entries_of_a_running_task(monkeypatch):
+    searched = []
+    entries_about = State.entries_about
+
+    async def scenario():
+        lab = await crowd(5)
+        monkeypatch.setattr(State, "entries_about", lambda *args: searched.append(args[1]) or entries_about(*args))
+        before = lab.engine("a").ledger.document.entry_count
+        await compact(lab)
+        assert lab.engine("a").ledger.document.entry_count < before
+
+    run(scenario)
+    assert searched == []
 
 
 def test_a_burst_is_stored_in_several_turns(monkeypatch):

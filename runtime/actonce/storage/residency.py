@@ -340,6 +340,10 @@ class Residency:
 
     def _evict_task(self, task: str, gone: Mapping[EntryId, Record], unflushed: frozenset[EntryId]) -> None:
         state = self._state
+        if self._is_copied_forward(task, gone, unflushed):
+            for entry_id in gone:
+                state.remove(entry_id)
+            return
         if state.floors:
             gone = self._discard_expired_run(task, gone)
         present = {**state.entries_about(task), **gone}
@@ -380,6 +384,29 @@ class Residency:
         for entry_id in earlier.keys() & gone.keys():
             self._state.remove(entry_id)
         return {one: record for one, record in gone.items() if one not in earlier}
+
+    def _is_copied_forward(self, task: str, gone: Mapping[EntryId, Record], unflushed: frozenset[EntryId]) -> bool:
+        """Whether a running task stays in the document, and loses nothing with these entries that it needs.
+
+        This looks only at the entries that share a key with them. A long task's others would make each turn slow.
+        """
+        state = self._state
+        known = state.tasks.get(task, NO_STATE)
+        if known.done is not None or known.suspended is not None or task in state.ignored:
+            return False
+        own = state.entries_of_task(task)
+        if Done in map(type, own.values()):  # it may be of an expired run
+            return False
+        neighbours = dict(own)
+        for entry_id, record in gone.items():
+            if entry_id not in neighbours:
+                neighbours.update(state.beside(record))
+        rest = neighbours.keys() - gone.keys()
+        if all(client == NO_CLIENT for client, _ in rest):
+            return False
+        staying = {neighbours[one] for one in rest - unflushed}
+        lost = [record for record in gone.values() if record not in staying]
+        return not lost or not self._is_worth_archiving(task, lost)
 
     def _is_worth_archiving(self, task: str, lost: list[Record]) -> bool:
         """Of a finished or waiting task we keep the history too; of any other only what its state depends on."""
