@@ -112,9 +112,10 @@ class Residency:
     def _view_of_row(self, row: ArchiveRow) -> State:
         if len(row.data) < LONG_ROW_BYTES:
             return read_contents(row.data).view()
-        if self._long_view is None or self._long_view[0] != row.checksum:
-            self._long_view = (row.checksum, read_contents(row.data).view())
-        return self._long_view[1]
+        kept = self._long_view
+        if kept is None or kept[0] != row.checksum:
+            kept = self._long_view = (row.checksum, read_contents(row.data).view())
+        return kept[1]
 
     def view_of_effect(self, key: str, *, intact: bool = False) -> State:
         """The same for the task of an effect.
@@ -448,6 +449,7 @@ class Residency:
 
     def erase(self, task: str, records: list[Record], *, moved: bool) -> bool:
         """Replace a task by the stub of its `records`, which only the archive holds. Returns whether that changed."""
+        self._long_view = None
         before = self._archive.get(task_key(task))
         self.memory.correct(records)
         row = self._write(task_key(task), Contents.of(stub(task, records, moved=moved)), before)
