@@ -4,11 +4,11 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.budgets.growth import NAMED_MAX, calls_of
 from tests.runtime.harness import Lab, run
 from tests.simulation.waits.waiting import compact
 
-from actonce import Agent
 from actonce.core.settings import LAN
 from actonce.features.waits import bursts
 from actonce.features.waits.signals import Signals
@@ -39,7 +39,7 @@ async def converses(ctx):
 
 
 def desk(one_round):
-    agent = Agent("desk")
+    agent = new_agent("desk")
 
     @agent.task("loop", conversation=lambda _: "room")
     async def loop(ctx, _):
@@ -79,7 +79,7 @@ async def crowd(size):
     lab.traces_entries = False
     engine = await lab.form()
     lab.put("loop")
-    await asyncio.sleep(1)
+    await lab.sure(lambda: engine.ledger.task("loop/k").current_wait)
     replies = {}
 
     def call(key):
