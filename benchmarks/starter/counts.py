@@ -152,6 +152,7 @@ class Simulation:
     def __init__(self, agent: Agent, folder: Path, variant: Variant) -> None:
         self._variant = variant
         self._cluster = Cluster(0, NAMES, lambda world, feed: agent, roster=NAMES if variant.guarded else ())
+        self._cluster.traces_entries = False  # its checker would read all earlier turns at each start
         self._apis = [HttpApi(self._cluster.start(name, new=name == NAMES[0]), SECRET) for name in NAMES]
         self._requests: Counter[str] = Counter()
         self._frames: list[bytes] = []

@@ -1,10 +1,11 @@
 """What one agent turn costs the mesh, counted in the simulator: the same on every machine and under any load.
 
-python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--guard available] [--functions]
+python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--guard available] [--chat]
 
 The turn is that of `actonce bench turns`. Every figure is the sum over all replicas, from the first submission until
 the last result, divided by the number of turns. It includes the heartbeats and the archiving of that time. Each caller
 pauses between turns so that the mesh runs about `--rate` turns a second, because simulated processors take no time.
+With `--chat`, each caller's turns form one conversation. A turn reads the end of its history and adds two items to it.
 
 Calls are those of Python functions in the three packages, without the simulator's own. The simulator has no threads,
 sockets or SQLite: it counts the requests to them. The real ones serve several requests at once when they are busy.
@@ -47,10 +48,11 @@ TURNS = 600
 RATE = 100.0
 FORMING_S = 3.0
 ROSTER_S = 30.0
+HISTORY_READ = 20
 PACKAGES = tuple(Path(package.__path__[0]) for package in (actonce, actonce_crdt))
 
 
-def make_agent(world: SimWorld, feed: Feed, *, guard: GuardName) -> Agent:
+def make_agent(world: SimWorld, feed: Feed, *, guard: GuardName, chat: bool = False) -> Agent:
     agent = Agent("bench", guard=guard)
 
     async def think() -> str:
@@ -59,33 +61,45 @@ def make_agent(world: SimWorld, feed: Feed, *, guard: GuardName) -> Agent:
     async def publish(body: Any, key: str) -> None:
         """The post needs no receiver."""
 
-    @agent.task(KIND)
     async def turn(ctx: Context, payload: dict[str, str]) -> None:
         for step in STEPS:
             text = await ctx.step(step, think)
         await ctx.post("room", {"key": payload["key"], "text": text})
 
+    async def chat_turn(ctx: Context, payload: dict[str, str]) -> None:
+        history = ctx.conversation.list("history")
+        history.append(random_text())
+        history.last(HISTORY_READ)
+        await turn(ctx, payload)
+        history.append(random_text())
+
+    if chat:
+        agent.task(KIND, conversation=lambda payload: payload["chat"])(chat_turn)
+    else:
+        agent.task(KIND)(turn)
     agent.sink("room", CallableSink(publish))
     return agent
 
 
-async def drive(cluster: Cluster, *, turns: int, in_flight: int, rate: float) -> None:
+async def drive(cluster: Cluster, *, turns: int, in_flight: int, rate: float, chat: bool = False) -> None:
     """Run the turns, with each caller on one replica."""
     numbers = iter(range(turns))
     engines = cluster.live()
     began = cluster.loop.time()
 
-    async def one_after_another(engine: Engine) -> None:
+    async def one_after_another(caller: int) -> None:
+        engine = engines[caller % len(engines)]
+        conversation = {"chat": f"c{caller}"} if chat else {}
         for number in numbers:
             await asyncio.sleep(began + (number - number % in_flight) / rate - cluster.loop.time())
             key = f"t{number}"
             finished = cluster.loop.create_future()
-            cluster.submit(engine.me.name, KIND, {**make_payload(key)}, key)
+            cluster.submit(engine.me.name, KIND, {**make_payload(key), **conversation}, key)
             engine.inbox.result(f"{KIND}/{key}", finished.set_result)
             if not (await finished).ok:
                 raise click.ClickException(f"turn {key} failed")
 
-    await asyncio.gather(*(one_after_another(engines[caller % len(engines)]) for caller in range(in_flight)))
+    await asyncio.gather(*(one_after_another(caller) for caller in range(in_flight)))
 
 
 def count_requests(world: SimWorld, counts: Counter[str]) -> None:
@@ -115,9 +129,10 @@ def count_requests(world: SimWorld, counts: Counter[str]) -> None:
     counted(world.runner, "post", lambda call: "replies from the engine to the handler loop")
 
 
-async def formed(replicas: int, *, guard: GuardName = "majority") -> Cluster:
+async def formed(replicas: int, *, guard: GuardName = "majority", chat: bool = False) -> Cluster:
     """A mesh at default settings whose members all act."""
-    cluster = Cluster(0, [f"r{number}" for number in range(replicas)], partial(make_agent, guard=guard))
+    cluster = Cluster(0, [f"r{number}" for number in range(replicas)], partial(make_agent, guard=guard, chat=chat))
+    cluster.traces_entries = not chat  # for its checker, the simulator would read all earlier turns at each start
     for name in cluster.nodes:
         cluster.start(name, new=name == "r0")
     await asyncio.sleep(FORMING_S)
@@ -129,11 +144,18 @@ async def formed(replicas: int, *, guard: GuardName = "majority") -> Cluster:
 
 
 async def count(
-    *, turns: int, in_flight: int, replicas: int, rate: float, guard: GuardName = "majority", functions: bool = False
+    *,
+    turns: int,
+    in_flight: int,
+    replicas: int,
+    rate: float,
+    guard: GuardName = "majority",
+    chat: bool = False,
+    functions: bool = False,
 ) -> dict[str, float]:
     """The figures for one turn. With `functions`, also the calls of each function."""
     random.seed(0)  # of the texts, whose words a post digests
-    cluster = await formed(replicas, guard=guard)
+    cluster = await formed(replicas, guard=guard, chat=chat)
     counts = Counter({"bytes of archive rows": 0})
 
     def sent(process: Process, frame: bytes) -> None:
@@ -146,7 +168,7 @@ async def count(
         count_requests(node.world, counts)
     counts["entries written"] -= sum(engine.ledger.next_clock for engine in cluster.live())
     with cProfile.Profile(builtins=False) as profile:
-        await drive(cluster, turns=turns, in_flight=in_flight, rate=rate)
+        await drive(cluster, turns=turns, in_flight=in_flight, rate=rate, chat=chat)
     counts["entries written"] += sum(engine.ledger.next_clock for engine in cluster.live())
     counts["bytes of messages"] = sum(map(len, frames))
     counts.update(f"messages: {type(decode(frame)).__name__}" for frame in frames)
@@ -175,11 +197,14 @@ def counted(
     replicas: int = 3,
     rate: float = RATE,
     guard: GuardName = "majority",
+    chat: bool = False,
     functions: bool = False,
 ) -> list[str]:
     """The lines of the table."""
     found = simulate(
-        lambda: count(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guard=guard, functions=functions)
+        lambda: count(
+            turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guard=guard, chat=chat, functions=functions
+        )
     )
     rows = [(name, f"{value:,.{0 if value >= 100 else 2}f}") for name, value in found.items()]
     return table(("", "a turn"), rows)
@@ -191,14 +216,14 @@ def counted(
 @click.option("--replicas", type=click.IntRange(1), default=3, show_default=True)
 @click.option("--rate", type=click.FloatRange(0, min_open=True), default=RATE, show_default=True)
 @click.option("--guard", type=click.Choice(["majority", "available"]), default="majority", show_default=True)
+@click.option("--chat", is_flag=True, help="Count a turn of a conversation.")
 @click.option("--functions", is_flag=True, help="Also list the calls of each function.")
-def main(turns: int, in_flight: int, replicas: int, rate: float, guard: GuardName, functions: bool) -> None:
+def main(turns: int, in_flight: int, replicas: int, rate: float, guard: GuardName, chat: bool, functions: bool) -> None:
     """Count the cost of one turn."""
-    click.echo(
-        "\n".join(
-            counted(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guard=guard, functions=functions)
-        )
+    lines = counted(
+        turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guard=guard, chat=chat, functions=functions
     )
+    click.echo("\n".join(lines))
 
 
 if __name__ == "__main__":
