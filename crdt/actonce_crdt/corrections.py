@@ -26,8 +26,8 @@ def losing_writes(records: Iterable[Record]) -> list[Written]:
     """Among the entries of one task, those that list the writes of an outcome that lost to another one."""
     records = list(records)
     successes = [one for one in records if type(one) is Done and one.ok and not one.how]
-    written = sorted({one for one in records if type(one) is Written}, key=lambda one: (one.stamp, one.author))
-    has_keeps = bool(written) and any(type(one) is Step and one.name.endswith(_KEPT) for one in records)
+    written = {one for one in records if type(one) is Written}
+    has_keeps = written and [one for one in records if type(one) is Step and one.name.endswith(_KEPT)]
     if len(successes) < 2 and not has_keeps:
         return []
 
@@ -41,7 +41,7 @@ def losing_writes(records: Iterable[Record]) -> list[Written]:
     def has_lost(one: Written) -> bool:
         return one not in standing if one in kept else _outcome_of(one, successes) not in (None, winner)
 
-    return list(filter(has_lost, written))
+    return sorted(filter(has_lost, written), key=lambda one: (one.stamp, one.author))
 
 
 def _outcome_of(written: Written, successes: Iterable[Done]) -> Done | None:

@@ -64,8 +64,11 @@ Seen: TypeAlias = Annotated[
 ]
 Versions: TypeAlias = Annotated[tuple[tuple[str, int], ...], Rule(fields.versions, Left.ALL)]
 Bounds: TypeAlias = Annotated[tuple[int, ...], Rule(fields.bounds, Left.ALL)]
-Increments: TypeAlias = Annotated[tuple[tuple[str, str, int, int, int, int], ...], Rule(fields.increments, Left.ALL)]
-StampedKeys: TypeAlias = Annotated[tuple[tuple[str, int], ...], Rule(fields.stamped_keys, Left.ALL)]
+Increments: TypeAlias = Annotated[
+    tuple[tuple[Key, Key, Count, Count, Count, Count], ...], Rule(fields.increments, Left.BYTES)
+]
+_FollowedStamp: TypeAlias = Annotated[int, Meta(ge=0, le=STAMP_MAX - 1)]
+StampedKeys: TypeAlias = Annotated[tuple[tuple[Key, _FollowedStamp], ...], Rule(fields.stamped_keys, Left.BYTES)]
 Conditions: TypeAlias = Annotated[tuple[tuple[str, str, int, int, int], ...], Rule(fields.conditions, Left.ALL)]
 Marks: TypeAlias = Annotated[bytes, Rule(fields.marks, Left.ALL)]
 

@@ -177,7 +177,8 @@ def dots(field: str, value: object) -> None:
 
 
 def seen(field: str, value: object) -> None:
-    _pairs(field, value, AUTHORS_MAX, "a stamp", stamp)
+    if value != ():  # as for every new item of a list
+        _pairs(field, value, AUTHORS_MAX, "a stamp", stamp)
 
 
 def _pairs(field: str, value: object, limit: int, what: str, check: Check) -> None:

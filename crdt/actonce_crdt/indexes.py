@@ -170,6 +170,8 @@ class PlaceIndex[S](Index[S]):
     def put(self, key: str, after: S | None) -> None:
         before = self._states.get(key)
         super().put(key, after)
+        if (before is None) == (after is None):
+            return
         parsed = memory.parse_place(key)
         name = parsed[:2] if parsed else ("", key)
         _move(self.of_name, key, name if before is not None else None, name if after is not None else None)

@@ -22,6 +22,7 @@ lost journal *and* a clock that was set back.
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
@@ -37,6 +38,8 @@ SHAPES: Final = {"r": "register", "s": "set", "m": "map", "l": "list", "c": "cou
 
 VOID_BOUNDS_MAX: Final = 8_192
 """Bounds in one field of a joined `Void`. More are split over several entries, so that each can be encoded."""
+
+_ORDER: Final = attrgetter("stamp", "author", "value", "seen", "expires_ms", "task")
 
 
 def place(shape: str, name: str, member: str = "") -> str:
@@ -134,8 +137,10 @@ def lift_cell(cell: Cell | Lost) -> CellState:
 
 def lift_cells(records: Collection[Cell | Lost]) -> CellState:
     """The state that these entries stand for together: hundreds of values may be in conflict."""
+    if len(records) == 1:
+        return lift_cell(*records)
     cells = [one for one in records if isinstance(one, Cell)]
-    return _hold((cell.seen for cell in cells), cells, (one for one in records if isinstance(one, Lost)))
+    return _hold([cell.seen for cell in cells], cells, [one for one in records if isinstance(one, Lost)])
 
 
 def join_cells(a: CellState, b: CellState) -> CellState:
@@ -151,7 +156,7 @@ def _hold(replaced: Iterable[tuple[tuple[str, int], ...]], cells: Iterable[Cell]
     marks = {mark for mark in lost if mark.stamp > seen.get(mark.author, -1)}
     return CellState(
         seen=tuple(sorted(seen.items())),
-        live=tuple(sorted(live, key=_order, reverse=True)),
+        live=tuple(sorted(live, key=_ORDER, reverse=True)),
         lost=tuple(sorted(marks, key=lambda mark: (mark.stamp, mark.author))),
     )
 
@@ -159,10 +164,6 @@ def _hold(replaced: Iterable[tuple[tuple[str, int], ...]], cells: Iterable[Cell]
 def _has_seen(cell: Cell, writes: Iterable[tuple[str, int]]) -> bool:
     seen = dict(cell.seen)
     return all(stamp <= seen.get(author, -1) for author, stamp in writes)
-
-
-def _order(cell: Cell) -> tuple[object, ...]:
-    return cell.stamp, cell.author, cell.value, cell.seen, cell.expires_ms, cell.task
 
 
 def lift_tally(tally: Tally | Void) -> TallyState:

@@ -56,7 +56,7 @@ from actonce_crdt.erasure.state import ERASE_PREFIX, join_erasures
 from actonce_crdt.hashing import feed
 from actonce_crdt.history.proposals import spent_parts
 from actonce_crdt.memory.clears import lift_clears
-from actonce_crdt.memory.state import lift_cell, lift_cells, lift_tallies
+from actonce_crdt.memory.state import lift_cells, lift_tallies
 
 CHECKSUM_BYTES = 8
 
@@ -311,8 +311,7 @@ def _join_memory(key: str, records: list[Record]) -> CellState | TallyState | Cl
         return lift_clears(one for one in records if isinstance(one, Clear))
     if key.startswith("c:"):
         return lift_tallies([one for one in records if isinstance(one, Tally | Void)])
-    writes = [one for one in records if isinstance(one, Cell | Lost)]
-    return lift_cell(writes[0]) if len(writes) == 1 else lift_cells(writes)
+    return lift_cells([one for one in records if isinstance(one, Cell | Lost)])
 
 
 def erasure_in(contents: Contents) -> Erase | None:
@@ -333,7 +332,7 @@ def _memory_row(key: str, contents: Contents) -> ArchiveRow:
     data = _pack([contents.damaged_at, *sorted(joined.union(unreadable))])
     values = [cell for cell in cells.live if cell.value]
     flags = RowFlag.INCOMPLETE if contents.incomplete else 0
-    if len(distinct_cells(cell for cell in cells.counted() if cell.value)) > 1:
+    if len(values) > 1 and len(distinct_cells(cell for cell in cells.counted() if cell.value)) > 1:
         flags |= RowFlag.CONFLICT
     expiries = [cell.expires_ms for cell in values]
     return ArchiveRow(

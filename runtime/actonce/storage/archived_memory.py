@@ -100,10 +100,11 @@ class ArchivedMemory:
         return [key for key, added in by_key.items() if self.extend(key, added)]
 
     def extend(self, key: str, records: Iterable[Record]) -> bool:
-        """Join entries into the row of their key. Returns whether it changed."""
-        before = self._archive.get(memory_key(key))
+        """Join entries into the row of their key. They must be valid. Returns whether it changed."""
+        row_key = memory_key(key)
+        before = self._archive.get(row_key)
         contents = read_contents(before.data) if before is not None else Contents()
-        return self.write(memory_key(key), contents.with_records(records), before) != before
+        return self.write(row_key, contents.with_stored(records), before) != before
 
     def merge(self, key: str, theirs: Contents) -> bool:
         """Join a peer's row with ours. Returns whether ours changed."""
@@ -135,7 +136,7 @@ class ArchivedMemory:
             return contents
         clears = self._clears(parsed[0], parsed[1])
         records = contents.records
-        if not clears.clears and not any(isinstance(one, Cell) and one.expires_ms for one in records):
+        if not clears.clears and not [one for one in records if type(one) is Cell and one.expires_ms]:
             return contents
         state = lift_cells([one for one in records if isinstance(one, Cell | Lost)])
         cells = _without_expired([cell for cell in state.live if not clears.covers(cell)], self._expired_until_ms())
