@@ -50,7 +50,7 @@ class Messages:
             return
         asking: dict[str, None] = {}
         for task in keys:
-            found = self._as_answer(task)
+            found = self._as_answer(task) if task in self._queues.resident else None
             if task in self._turns and (found is None or found[0] != self._turns[task]):
                 self._remove(self._turns.pop(task))
             if found is not None and task not in self._turns:
