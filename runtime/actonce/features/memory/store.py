@@ -9,13 +9,22 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, nullcontext
-from itertools import groupby, islice
+from itertools import batched, groupby, islice
+from operator import itemgetter
 
 from actonce.core.archive import ArchiveRow, RowFlag
 from actonce.core.errors import ArchiveDamaged
 from actonce.features.memory.scopes import local_name
 from actonce.storage.archive import Archive
-from actonce.storage.archive_rows import Contents, is_incomplete, make_row, memory_key, read_contents, subject
+from actonce.storage.archive_rows import (
+    MEMORY_PREFIX,
+    Contents,
+    is_incomplete,
+    make_row,
+    memory_key,
+    read_contents,
+    subject,
+)
 from actonce.storage.archived_memory import row_range
 from actonce.storage.proposals import unpublished_writes
 from actonce.storage.scopes import scope_of_key
@@ -41,7 +50,10 @@ from actonce_crdt.memory.state import join_cells, join_tallies, lift_cells, lift
 
 PROBE_PLACES = 256
 """Places that `MemoryStore.holds` looks at. More dead ones in a row exist only until the sweep has removed them."""
+PAGE_PLACES = 24
+"""Places of the document whose rows a scan looks for in one query."""
 
+_KEY = itemgetter(0)
 _LAST = "\U0010ffff"
 _NO_CELLS = CellState()
 _NO_CLEARS = ClearState()
@@ -83,6 +95,8 @@ class MemoryStore:
 
     def clears(self, shape: str, name: str, *, partial: bool = False) -> ClearState:
         """The deletions that apply to one shape under a name."""
+        if not self.state.clears and (self._archive is None or not self._archive.head.has_clears):
+            return _NO_CLEARS
         found: list[Clear] = []
         for key in clear_keys(shape, name):
             found += self.state.clears.get(key, _NO_CLEARS).clears
@@ -98,7 +112,7 @@ class MemoryStore:
     def latest_stamp(self, author: str) -> int:
         """No write of this author, and no write or deletion that replaces one, names a higher stamp."""
         known = [self.state.writers, *([self._archive.head.writers] if self._archive is not None else [])]
-        return max(writers.get(name, 0) for writers in known for name in (author, OTHERS))
+        return max([writers.get(name, 0) for writers in known for name in (author, OTHERS)])
 
     def unpublished(self, key: str) -> tuple[tuple[str, int], ...]:
         """List the authors and stamps of the writes to a place that are only proposed so far."""
@@ -133,23 +147,33 @@ class MemoryStore:
             after: start behind this member.
         """
         prefix = place(shape, name)
+        row_prefix = memory_key(prefix)
         above, below = row_range(shape, name)
         if after:
-            above, below = (above, memory_key(prefix + after)) if reverse else (memory_key(prefix + after), below)
+            above, below = (above, row_prefix + after) if reverse else (row_prefix + after, below)
         snapshot = self._recent(shape, name)
-        recent = ((key, None) for key in sorted(snapshot, reverse=reverse) if above < memory_key(key) < below)
+        recent = [key for key in sorted(snapshot, reverse=reverse) if above < MEMORY_PREFIX + key < below]
         rows = self._archive.live_rows(above, below, reverse=reverse) if self._archive is not None else ()
         erasure = self._erasing(prefix)
         archived = ((subject(row.key), _without_erased(row, erasure)) for row in rows)
         clears: ClearState | None = None
-        merged: Iterator[tuple[str, ArchiveRow | None]] = heapq.merge(recent, archived, key=_first, reverse=reverse)
-        for key, found in groupby(merged, key=_first):
-            row = next(found)[1]
-            if row is None:  # it was in the document, and may have moved since the page was read
-                row = self._row(key)
-            state = _join_row(snapshot.get(key) or _NO_CELLS, row)
+        # Of two pairs with one key, the document's comes first. Its row counts, since it was read on its own.
+        merged = heapq.merge(self._with_rows(recent), archived, key=_KEY, reverse=reverse)
+        for key, found in groupby(merged, key=_KEY):
+            _, row = next(found)
+            state = snapshot.get(key) or _NO_CELLS
+            if row is not None:
+                state = _join_row(state, row)
             clears = clears or self.clears(shape, name)
-            yield key[len(prefix) :], without(state, clears)
+            yield key[len(prefix) :], without(state, clears) if clears.clears else state
+
+    def _with_rows(self, keys: list[str]) -> Iterator[tuple[str, ArchiveRow | None]]:
+        """Pair places of the document with their rows, which may be tombstones. Most have none, so ask for many."""
+        for page in batched(keys, PAGE_PLACES, strict=False):
+            row_keys = [MEMORY_PREFIX + key for key in page]
+            lacking = self._archive.lacking(row_keys) if self._archive is not None else row_keys
+            for key, row_key in zip(page, row_keys, strict=True):
+                yield key, None if row_key in lacking else self._row(key)
 
     def written_fields(self, name: str, start: str) -> Iterator[tuple[str, CellState]]:
         """The fields of a map that begin with `start` and have a write, be it a removal. In order."""
@@ -275,7 +299,9 @@ def _without_erased(row: ArchiveRow, erasure: Erase | None) -> ArchiveRow:
 
 def _join_row(recent: CellState, row: ArchiveRow | None, *, partial: bool = False) -> CellState:
     archived = [one for one in _records(row, partial=partial) if isinstance(one, Cell | Lost)]
-    return join_cells(recent, lift_cells(archived)) if archived else recent
+    if not archived:
+        return recent
+    return lift_cells(archived) if recent is _NO_CELLS else join_cells(recent, lift_cells(archived))
 
 
 def _records(row: ArchiveRow | None, *, partial: bool) -> list[Record]:
@@ -288,7 +314,3 @@ def _records(row: ArchiveRow | None, *, partial: bool) -> list[Record]:
             "If no replica has a copy, delete the name with `actonce memory rm`."
         )
     return read_contents(row.data).records
-
-
-def _first(pair: tuple[str, object]) -> str:
-    return pair[0]
