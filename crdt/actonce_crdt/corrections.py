@@ -25,10 +25,12 @@ _KEPT, _ = note_fields(Note.KEPT, "", "")
 def losing_writes(records: Iterable[Record]) -> list[Written]:
     """Among the entries of one task, those that list the writes of an outcome that lost to another one."""
     records = list(records)
+    if Written not in map(type, records):
+        return []
     successes = [one for one in records if type(one) is Done and one.ok and not one.how]
     written = {one for one in records if type(one) is Written}
-    has_keeps = written and [one for one in records if type(one) is Step and one.name.endswith(_KEPT)]
-    if len(successes) < 2 and not has_keeps:
+    keep_notes = [one for one in records if type(one) is Step and one.name.endswith(_KEPT)]
+    if len(successes) < 2 and not keep_notes:
         return []
 
     generations = {success: stated_generation(success, records) for success in successes}
