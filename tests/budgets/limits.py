@@ -15,6 +15,9 @@ BUDGETS = {
     "unguarded turn: bytes of journal rows": 34_000,
     "unguarded turn: bytes of archive rows": 21_000,
     "unguarded turn: bytes of messages": 22_500,
+    # A turn of a conversation, which reads the end of its history and adds to it.
+    "conversation's turn: Python calls": 7_700,
+    "conversation's turn: archive lookups": 11,
     # A turn of the generated app with its page open, summed over three replicas, beyond their ticks and heartbeats.
     "generated app: calls in Actonce": 28_900,
     "generated app: bytes of journal rows": 25_600,

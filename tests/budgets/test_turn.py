@@ -38,6 +38,12 @@ def test_an_unguarded_turn_stays_within_its_budgets():
     check(budgeted(found, "unguarded turn: "), f"{HINT} Add `--guard available`.")
 
 
+@pytest.mark.slow
+def test_a_turn_of_a_conversation_stays_within_its_budgets():
+    found = simulate(lambda: count(turns=TURNS, in_flight=IN_FLIGHT, replicas=3, rate=RATE, chat=True))
+    check(budgeted(found, "conversation's turn: "), f"{HINT} Add `--chat`.")
+
+
 def test_a_planted_second_copy_of_each_entry_exceeds_the_budgets_of_bytes(bug_patch):
     add = Ledger._add
 
