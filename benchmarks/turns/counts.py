@@ -30,7 +30,6 @@ import actonce_crdt
 from actonce import Agent, CallableSink, Context
 from actonce.core.archive import ArchiveBatch
 from actonce.core.world import nothing
-from actonce.engine.engine import Engine
 from actonce.guards.autopilot import VOTERS_MIN
 from actonce.lab.bench.turns.measure import IN_FLIGHT
 from actonce.lab.bench.turns.workload import STEPS, make_payload, random_text
