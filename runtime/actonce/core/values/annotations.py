@@ -15,7 +15,7 @@ from collections import ChainMap
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import lru_cache
-from types import GenericAlias, ModuleType, SimpleNamespace, UnionType
+from types import ModuleType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin
 
 import msgspec
@@ -108,8 +108,6 @@ def resolve(annotation: Any, *scopes: Scope) -> Any:
     Raises:
         Unresolved: that failed.
     """
-    if type(annotation) is GenericAlias and all(isinstance(argument, type) for argument in annotation.__args__):
-        return annotation  # as `dict[str, Any]`, which holds no text
     if isinstance(annotation, type):
         return annotation
     names: Scope = ChainMap(*scopes, _FALLBACK)  # type: ignore[arg-type]
