@@ -91,6 +91,17 @@ def test_a_copy_is_as_good_as_a_second_add(present: dict[tuple[int, int], Record
 
 
 @pytest.mark.slow
+@given(entries)
+def test_removing_a_copy_is_as_good_as_any_removal(present: dict[tuple[int, int], Record]) -> None:
+    copies = {(0, number): record for number, record in enumerate(present.values())}
+    state = State.fold({**present, **copies}.items())
+    for entry_id in present:
+        state.remove_copy(entry_id)
+    left = State.fold(copies.items())
+    assert (views(state), state.blobs, len(state)) == (views(left), left.blobs, len(left))
+
+
+@pytest.mark.slow
 @given(entries, st.integers(1, 3))
 def test_the_same_entry_twice_under_two_ids_changes_no_view(
     present: dict[tuple[int, int], Record], client: int

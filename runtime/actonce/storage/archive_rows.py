@@ -85,6 +85,9 @@ DISMISSED = "dismissed"
 NO_CLIENT = 0
 """The client id of entries that come from the archive. No process has it."""
 
+type FoldedTask = tuple[TaskState, Mapping[str, EffectState]]
+"""What `fold_task` returns."""
+
 _EMPTY = State()
 _pack = Encoder().encode
 _unpack = Decoder(tuple[int | bytes, ...]).decode
@@ -104,6 +107,7 @@ class Contents:
     """The stamp at which the row was found damaged; 0 if no entry is missing."""
     records: list[Record] = field(init=False, compare=False, repr=False)
     """The entries that this version can read."""
+    _spent: set[Record] | None = field(default=None, init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self.records = [record for record in self.entries.values() if record is not None]
@@ -117,6 +121,13 @@ class Contents:
     def newest(self) -> int:
         """A stamp that no entry exceeds, including the missing ones."""
         return max([self.damaged_at, *[record.stamp for record in self.records]])
+
+    @property
+    def spent(self) -> set[Record]:
+        """The entries that are over: see `spent_parts`."""
+        if self._spent is None:
+            self._spent = spent_parts(self.records)
+        return self._spent
 
     @classmethod
     def of(cls, records: Iterable[Record]) -> Contents:
@@ -142,7 +153,7 @@ class Contents:
 
     def without_spent_parts(self) -> Contents:
         """Drop the entries that are over, so that a row keeps no second copy of results, payloads and memory."""
-        if not (spent := spent_parts(self.records)):
+        if not (spent := self.spent):
             return self
         return Contents({data: one for data, one in self.entries.items() if one not in spent}, self.damaged_at)
 
@@ -219,14 +230,15 @@ def _decode(items: Iterable[int | bytes]) -> dict[bytes, Record | None]:
     return entries
 
 
-def make_row(key: str, contents: Contents) -> ArchiveRow:
-    """The row with these contents, and its index columns."""
-    return _task_row(key, contents) if is_task_key(key) else _memory_row(key, contents)
+def make_row(key: str, contents: Contents, folded: FoldedTask | None = None) -> ArchiveRow:
+    """The row with these contents, and its index columns. `folded` spares the join of a task's entries."""
+    if is_task_key(key):
+        return _task_row(key, contents, *(folded or fold_task(contents.records)))
+    return _memory_row(key, contents)
 
 
-def _task_row(key: str, contents: Contents) -> ArchiveRow:
+def _task_row(key: str, contents: Contents, task: TaskState, effects: Mapping[str, EffectState]) -> ArchiveRow:
     records = contents.records
-    task, effects = fold_task(records)
     flags = RowFlag.INCOMPLETE if contents.incomplete else 0
     if _is_disputed(records):
         flags |= RowFlag.DISPUTED

@@ -21,6 +21,7 @@ from actonce.storage.archive_rows import (
     NO_CLIENT,
     OPEN,
     Contents,
+    FoldedTask,
     is_incomplete,
     is_task_key,
     make_row,
@@ -39,7 +40,6 @@ from actonce_crdt import (
     EntryId,
     Floor,
     MemoryRecord,
-    Proposal,
     Receipt,
     Record,
     State,
@@ -56,6 +56,7 @@ _MEMORY = MemoryRecord.__args__
 NO_STATE = TaskState()
 LONG_ROW_BYTES = 256 * 1024
 """The view of such a row is kept for the next reader. A burst of calls to its task would decode it for each of them."""
+_NO_IDS: Mapping[Record, EntryId] = {}
 
 
 class Residency:
@@ -159,7 +160,7 @@ class Residency:
         row = self.rows.get(task)
         if row is None or row.state != OPEN or not self.is_committed(task):
             return None
-        if any(client != NO_CLIENT for client, _ in self._state.entries_about(task)):
+        if _any_in_document(self._state.entries_about(task)):
             return None
         entry = row.open_task
         return entry if entry is not None and passes(task, entry.stamp, entry.asked, self._state.floors) else None
@@ -230,11 +231,10 @@ class Residency:
         if row.state == OPEN:
             self.idle[task] = None
         ids = self._archived_ids.setdefault(task, {})
-        records = contents.records
-        spent = spent_parts(records)
+        spent = contents.spent
         for record in spent & ids.keys():
             self._state.remove(ids.pop(record))
-        for record in records:
+        for record in contents.records:
             if record not in ids and record not in spent:
                 entry_id = ids[record] = (NO_CLIENT, next(self._ids))
                 if record in present:
@@ -286,8 +286,10 @@ class Residency:
 
     # Evicting
 
-    def evict(self, removed: Mapping[EntryId, Record], unflushed: Iterable[EntryId]) -> None:
+    def evict(self, removed: Mapping[EntryId, Record], unflushed: Iterable[EntryId]) -> list[Record]:
         """Take entries that have left the document out of the state, and archive what would be lost with them.
+
+        Returns those whose removal is news. It is none for a finished task that stays resident, and has lost nothing.
 
         Args:
             unflushed: our own entries that are not on their way to the disk yet. They are not archived, since an
@@ -315,8 +317,13 @@ class Residency:
         for entry_id in others:
             self._state.remove(entry_id)
         held_back = frozenset(unflushed)
+        news = [removed[entry_id] for entry_id in others]
         for task, gone in tasks.items():
             self._evict_task(task, gone, held_back)
+            row = self.rows.get(task)
+            copies = self._archived_ids.get(task, _NO_IDS) if row is not None and row.state != OPEN else _NO_IDS
+            news += [record for record in gone.values() if record not in copies]
+        return news
 
     def _has_copy(self, record: Record, removed: Mapping[EntryId, Record]) -> bool:
         return any(other == record and one not in removed for one, other in self._state.beside(record).items())
@@ -331,15 +338,18 @@ class Residency:
             self._adopt(row, read_contents(row.data))
         return row
 
-    def _write(self, key: str, contents: Contents, before: ArchiveRow | None) -> ArchiveRow:
+    def _write(
+        self, key: str, contents: Contents, before: ArchiveRow | None, folded: FoldedTask | None = None
+    ) -> ArchiveRow:
         contents = contents.without_spent_parts()
-        row = make_row(key, contents)
+        row = make_row(key, contents, folded)
         if row != before:
             self.memory.correct(contents.records)
             self._archive.put(row, replaces=before, blobs=contents.blobs)
         return row
 
     def _evict_task(self, task: str, gone: Mapping[EntryId, Record], unflushed: frozenset[EntryId]) -> None:
+        """A task's entries are in several logs. The first removal writes its row, and the last one unloads it."""
         state = self._state
         if self._is_copied_forward(task, gone, unflushed):
             for entry_id in gone:
@@ -347,24 +357,42 @@ class Residency:
             return
         if state.floors:
             gone = self._discard_expired_run(task, gone)
+        lost = self._missing_in_row(task, gone.values())
+        if not lost and _any_in_document(state.entries_of_task(task).keys() - gone.keys()):
+            self._remove_gone(task, gone)
+            return
         present = {**state.entries_about(task), **gone}
         rest = present.keys() - gone.keys()
-        staying = {present[one] for one in rest - unflushed}
-        lost = [record for record in gone.values() if record not in staying]
-        if task in self.rows and self.rows[task].state == DONE:
-            lost = [record for record in lost if type(record) is not Proposal]
-        in_document = any(client != NO_CLIENT for client, _ in rest)
+        in_document = _any_in_document(rest)
+        if lost:
+            staying = {present[one] for one in rest - unflushed}
+            lost = [record for record in lost if record not in staying]
         if lost and self._is_worth_archiving(task, lost):
-            records = {record for one, record in present.items() if one not in unflushed}
-            self._archive_task(task, records, stays=in_document)
+            self._archive_task(task, present, unflushed, stays=in_document)
         row = self.rows.get(task)
         if in_document or (row is not None and row.state == OPEN):
-            for entry_id in gone:
-                state.remove(entry_id)
+            self._remove_gone(task, gone)
             if not in_document:
                 self.idle[task] = None
         else:
             self._unload(task, present)
+
+    def _remove_gone(self, task: str, gone: Mapping[EntryId, Record]) -> None:
+        copies = self._archived_ids.get(task, _NO_IDS)
+        for entry_id, record in gone.items():
+            if record in copies:
+                self._state.remove_copy(entry_id)
+            else:
+                self._state.remove(entry_id)
+
+    def _missing_in_row(self, task: str, records: Iterable[Record]) -> list[Record]:
+        """Those of a resident task's entries that its row lacks, and does not leave out as spent by a success."""
+        copies = self._archived_ids.get(task, _NO_IDS)
+        missing = [record for record in records if record not in copies]
+        if missing and copies and self.rows[task].state == DONE:
+            spent = spent_parts([*copies, *missing])
+            return [record for record in missing if record not in spent]
+        return missing
 
     def _discard_expired_run(self, task: str, gone: Mapping[EntryId, Record]) -> Mapping[EntryId, Record]:
         """Drop the last entries of a run that expired elsewhere, if its key was submitted again. Returns the rest.
@@ -372,11 +400,12 @@ class Residency:
         A replica that was away for long reads the removal and the new submission in one update.
         """
         horizon = self._retention.horizon
-        present = self._state.entries_about(task)
-        submitted = [record.stamp for record in present.values() if isinstance(record, Task) and record.stamp > horizon]
-        earlier = {one: record for one, record in present.items() if submitted and record.stamp < min(submitted)}
-        if not any(isinstance(record, Done) for record in earlier.values()):
+        records = self._state.entries_of_task(task).values()
+        submitted = min([record.stamp for record in records if type(record) is Task and record.stamp > horizon] or [0])
+        if not [record for record in records if type(record) is Done and record.stamp < submitted]:
             return gone
+        present = self._state.entries_about(task)
+        earlier = {one: record for one, record in present.items() if record.stamp < submitted}
         stays = any(one[0] != NO_CLIENT and one not in gone for one in earlier)
         if stays or not self._retention.has_expired(task, Contents.of(earlier.values()), horizon):
             return gone
@@ -417,10 +446,18 @@ class Residency:
             return True
         return any(record in self._state.joined(record) for record in lost)
 
-    def _archive_task(self, task: str, records: set[Record], *, stays: bool) -> None:
+    def _archive_task(
+        self, task: str, present: Mapping[EntryId, Record], unflushed: frozenset[EntryId], *, stays: bool
+    ) -> None:
+        state = self._state
         before = self.rows.get(task)
+        records = {record for one, record in present.items() if one not in unflushed}
+        folded = None
+        if before is None and unflushed.isdisjoint(present) and self.is_finished(task):
+            # The row gets exactly what the state has joined, and no floor changes the state of a finished task.
+            folded = state.tasks[task], {key: state.effects[key] for key in state.effects_of(task)}
         contents = (read_contents(before.data) if before is not None else Contents()).with_stored(records)
-        row = self.rows[task] = self._write(task_key(task), contents, before)
+        row = self.rows[task] = self._write(task_key(task), contents, before, folded)
         if stays or row.state == OPEN:
             self._add_archived(row, contents, present=records)
 
@@ -507,6 +544,10 @@ class Residency:
         if loaded is not None:
             self.rows[task] = self._write(key, read_contents(loaded.data), self._archive.get(key))
             self._archive.commit()
+
+
+def _any_in_document(entry_ids: Iterable[EntryId]) -> bool:
+    return bool({client for client, _ in entry_ids} - {NO_CLIENT})
 
 
 def _possible_tasks(effect: str) -> Iterator[str]:

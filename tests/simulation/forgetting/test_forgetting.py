@@ -376,6 +376,7 @@ def test_a_clock_that_is_behind_when_its_replica_starts_holds_no_floor_back() ->
 def forget_without_archiving(residency, removed, unflushed):
     for entry_id in removed:
         residency._state.remove(entry_id)
+    return list(removed.values())
 
 
 def test_a_key_is_used_anew_while_voters_remember_their_grants(monkeypatch: Patch) -> None:
