@@ -9,9 +9,9 @@ entries by client and clock.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
+from msgspec import Struct
 from pycrdt import Doc
 
 from .buckets import Row, Standing, Table
@@ -33,8 +33,7 @@ from .updates import (
 from .wire import CLIENT_MAX, CLOCK_MAX
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
+class Change(Struct, frozen=True, gc=False):
     """The changes made by one call. `update` encodes exactly those, ready to be journaled and pushed to peers.
 
     `update` is `EMPTY_UPDATE` when nothing changed. Entries added and removed by the same update are in neither list.

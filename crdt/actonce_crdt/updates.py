@@ -62,9 +62,9 @@ class Limits:
 DEFAULT_LIMITS: Final = Limits()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Delta:
-    """What an update changes in one chain.
+    """What an update changes in one chain. Treat it as immutable: a frozen class would take far longer to fill.
 
     Clocks ``[start, end)`` are new; ``[0, removed)`` is the removed prefix afterwards, ``[0, removed_before)`` was it
     before. `entries` are the new ones that are present: those of clocks ``[max(start, removed), end)``.

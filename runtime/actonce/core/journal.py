@@ -13,6 +13,7 @@ from typing import Protocol
 
 from actonce.core.archive import ArchiveBatch
 from actonce.core.stopwatch import Stopwatch
+from actonce_crdt.hashing import feed
 
 CHECKSUM_BYTES = 8
 
@@ -119,5 +120,5 @@ def checksum(seq: int, kind: str, data: bytes) -> bytes:
     """BLAKE2b-64 of a row and its place. Finds damage by accident, not forgery: it has no key."""
     name = kind.encode()
     digest = hashlib.blake2b(seq.to_bytes(8) + len(name).to_bytes(2) + name, digest_size=CHECKSUM_BYTES)
-    digest.update(data)
+    feed(digest, data)
     return digest.digest()
