@@ -25,6 +25,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from actonce_crdt.blobs import distinct_cells
@@ -61,8 +62,7 @@ def parse_place(key: str) -> tuple[str, str, str] | None:
     return (shape, name, member) if colon and nul and shape in SHAPES else None
 
 
-@dataclass(frozen=True, slots=True)
-class CellState:
+class CellState(Struct, frozen=True, gc=False):
     """The joined state of one memory location."""
 
     seen: tuple[tuple[str, int], ...] = ()

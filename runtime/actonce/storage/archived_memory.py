@@ -97,7 +97,8 @@ class ArchivedMemory:
         for written in losing_writes(records):
             for correction in corrections(written):
                 by_key.setdefault(correction.key, []).append(correction)
-        return [key for key, added in by_key.items() if self.extend(key, added)]
+        # Corrections were in no document, so they are checked here, by encoding them.
+        return [key for key, added in by_key.items() if self.extend(key, Contents.of(added).records)]
 
     def extend(self, key: str, records: Iterable[Record]) -> bool:
         """Join entries into the row of their key. They must be valid. Returns whether it changed."""

@@ -25,6 +25,7 @@ from actonce.storage.archive_rows import (
     is_incomplete,
     is_task_key,
     make_row,
+    memory_key,
     read_contents,
     subject,
     task_key,
@@ -310,8 +311,10 @@ class Residency:
                 # Its intent has not arrived. If the guess is wrong, the change feed brings the right row.
                 orphans.setdefault(task_key(record.key.rpartition("/")[0]), []).append(record)
         # Written before the state loses them, because handlers read the state first and the archive second.
-        for key, records in places.items():
-            self.memory.extend(key, records)
+        if places:
+            with self._archive.expecting([memory_key(key) for key in places]):  # each item of a list is a new row
+                for key, records in places.items():
+                    self.memory.extend(key, records)
         for key, records in orphans.items():
             self._extend(key, records)
         for entry_id in others:
@@ -457,9 +460,11 @@ class Residency:
             # The row gets exactly what the state has joined, and no floor changes the state of a finished task.
             folded = state.tasks[task], {key: state.effects[key] for key in state.effects_of(task)}
         contents = (read_contents(before.data) if before is not None else Contents()).with_stored(records)
-        row = self.rows[task] = self._write(task_key(task), contents, before, folded)
+        row = self._write(task_key(task), contents, before, folded)
         if stays or row.state == OPEN:
             self._add_archived(row, contents, present=records)
+        else:
+            self.rows[task] = row
 
     def make_dormant(self, task: str) -> None:
         """Take a task that has an `idle_entry` out of the state."""
