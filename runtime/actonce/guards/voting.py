@@ -111,6 +111,8 @@ class Voting:
         if state.done is not None:
             self._open.pop(task, None)
             self.writing.pop(task, None)
+        elif state.claim is None and not state.grants:
+            return  # nobody asks for it yet, so a new roster need not go through a long queue of such tasks
         elif state.task is not None and self._is_guarded(state.task.kind):
             self._open[task] = None
             if self._electorate.votes:

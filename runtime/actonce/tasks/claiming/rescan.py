@@ -1,12 +1,16 @@
-"""Tracks which open tasks must be rescanned after a membership change, and batches the scan.
+"""Tracks which open tasks must be rescanned after a membership change, and in which order.
 
 A task's owner depends on who is in play, who can run its kind and who is leaving. View announcements arrive much more
-often than these change, and scanning a hundred thousand open tasks takes a second, during which the replica hears peers
-but claims nothing. So a task is skipped if a scan would find the same as before and do nothing: it is not running here,
-and either it waits for its start time or the replicas are unchanged. New entries for a task trigger their own scan.
+often than these change, and scanning a hundred thousand open tasks takes seconds. So a task is skipped if a scan would
+find the same as before and do nothing: it is not running here, and either it waits for its start time or the replicas
+are unchanged. New entries for a task trigger their own scan.
 
 Each scan leaves its task in one of three states. A *dirty* task is part of every rescan. A *waiting* task is skipped
 until its start time. A *clean* task is skipped while the replicas are unchanged, and is not stored at all.
+
+A rescan goes in slices. The *urgent* tasks come first, and nothing is claimed until they are scanned. They are those
+that someone has taken, since they decide which other tasks may start: they fill concurrency limits, head conversations,
+and may have killed a process. The scan of any other task decides only about that task, so claiming goes on beside it.
 
 `tests/simulation/tasks/test_rescan.py` scans the skipped tasks too and checks that nothing changes.
 """
@@ -14,12 +18,12 @@ until its start time. A *clean* task is skipped while the replicas are unchanged
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain, islice
 
+from actonce.core.slices import SLICE_ITEMS
+from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
-
-SCAN_MAX = 5_000
-"""Tasks scanned per turn, about 40 ms. Heartbeats run between turns; nothing is claimed until all are scanned."""
 
 
 class RescanTracker:
@@ -39,8 +43,10 @@ class RescanTracker:
         """What `_who` returned at the last rescan."""
         self._version = -1
         """The version of the membership at the last rescan."""
-        self.remaining: list[str] = []
-        """Tasks still to be scanned."""
+        self.remaining: dict[str, None] = {}
+        """Tasks still to be scanned. None of them may be claimed before its scan."""
+        self.urgent: dict[str, None] = {}
+        """Those of them that must be scanned before any task is claimed."""
 
     def mark_waiting(self, task: str, until_ms: int) -> None:
         """Record that the task may not start before `until_ms` and has a timer for it."""
@@ -67,14 +73,29 @@ class RescanTracker:
         self._dirty.pop(task, None)
         self._waiting.pop(task, None)
 
-    def next_batch(self) -> list[str]:
-        """Remove and return the tasks to scan in this turn."""
-        batch = self.remaining[:SCAN_MAX]
-        self.remaining = self.remaining[SCAN_MAX:]
-        return batch
+    def begin(self, tasks: Collection[str], taken: Iterable[str], wall_ms: float) -> None:
+        """Begin a rescan. What is left of an earlier one stays in front, so that new views cannot starve any task."""
+        self.remaining.update(dict.fromkeys(self.dirty(tasks, wall_ms)))
+        self.hurry([task for task in taken if task in self.remaining])
+
+    def hurry(self, tasks: Iterable[str]) -> None:
+        """Have these tasks scanned before any task is claimed."""
+        added = dict.fromkeys(tasks)
+        self.remaining.update(added)
+        self.urgent.update(added)
+
+    def upcoming(self) -> Iterator[str]:
+        """The tasks that the next slice may scan, in order. The caller reports each with `scanned`."""
+        first = islice(chain(self.urgent, self.remaining), 2 * SLICE_ITEMS)  # an urgent task is in both
+        return iter(dict.fromkeys(first))
+
+    def scanned(self, task: str) -> None:
+        """The task needs no further scan in this rescan."""
+        self.remaining.pop(task, None)
+        self.urgent.pop(task, None)
 
     def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
-        """Begin a rescan, and return the open tasks that need a scan. The next rescan is compared with this one.
+        """Return the open tasks that need a scan. The next rescan is compared with this one.
 
         The cost is proportional to their number, or to all tasks if the replicas changed or a start time has come.
         """
@@ -93,9 +114,10 @@ class RescanTracker:
         return list(self._dirty)
 
     def mark_all_dirty(self, tasks: Collection[str]) -> None:
-        """Include all these tasks in the next scan."""
+        """Have all these tasks scanned before any task is claimed."""
         self._waiting.clear()
         self._dirty = dict.fromkeys(tasks)
+        self.hurry(tasks)
 
     def _who(self) -> object:
         """A snapshot of all facts about the replicas that decide who owns a task. It is only compared for equality."""
@@ -106,4 +128,5 @@ class RescanTracker:
             for peer in membership.peers.values()
             if peer.member in in_play
         ]
-        return in_play, membership.leaving, known
+        blocked = {member for member in in_play if Condition.LOOP_BLOCKED in membership.condition_of(member)}
+        return in_play, membership.leaving, known, blocked
