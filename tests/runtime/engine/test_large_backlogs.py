@@ -7,11 +7,11 @@ from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run
 from tests.runtime.tasks.test_inbox import make_agent
 
+from actonce.core import slices
 from actonce.core.ownership import Member
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.messages import MEMBERS_MAX
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.claiming import rescan
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.control_state import Target
 from actonce_crdt import TaskState
@@ -56,7 +56,7 @@ def test_open_tasks_are_looked_at_some_at_a_time_when_a_replica_is_gone(monkeypa
         for number in range(20):
             lab.put("echo", key=f"k{number}")
         await lab.sure(lab.converged)
-        monkeypatch.setattr(rescan, "SCAN_MAX", 6)
+        monkeypatch.setattr(slices.one_slice, "__defaults__", (6,))
         monkeypatch.setattr(Claims, "_scan", counted)
         monkeypatch.setattr(Claims, "pump", turn)
         lab.kill("b")

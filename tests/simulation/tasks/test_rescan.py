@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -25,8 +26,8 @@ WORK = (Work("post", lambda number: {"n": number}),)
 SCENARIO = Scenario(replicas=(3, 5), seconds=8.0, tasks=30, mix=Mix(between_s=(0.2, 1.0)), work=WORK, cancels=0.1)
 
 
-def agent(world: SimWorld, feed: Feed) -> Agent:
-    made = new_agent("kevin")
+def agent(world: SimWorld, feed: Feed, guard: str = "available") -> Agent:
+    made = new_agent("kevin", guard=guard)
     made.sink("room", FeedSink(feed, world))
 
     @made.task("post")
@@ -73,21 +74,22 @@ def facts(claims: Claims) -> tuple[Any, ...]:
     """All that a look can change."""
     ready, executor = claims._ready, claims._executor
     own: tuple[Mapping[str, Any], ...] = (
-        *(claims.open, claims._delegated, claims._granted, claims._given_up, claims._barred, claims._trials.waiting),
+        *(claims.open, claims._delegated, claims._granted, claims._given_up, claims.taken, claims._trials.waiting),
     )
     runs = {task: run.revoked for task, run in executor.running.items()}
     runs_not = (list(executor._retries), list(executor._due))
     timed = sorted(ready._timers), dict(ready._far)
     waiting = (list(ready._ready.items()), timed, [(on, list(who)) for on, who in ready._on.items()])
-    return [dict(one) for one in own], runs, runs_not, waiting, claims._ledger.next_clock
+    barred = {kind: dict(queue._ready) for kind, queue in claims._barred.items()}
+    return [dict(one) for one in own], barred, runs, runs_not, waiting, claims._ledger.next_clock
 
 
 @pytest.mark.seeds(slow=range(1, 3))
-@pytest.mark.modes(guard="available")  # a guarded task is looked at in every scan
-def test_a_look_would_have_done_nothing(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("guard", ["available", "majority"])
+def test_a_look_would_have_done_nothing(guard: str, seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     audit = Audit(monkeypatch)
     for seed in seeds:
-        run_seed(seed, SCENARIO, agent)
+        run_seed(seed, SCENARIO, partial(agent, guard=guard))
         assert audit.wrong == [], f"seed {seed}"
     assert min(audit.counts["skipped"], audit.counts["looked at"]) > 100
 
@@ -113,7 +115,7 @@ PLANTED = ((blind_to_replicas, 3), (blind_to_time, 1), (blind_to_what_was_taken,
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed"), PLANTED)
-@pytest.mark.modes(guard="available")  # a guarded task is looked at in every scan
+@pytest.mark.modes(guard="available")  # the seeds were found without a guard
 def test_planted(plant: Any, seed: int, bug_patch: pytest.MonkeyPatch, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(bug_patch)
     audit = Audit(monkeypatch)
@@ -125,6 +127,7 @@ def test_what_was_found_while_others_were_there_is_looked_at_again() -> None:
     """Also if the replicas are the same again by then: too rare for seeds, since nobody comes back by old words."""
     names = {"a", "b"}
     there = SimpleNamespace(version=1, leaving=False, peers={}, in_play=lambda: frozenset(names))
+    there.condition_of = lambda member: ()
     looked = RescanTracker(cast(Membership, there))
     assert looked.dirty(["old"], 0) == ["old"]
     looked.mark_clean("old", 0)
