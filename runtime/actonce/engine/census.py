@@ -17,7 +17,9 @@ from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum, auto
 from functools import lru_cache
-from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from actonce.core.archive import Position
 from actonce.features.telemetry.service import due_since_s
@@ -50,8 +52,11 @@ class Category(IntEnum):
     """Claimed, cancelled, incomplete or dependent on other tasks. Reports examine each of these."""
 
 
-class Group(NamedTuple):
-    """Tasks that every report counts alike."""
+class Group(Struct, frozen=True, gc=False):
+    """Tasks that every report counts alike.
+
+    Unlike a named tuple, it lets the garbage collector skip the pair in `Census._places` that each task has.
+    """
 
     category: Category
     kind: str
@@ -226,7 +231,7 @@ class Census:
             self._alarms.put(task, overdue_ms)
             return group
         is_limited = bool(group_in(state)) and state.ticket is None  # that is a concurrency group, not a `Group`
-        return group._replace(is_overdue=True, is_limited=is_limited, is_blocked=self._ledger.is_blocked(task))
+        return replace(group, is_overdue=True, is_limited=is_limited, is_blocked=self._ledger.is_blocked(task))
 
 
 def queued_since_s(ledger: Ledger, state: TaskState, wall_ms: float) -> float:
