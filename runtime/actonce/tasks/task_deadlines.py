@@ -15,13 +15,14 @@ from dataclasses import dataclass
 
 from actonce.core.archive import OpenOrder
 from actonce.core.events import Port
+from actonce.core.slices import one_slice
 from actonce.core.world import World
 from actonce.guards.guard import Guards
 from actonce.model.agent import TaskSpec
 from actonce.storage.ledger import Ledger
 from actonce.storage.open_tasks import asked_stamp
 from actonce.storage.proposals import due_proposals
-from actonce.tasks.claiming.alarms import Alarms
+from actonce.tasks.claiming.alarms import DUE_MAX, Alarms
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.turns.queues import TurnQueues, placement_key
 from actonce_crdt import Cancel, TaskState
@@ -107,8 +108,11 @@ class TaskDeadlines:
             if not cursor.is_at_end and self.deadline_ms(kind, cursor.asked) <= now_ms:
                 self._load_overdue(kind, cursor, now_ms)
         self._ledger.announce_loaded()
-        for task in self._alarms.pop_due(now_ms):
-            self._cancel(task, now_ms)
+        for _ in one_slice(self._world.now, range(DUE_MAX), DUE_MAX):
+            due = self._alarms.pop_due(now_ms, 1)
+            if not due:
+                break
+            self._cancel(due[0], now_ms)
 
     def _load_overdue(self, kind: str, cursor: _Cursor, now_ms: float) -> None:
         room = min(LOADS_PER_TICK, LOADED_MAX - len(self._loaded))

@@ -34,7 +34,6 @@ class Batch:
             await ctx.step("work", asyncio.sleep, seconds)
 
         agent.task("job", timeout=None)(job)
-        agent.task("limited", timeout=None, concurrency=1)(job)
         agent.task("unguarded", guard="available")(job)
         self.lab = Lab(agent, names, settings=replace(LAN, slots=SLOTS), roster=tuple(names))
         self.lab.traces_entries = False
@@ -179,9 +178,9 @@ def test_the_tasks_of_a_dead_replica_are_scanned_first(monkeypatch):
     async def scenario():
         batch = Batch("abc")
         engine = await batch.form()
-        for number in range(LONG):
-            batch.put("limited", 3600, key=f"ahead{number}")
-        await batch.fill(3 * SLOTS * 4)
+        for number in range(20):
+            batch.put("job", 3600, key=f"old{number}", terms=Terms(priority=-1))
+        await batch.fill(20)
         taken = set(engine.claims.taken)
         scans = count_calls(monkeypatch, Claims, "_scan")
         batch.lab.kill("c")

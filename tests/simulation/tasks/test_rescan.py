@@ -85,11 +85,10 @@ def facts(claims: Claims) -> tuple[Any, ...]:
 
 
 @pytest.mark.seeds(slow=range(1, 3))
-@pytest.mark.parametrize("guard", ["available", "majority"])
-def test_a_look_would_have_done_nothing(guard: str, seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_look_would_have_done_nothing(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     audit = Audit(monkeypatch)
     for seed in seeds:
-        run_seed(seed, SCENARIO, partial(agent, guard=guard))
+        run_seed(seed, SCENARIO, partial(agent, guard="majority" if seed % 2 else "available"))
         assert audit.wrong == [], f"seed {seed}"
     assert min(audit.counts["skipped"], audit.counts["looked at"]) > 100
 

@@ -38,10 +38,10 @@ class Alarms[Key: Hashable]:
         if not self._deadlines:
             self._heap.clear()  # a stale key may hold a whole run in RAM
 
-    def pop_due(self, wall_ms: float) -> list[Key]:
+    def pop_due(self, wall_ms: float, keys_max: int = DUE_MAX) -> list[Key]:
         """Remove and return the keys whose time has come, earliest first."""
         due: list[Key] = []
-        while self._heap and self._heap[0][0] <= wall_ms and len(due) < DUE_MAX:
+        while self._heap and self._heap[0][0] <= wall_ms and len(due) < keys_max:
             at_ms, _, key = heapq.heappop(self._heap)
             if self._deadlines.get(key) == at_ms:
                 del self._deadlines[key]

@@ -17,8 +17,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
+from itertools import count
 
 from actonce.core.ownership import Member
+from actonce.core.slices import one_slice
 from actonce.core.world import World, nothing
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
@@ -30,6 +32,7 @@ from actonce.tasks.readiness import Readiness, failed_before, waits
 from actonce_crdt import PRIORITY_MAX, Policy, TaskState, Ticket
 
 TICKETS_PER_PUMP = 256
+LOOKS_PER_PUMP = 4 * TICKETS_PER_PUMP
 LINES_PER_PUMP = 32
 """Each may cost a read of the archive, and all are dirty after a restart."""
 RESUMED = PRIORITY_MAX + 1
@@ -214,16 +217,23 @@ class ConcurrencyGroups:
             tasks = list(self.awaiting_upgrade)
             self.awaiting_upgrade.clear()
             self._rescan(tasks)
+        if self._dirty or self.rates.dirty:
+            self._issue_slice(owns)
+
+    def _issue_slice(self, owns: Callable[[str, str], bool]) -> None:
+        """Look at some of the dirty groups and lines. After a new view, that is all of them."""
         budget = TICKETS_PER_PUMP
         lines_left = LINES_PER_PUMP
         # Groups come first, so that a line offers its next task only after the previous one has had its chance.
-        while budget and (self._dirty or (self.rates.dirty and lines_left)):
+        for _ in one_slice(self._world.now, count(), LOOKS_PER_PUMP):
+            if not budget or not (self._dirty or (self.rates.dirty and lines_left)):
+                break
             if self._dirty:
                 budget -= self._issue(self._dirty.popitem()[0], owns)
             else:
                 self._offer(self.rates.dirty.popitem()[0], owns)
                 lines_left -= 1
-        if self.rates.dirty:
+        if self._dirty or self.rates.dirty:
             self._wake()
 
     def _issue(self, name: str, owns: Callable[[str, str], bool]) -> bool:
