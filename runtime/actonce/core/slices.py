@@ -24,3 +24,10 @@ def one_slice[Item](now: Callable[[], float], items: Iterable[Item], items_max: 
         yield item
         if count >= items_max or now() >= ends_at:
             return
+
+
+def items_per_slice(items: int, took_s: float, items_max: int) -> int:
+    """For work that cannot stop halfway: how many items fit into a slice, if the last `items` took so long."""
+    if took_s * items_max <= SLICE_S * items:
+        return items_max
+    return max(1, int(items * SLICE_S / took_s))

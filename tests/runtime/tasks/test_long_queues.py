@@ -12,6 +12,8 @@ from actonce import LAN, Agent
 from actonce.core.slices import SLICE_ITEMS, SLICE_S
 from actonce.core.values.payloads import pack_payload
 from actonce.guards.voting import Voting
+from actonce.mesh import compaction
+from actonce.storage.ledger import Ledger
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.control_state import Target
 from actonce.tasks.readiness import Readiness, Terms
@@ -256,5 +258,19 @@ def test_a_bar_that_comes_and_goes_moves_no_task_twice_and_keeps_the_order(monke
         assert batch.started == [urgent, *(f"job/{number}" for number in range(100) if number != 50)]
         assert len(pops) <= len(pumps) + 100
         assert len(scans) <= 6 * 100
+
+    run(scenario)
+
+
+def test_compaction_copies_a_queue_in_smaller_turns_on_a_slow_core(monkeypatch):
+    async def scenario():
+        batch = Batch("a")
+        engine = await batch.form()
+        turns, now = count_calls(monkeypatch, Ledger, "compact"), engine.world.now
+        monkeypatch.setattr(engine.world, "now", lambda: now() + len(turns) * 4 * SLICE_S)
+        await batch.fill(LONG)
+        await batch.lab.sure(lambda: len(turns) >= 3)
+        first, second, third, *_ = (entries for _, _, entries, _, _ in turns)
+        assert first == compaction.FRONT > 3 * second > 9 * third
 
     run(scenario)

@@ -59,7 +59,8 @@ class Audit:
 
     def check(self, claims: Claims) -> None:
         states = claims._ledger.state.tasks
-        stale = set(claims._rescan.dirty(claims.open, claims._world.wall() * 1000))
+        claims._rescan.begin(claims.open, claims.taken, claims._world.wall() * 1000)
+        stale = set(filter(claims._rescan.needs_scan, claims._rescan.remaining))
         skipped = [task for task in claims.open if task not in stale]
         self.counts["looked at"] += len(stale)
         self.counts["skipped"] += len(skipped)
@@ -128,11 +129,11 @@ def test_what_was_found_while_others_were_there_is_looked_at_again() -> None:
     there = SimpleNamespace(version=1, leaving=False, peers={}, in_play=lambda: frozenset(names))
     there.condition_of = lambda member: ()
     looked = RescanTracker(cast(Membership, there))
-    assert looked.dirty(["old"], 0) == ["old"]
+    assert list(looked.dirty({"old": None}, 0)) == ["old"]
     looked.mark_clean("old", 0)
     names.remove("b")
     there.version = 2
     looked.mark_clean("new", 0)
     names.add("b")
     there.version = 3
-    assert looked.dirty(["old", "new"], 0) == ["new"]
+    assert list(looked.dirty({"old": None, "new": None}, 0)) == ["new"]

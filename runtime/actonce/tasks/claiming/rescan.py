@@ -18,7 +18,7 @@ and may have killed a process. The scan of any other task decides only about tha
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice
 
 from actonce.core.slices import SLICE_ITEMS
@@ -43,9 +43,9 @@ class RescanTracker:
         """What `_who` returned at the last rescan."""
         self._version = -1
         """The version of the membership at the last rescan."""
-        self.remaining: dict[str, None] = {}
+        self.remaining: dict[str, object] = {}
         """Tasks still to be scanned. None of them may be claimed before its scan."""
-        self.urgent: dict[str, None] = {}
+        self.urgent: dict[str, object] = {}
         """Those of them that must be scanned before any task is claimed."""
 
     def mark_waiting(self, task: str, until_ms: int) -> None:
@@ -73,16 +73,19 @@ class RescanTracker:
         self._dirty.pop(task, None)
         self._waiting.pop(task, None)
 
-    def begin(self, tasks: Collection[str], taken: Iterable[str], wall_ms: float) -> None:
+    def begin(self, tasks: Mapping[str, object], taken: Iterable[str], wall_ms: float) -> None:
         """Begin a rescan. What is left of an earlier one stays in front, so that new views cannot starve any task."""
-        self.remaining.update(dict.fromkeys(self.dirty(tasks, wall_ms)))
-        self.hurry([task for task in taken if task in self.remaining])
+        self.remaining.update(self.dirty(tasks, wall_ms))
+        self.hurry({task: None for task in taken if task in self.remaining and task not in self._waiting})
 
-    def hurry(self, tasks: Iterable[str]) -> None:
+    def hurry(self, tasks: Mapping[str, object]) -> None:
         """Have these tasks scanned before any task is claimed."""
-        added = dict.fromkeys(tasks)
-        self.remaining.update(added)
-        self.urgent.update(added)
+        self.remaining.update(tasks)
+        self.urgent.update(tasks)
+
+    def needs_scan(self, task: str) -> bool:
+        """Whether a remaining task must be scanned. To sort out the waiting ones in `begin` would take too long."""
+        return task in self.urgent or task not in self._waiting
 
     def upcoming(self) -> Iterator[str]:
         """The tasks that the next slice may scan, in order. The caller reports each with `scanned`."""
@@ -94,30 +97,21 @@ class RescanTracker:
         self.remaining.pop(task, None)
         self.urgent.pop(task, None)
 
-    def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
-        """Return the open tasks that need a scan. The next rescan is compared with this one.
-
-        The cost is proportional to their number, or to all tasks if the replicas changed or a start time has come.
-        """
+    def dirty(self, tasks: Mapping[str, object], wall_ms: float) -> Mapping[str, object]:
+        """Return the open tasks that may need a scan, as a live view. The next rescan is compared with this one."""
+        if wall_ms >= self._first_ms:
+            due = [task for task, until_ms in self._waiting.items() if until_ms <= wall_ms]
+            for task in due:
+                self.mark_dirty(task)
+            self._first_ms = min(self._waiting.values(), default=math.inf)
         replicas = self._who()
         self._version = self._membership.version
         is_clock_set_back = wall_ms < self._last_ms
         if replicas != self._replicas or is_clock_set_back:
             self._replicas = replicas
             self._last_ms = 0
-            self._dirty = {task: None for task in tasks if task not in self._waiting}
-        if wall_ms >= self._first_ms:
-            due = [task for task, until_ms in self._waiting.items() if until_ms <= wall_ms]
-            for task in due:
-                self.mark_dirty(task)
-            self._first_ms = min(self._waiting.values(), default=math.inf)
-        return list(self._dirty)
-
-    def mark_all_dirty(self, tasks: Collection[str]) -> None:
-        """Have all these tasks scanned before any task is claimed."""
-        self._waiting.clear()
-        self._dirty = dict.fromkeys(tasks)
-        self.hurry(tasks)
+            return tasks
+        return self._dirty
 
     def _who(self) -> object:
         """A snapshot of all facts about the replicas that decide who owns a task. It is only compared for equality."""
