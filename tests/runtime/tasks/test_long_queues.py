@@ -6,9 +6,11 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
+from tests.runtime.harness import turns as let_loop_turn
 
-from actonce import LAN, Agent
+from actonce import LAN
 from actonce.core.slices import SLICE_ITEMS, SLICE_S
 from actonce.core.values.payloads import pack_payload
 from actonce.guards.voting import Voting
@@ -29,7 +31,7 @@ class Batch:
 
     def __init__(self, names, guard="majority"):
         self.started = []
-        agent = Agent("batch", guard=guard)
+        agent = new_agent("batch", guard=guard)
 
         async def job(ctx, seconds):
             self.started.append(ctx.task)
@@ -56,7 +58,7 @@ class Batch:
     async def fill(self, tasks, seconds=3600):
         for number in range(tasks):
             self.put("job", seconds, str(number))
-        await asyncio.sleep(1)
+        await self.lab.lapse(1)
 
 
 def count_calls(patch, owner, name):
@@ -85,7 +87,7 @@ def test_a_full_pool_looks_only_at_the_front_of_its_queue(monkeypatch):
         await batch.form()
         await batch.fill(200)
         pumps, pops = count_calls(monkeypatch, Claims, "pump"), count_calls(monkeypatch, Readiness, "pop")
-        await asyncio.sleep(1)
+        await batch.lab.lapse(1)
         assert 0 < len(pops) <= len(pumps)
 
     run(scenario)
@@ -100,7 +102,7 @@ def test_a_new_view_is_met_in_slices_and_a_new_roster_skips_the_queue(monkeypatc
         batch.lab.kill("c")
         await batch.lab.sure(lambda: len(engine.membership.view.members) == 2)
         engine.voting._was_voting = False  # as when it has just become a voter
-        await asyncio.sleep(1)
+        await batch.lab.lapse(1)
         assert max(turns) <= SLICE_ITEMS + 3 * SLOTS
         assert len({task for _, task, _ in votes}) <= 3 * SLOTS
         assert sum(len(live.claims._ready) for live in batch.lab.live()) == LONG - 2 * SLOTS
@@ -119,7 +121,7 @@ def test_a_slice_of_a_rescan_ends_early_on_a_slow_core(monkeypatch):
             patch.setattr(engine.world, "now", lambda: now() + len(scans) * SLICE_S / 4.5)
             engine.claims.pump()
         assert len(scans) == 5
-        await asyncio.sleep(0.001)  # the next slices wait for no tick
+        await let_loop_turn()  # the next slices wait for no tick
         assert len({task for _, task, _ in scans}) == 50
 
     run(scenario)
@@ -131,10 +133,10 @@ def test_news_that_changes_no_owner_skips_the_queue(monkeypatch):
         engine = await batch.form()
         await batch.fill(100)
         engine.membership.version += 1  # the first rescan takes in the tasks that were looked at for a claim
-        await asyncio.sleep(0.2)
+        await batch.lab.lapse(0.2)
         scans = count_calls(monkeypatch, Claims, "_scan")
         engine.membership.version += 1
-        await asyncio.sleep(0.2)
+        await batch.lab.lapse(0.2)
         assert 0 < len(scans) <= 2 * SLOTS + 1
 
     run(scenario)
@@ -164,7 +166,7 @@ def test_a_task_that_a_rescan_has_not_reached_is_not_claimed_by_its_former_owner
         engine = await batch.form()
         await batch.fill(LONG)
         last = batch.put("job", 3600, key="last", terms=Terms(priority=1))
-        await asyncio.sleep(0.2)
+        await batch.lab.lapse(0.2)
         monkeypatch.setattr(engine.claims, "owns", lambda key, kind: key != last)
         monkeypatch.setattr(engine.claims._rescan, "_who", object)
         engine.executor.slots.fixed.size += 1
@@ -187,7 +189,7 @@ def test_the_tasks_of_a_dead_replica_are_scanned_first(monkeypatch):
         scans = count_calls(monkeypatch, Claims, "_scan")
         batch.lab.kill("c")
         await batch.lab.sure(lambda: len(engine.membership.view.members) == 2)
-        await asyncio.sleep(1)
+        await batch.lab.lapse(1)
         ours = [task for claims, task, _ in scans if claims is engine.claims]
         assert set(ours[: len(taken)]) == taken
 
@@ -208,7 +210,7 @@ def test_tasks_that_are_released_together_are_scanned_in_slices_and_start_by_pri
             terms = Terms(not_before_ms=int(engine.world.wall() + 3) * 1000)
         for number in range(LONG):
             batch.put("job", 3600, key=str(number), terms=replace(terms, priority=int(number == LONG - 1)))
-        await asyncio.sleep(1)
+        await batch.lab.lapse(1)
         batch.started.clear()
         turns = scans_by_turn(monkeypatch)
         if release == "command":
@@ -228,7 +230,7 @@ def test_an_unguarded_task_behind_guarded_ones_is_still_delegated():
         for key in keys[:10]:
             batch.put("job", 3600, key=key)
         key = next(key for key in keys if engine.claims.owns(f"unguarded/{key}", "unguarded"))
-        await asyncio.sleep(1)
+        await batch.lab.lapse(1)
         task = batch.put("unguarded", 0, key=key)
         await batch.lab.sure(lambda: engine.ledger.task(task).done is not None)
         assert engine.ledger.task(task).done.author == "b"
@@ -245,7 +247,7 @@ def test_a_bar_that_comes_and_goes_moves_no_task_twice_and_keeps_the_order(monke
         await batch.fill(100, seconds=0.07)
         urgent = batch.put("job", 0.07, "urgent", Terms(priority=1))
         cancelled = "job/50"
-        await asyncio.sleep(0.1)
+        await batch.lab.lapse(0.1)
         engine.ledger.write(Cancel(cancelled, engine.ledger.stamp(), "a", 1))
         await batch.lab.sure(lambda: engine.ledger.task(cancelled).done is not None)
         assert batch.started == []
@@ -254,7 +256,7 @@ def test_a_bar_that_comes_and_goes_moves_no_task_twice_and_keeps_the_order(monke
         pumps = count_calls(monkeypatch, Claims, "pump")
         while engine.claims.open:
             throttled.symmetric_difference_update({"job"})
-            await asyncio.sleep(0.1)
+            await batch.lab.lapse(0.1)
         assert batch.started == [urgent, *(f"job/{number}" for number in range(100) if number != 50)]
         assert len(pops) <= len(pumps) + 100
         assert len(scans) <= 6 * 100
