@@ -221,7 +221,7 @@ class Trial:
 
     async def _check_result(self, replica: Replica, task: str) -> None:
         deadline = time.monotonic() + LIMIT_S
-        status, answer = 202, {}
+        status, answer = await ask(replica, "GET", f"/result/{task}?wait=30")
         while status == 202 and time.monotonic() < deadline:
             status, answer = await ask(replica, "GET", f"/result/{task}?wait=30")
         if status != 200 or answer.get("result") != task:
