@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +11,7 @@ import anyio
 from actonce.cli.screen import Screen
 from actonce.cli.stopping import Stop
 from actonce.core.errors import ActonceError, ConfigError
+from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
 from actonce.engine.queries import MeshStatus, Queries
 from actonce.engine.status import partition_report
@@ -29,13 +29,6 @@ slow it down.
 """
 REPORT_PAUSE_S_MAX = 60.0
 """The longest time between two reads of a partition report that keeps changing."""
-AGE = re.compile(
-    r"\b(\d+ (m?s|minutes|more|tasks?( waits?)?|(times|calls|failures) in a row)"
-    r"|[\d,]+ of at most [\d,]+ rows, [\d,]+ MB|\d+ damaged rows?"
-    r"|([\d,]+ of )?[\d,]+ large values|[\d,]+ archived rows"
-    r"|once|it runs again|it starts again in \d+ s)\b"
-)
-"""The parts of a warning that change while it stays the same warning: ages and counts."""
 NAMED_MAX = 5
 """How many running tasks are named while the replica drains."""
 
@@ -45,7 +38,7 @@ class Snapshot:
     """A snapshot of the replica."""
 
     mesh: MeshStatus
-    degraded: list[str]
+    degraded: list[Problem]
     status: Status | None
     """The full status, only for the table on a terminal."""
 
@@ -107,14 +100,14 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
         began_s = queries.now()
         snapshot = Snapshot(
             mesh=queries.mesh(),
-            degraded=queries.warnings(),
+            degraded=queries.problems(),
             status=queries.status() if screen.wants_status else None,
         )
         report.begin(queries)
         return snapshot, queries.now() - began_s
 
     last: Snapshot | None = None
-    printed: list[str] = []
+    printed: dict[str, str] = {}
     report = _ReportWatch(replica, screen, stop)
     with anyio.move_on_after(POLL_S):  # a replica that settles at once need not say first that it has not
         await replica.settled()
@@ -125,7 +118,6 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
         # Skip warnings that are gone by the next snapshot, as whenever a replica joins.
         lasting = snapshot.degraded if last is not None and last.degraded else []
         _tell_degraded(screen, printed, lasting)
-        printed = lasting
         _check_denials(snapshot.mesh, join)
         last = snapshot
         took_s += anyio.current_time() - began_s
@@ -150,14 +142,16 @@ def _tell_changes(screen: Screen, last: Snapshot | None, snapshot: Snapshot) -> 
         screen.event("view", f"view {mesh.view['number']}: {_members(mesh.view)}", **mesh.view)
 
 
-def _tell_degraded(screen: Screen, printed: list[str], facts: list[str]) -> None:
-    before, now = ({AGE.sub("", fact) for fact in some} for some in (printed, facts))
-    for fact in facts:
-        if AGE.sub("", fact) not in before:
-            screen.event("degraded", f"degraded: {fact}", fact=fact)
-    for fact in printed:
-        if AGE.sub("", fact) not in now:
-            screen.event("recovered", f"no longer: {fact}", fact=fact)
+def _tell_degraded(screen: Screen, printed: dict[str, str], problems: list[Problem]) -> None:
+    """Tell which problems have begun and which are over. `printed` has the text of each that was told, by its key."""
+    for problem in problems:
+        if problem.key not in printed:
+            fact = printed[problem.key] = str(problem)
+            screen.event("degraded", f"degraded: {fact}", fact=fact, problem=problem.key)
+    holding = {key for problem in problems for key in (problem.key, *problem.implies)}
+    for key in [key for key in printed if key not in holding]:
+        fact = printed.pop(key)
+        screen.event("recovered", f"no longer: {fact}", fact=fact, problem=key)
 
 
 def _members(view: ViewStatus) -> str:

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from actonce.core.problems import Problem
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
 from actonce.mesh.routes import Routes
@@ -52,7 +53,7 @@ class Isolation:
         quiet = self._membership.quiet_members(self._membership.settings.suspicion_s * QUIET_SHARE)
         return any(member.name not in self._linked_directly for member in quiet)
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Problem]:
         """A health warning while the broker is unreachable."""
         broker = self._world.broker
         if broker is None or not broker.problem:
@@ -60,4 +61,7 @@ class Isolation:
         consequence = "This replica has only its direct links."
         if self._membership.isolated:
             consequence = "This replica does not act, and declares nobody dead, until the broker is back."
-        yield f"the broker {broker.where} is unreachable: {broker.problem}. {consequence} Restore it or the network."
+        yield Problem(
+            "broker unreachable",
+            f"the broker {broker.where} is unreachable: {broker.problem}. {consequence} Restore it or the network.",
+        )

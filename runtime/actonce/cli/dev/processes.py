@@ -17,7 +17,6 @@ import click
 from actonce.cli.dev.files import WatchedFiles
 from actonce.cli.dev.messages import Failed, Imported, Load, Loaded, Prepare, Retire, Serve, Written
 from actonce.cli.screen import unread
-from actonce.cli.watching import AGE
 
 READ_BYTES = 64 * 1024
 LINE_BYTES_MAX = 64 * 1024
@@ -46,9 +45,9 @@ class StartWarnings:
         if self._held is None:
             return False
         if line.startswith(WARNING):
-            self._held[AGE.sub("", line.removeprefix(WARNING))] = line
+            self._held[line.removeprefix(WARNING)] = line
             return True
-        return line.startswith(RECOVERY) and bool(self._held.pop(AGE.sub("", line.removeprefix(RECOVERY)), ""))
+        return line.startswith(RECOVERY) and bool(self._held.pop(line.removeprefix(RECOVERY), ""))
 
     def release(self) -> list[str]:
         """End the start, and return the warnings that still hold."""

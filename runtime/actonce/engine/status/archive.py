@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from actonce.core.archive import LIVE
+from actonce.core.problems import Problem
 from actonce.engine.status.progress import progress_text
 from actonce.engine.status.results import ArchiveStatus, CatchUpStatus
 from actonce.mesh.archive_sync import CatchUpProgress
@@ -38,43 +39,48 @@ def _catch_up(progress: CatchUpProgress) -> CatchUpStatus:
     )
 
 
-def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str]:
+def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[Problem]:
     """Warn of a catch-up under way, of damaged rows, and of rows that may have been lost with a damaged journal."""
     if progress is not None:
-        yield (
+        yield Problem(
+            "archive catch-up",
             f"{progress_text(_catch_up(progress))}. This replica lags behind until the copy is complete. Wait, and "
-            f"keep {progress.peer} reachable."
+            f"keep {progress.peer} reachable.",
         )
     if archive.incomplete:
         key = min(archive.incomplete)
         count = len(archive.incomplete)
         example = f"task {subject(key)}" if is_task_key(key) else "a value in memory"
-        yield (
+        yield Problem(
+            "damaged rows",
             f"the archive has {count} damaged {'row' if count == 1 else 'rows'}, such as that of {example}. Reads of "
             "a damaged row fail, and listings and counts omit it, until a peer supplies it. Keep a peer reachable, "
-            "and check the disk."
+            "and check the disk.",
         )
     conversations = {turn.conversation for turn in archive.head.damaged_open.values() if turn.conversation}
     if conversations:
         count = len(conversations)
-        yield (
+        yield Problem(
+            "damaged turns",
             f"{count} {'conversation waits' if count == 1 else 'conversations wait'} for the repair of a damaged turn, "
             f"such as {min(conversations)}. Its other turns do not start here until a peer supplies the row. Keep a "
-            "peer reachable; without one, use `actonce journal repair`."
+            "peer reachable; without one, use `actonce journal repair`.",
         )
     if has_unknown_pins(archive):
-        yield (
+        yield Problem(
+            "unknown pins",
             "finished tasks are kept beyond their retention, because a damaged open task may need their outcomes. "
-            "Keep a peer reachable; without one, use `actonce journal repair`."
+            "Keep a peer reachable; without one, use `actonce journal repair`.",
         )
     if not archive.head.complete:
-        yield (
+        yield Problem(
+            "incomplete archive",
             "the archive is incomplete: rows may have been lost when the journal was damaged. Finished tasks and "
-            "memory may be missing here until a peer's archive has been read. Keep a peer reachable."
+            "memory may be missing here until a peer's archive has been read. Keep a peer reachable.",
         )
 
 
-def lasting_warnings(ledger: Ledger) -> Iterator[str]:
+def lasting_warnings(ledger: Ledger) -> Iterator[Problem]:
     """For a disk that is nearly full: name the tasks that no waiting will remove."""
     lasting = ledger.retention.lasting
     tasks = dead_letters = messages = 0
@@ -86,12 +92,14 @@ def lasting_warnings(ledger: Ledger) -> Iterator[str]:
         elif kind in lasting.chats and label not in (OPEN, ERASED, MOVED):
             messages += count
     if dead_letters:
-        yield (
+        yield Problem(
+            "lasting dead letters",
             f"the disk is filling up, and {dead_letters:,} of its {tasks:,} archived tasks are dead letters, which do "
-            "not expire. Retry or drop them (`actonce dead list`), or give their kinds a `retention=`."
+            "not expire. Retry or drop them (`actonce dead list`), or give their kinds a `retention=`.",
         )
     if messages:
-        yield (
+        yield Problem(
+            "lasting messages",
             f"the disk is filling up, and {messages:,} of its {tasks:,} archived tasks are messages of chats, which do "
-            "not expire. Delete chats (`actonce conversations delete`), or give their kinds a `retention=`."
+            "not expire. Delete chats (`actonce conversations delete`), or give their kinds a `retention=`.",
         )

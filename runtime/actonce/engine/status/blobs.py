@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from actonce.core.problems import Problem
 from actonce.core.values.receipts import is_unknown
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import BlobsStatus
@@ -42,25 +43,28 @@ def _missing(engine: Engine) -> set[bytes]:
     return engine.blobs.repair.missing.keys() | {load.ref.digest for load in engine.blobs.loads if load.is_stuck}
 
 
-def warnings(engine: Engine) -> Iterator[str]:
+def warnings(engine: Engine) -> Iterator[Problem]:
     """Full disks, and blobs that no reachable replica has."""
     blobs = engine.blobs
     if blobs.write_failure is not None:
-        yield (
+        yield Problem(
+            "blobs not stored here",
             f"Large values cannot be stored here: {blobs.write_failure.reason}. Large submissions are refused, and "
-            "tasks that produce such a value wait. Free disk space."
+            "tasks that produce such a value wait. Free disk space.",
         )
     if full := sorted({name for upload in blobs.uploads.waiting() for name in upload.refused_by}):
-        yield (
+        yield Problem(
+            "blobs not stored on peers",
             f"Large values cannot be stored on {', '.join(full)}. Their tasks wait for a second copy. "
-            "Free disk space there."
+            "Free disk space there.",
         )
     if missing := _missing(engine):
         tasks = sorted({load.task for load in blobs.loads if load.is_stuck and load.task})
         waiting = f"{len(tasks)} tasks wait for them, such as {tasks[0]}." if tasks else "They cannot be read here."
-        yield (
+        yield Problem(
+            "missing blobs",
             f"{len(missing)} large values are missing here and could not be fetched. {waiting} "
-            "Start the replicas that are down, or restore a backup."
+            "Start the replicas that are down, or restore a backup.",
         )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
 from actonce.engine.status import elections
 from actonce.mesh.condition import UNFIT, Condition, describe, gravest
@@ -20,7 +21,7 @@ _ACTIONS = {
 }
 
 
-def warnings(engine: Engine) -> Iterator[str]:
+def warnings(engine: Engine) -> Iterator[Problem]:
     """One for this replica and each linked peer that reports a condition."""
     membership = engine.membership
     if membership.condition:
@@ -34,7 +35,7 @@ def warnings(engine: Engine) -> Iterator[str]:
             yield _warning(engine, name, peer.condition, peer.majority_round_trip_s, is_excluded=is_excluded)
 
 
-def _warning(engine: Engine, name: str, condition: Condition, round_trip_s: float, *, is_excluded: bool) -> str:
+def _warning(engine: Engine, name: str, condition: Condition, round_trip_s: float, *, is_excluded: bool) -> Problem:
     cause = gravest(condition)
     fact = f"replica {name} {describe(cause)}"
     if cause in (Condition.DISTANT, Condition.SLOW):
@@ -50,4 +51,7 @@ def _warning(engine: Engine, name: str, condition: Condition, round_trip_s: floa
     action = _ACTIONS[cause]
     if cause is Condition.LOOP_STUCK:
         action += " " + elections.restart_advice(engine, "Then restart the replica.", [name])
-    return f"{fact}. {consequence} {action}"
+    causes = [f"{describe(bit)}: {name}" for bit in condition]
+    if Condition.DISK_STALLED in condition and name == engine.me.name:
+        causes.append("slow disk")
+    return Problem(f"{describe(cause)}: {name}", f"{fact}. {consequence} {action}", implies=causes)

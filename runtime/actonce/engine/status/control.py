@@ -13,6 +13,7 @@ import shlex
 
 from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotConfirmed
+from actonce.core.problems import Problem
 from actonce.engine.status.results import ControlResult, ControlRow
 from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls, describe, target_of
@@ -48,14 +49,19 @@ def _row(control: Control, switch: Switch) -> ControlRow:
     }
 
 
-def degraded(controls: ActiveControls, control: Control) -> list[str]:
+def degraded(controls: ActiveControls, control: Control) -> list[Problem]:
     """A warning for each command in force. For an emergency stop, it names the replicas that have not confirmed."""
     found = []
     for switch in controls.all:
         progress = control.progress(switch, target_of(switch.key))
         missing = "; ".join(f"{name} {why}" for name, why in progress.missing)
         fact = describe(switch) + (f", not confirmed: {missing}" if missing else "")
-        found.append(f"{fact}. {CONSEQUENCES[switch.mode]} Run `{_resume_command(switch)}` to continue.")
+        found.append(
+            Problem(
+                f"control: {switch.mode} {switch.key}",
+                f"{fact}. {CONSEQUENCES[switch.mode]} Run `{_resume_command(switch)}` to continue.",
+            )
+        )
     return found
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import CopiesStatus, CopyRow
 from actonce.mesh.wire.copy_messages import CopyState
@@ -25,7 +26,7 @@ def status(engine: Engine) -> CopiesStatus:
     return CopiesStatus(under_replicated=bool(rows), lacking=rows)
 
 
-def warnings(engine: Engine) -> Iterator[str]:
+def warnings(engine: Engine) -> Iterator[Problem]:
     """Copies that are incomplete, and the waits of a starting and of a leaving replica."""
     for name, state in engine.copies.lacking().items():
         is_own = name == engine.me.name
@@ -33,18 +34,20 @@ def warnings(engine: Engine) -> Iterator[str]:
             continue  # the archive and the missing blobs have warnings of their own
         who = "this replica" if is_own else name
         unready = ", and it is not ready" if state.is_starting else ""
-        yield (
+        yield Problem(
+            f"incomplete copy: {name}",
             f"{who} has an incomplete copy: it lacks {_lacking_text(state)}. That data has fewer copies than there "
-            f"are replicas{unready}. Keep the other replicas running until it has caught up."
+            f"are replicas{unready}. Keep the other replicas running until it has caught up.",
         )
     if awaited := [name for name in engine.copies.awaited() if name not in engine.gossip.sessions]:
-        yield (
+        yield Problem(
+            "awaited copies",
             f"{', '.join(awaited)} may hold large values that are missing here. This replica is not ready while it "
             f"waits for them, for up to {engine.settings.compact_absent_after_s:g} s. Start them, or run "
-            "`actonce retire` for each that is gone for good."
+            "`actonce retire` for each that is gone for good.",
         )
     if (last_copy := last_copy_warning(engine)) is not None:
-        yield last_copy
+        yield Problem("last copy", last_copy)
 
 
 def last_copy_warning(engine: Engine) -> str | None:

@@ -6,6 +6,7 @@ know which of them are live. It gets its entries over the *overlay*: links to a 
 
 from __future__ import annotations
 
+from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import OverlayStatus, ReplicaRow
 from actonce.mesh.followers.dissemination import Dissemination
@@ -17,36 +18,39 @@ to act.
 """
 
 
-def degraded(engine: Engine) -> list[str]:
+def degraded(engine: Engine) -> list[Problem]:
     """Health warnings about a follower without contact, or a mesh with too many members."""
     if engine.follow:
         return _out_of_touch(engine.dissemination, engine.world.now())
     count = len(engine.membership.view.members)
     if count > MESH_MAX:
         return [
-            (
+            Problem(
+                "too many members",
                 f"the mesh has {count} members, more than the {MESH_MAX} it is designed for. Every member waits "
-                "for every other, so traffic and stalls grow. Let replicas that need not act run with --follow."
+                "for every other, so traffic and stalls grow. Let replicas that need not act run with --follow.",
             )
         ]
     return []
 
 
-def _out_of_touch(dissemination: Dissemination, now: float) -> list[str]:
+def _out_of_touch(dissemination: Dissemination, now: float) -> list[Problem]:
     if dissemination.in_touch:
         return []
     age_s = dissemination.views.age_s(now)
     if age_s == float("inf"):
         return [
-            (
+            Problem(
+                "follower out of touch",
                 "this follower has not heard from any member yet. It shows only what its journal holds. Check "
-                "--join and the network."
+                "--join and the network.",
             )
         ]
     return [
-        (
+        Problem(
+            "follower out of touch",
             f"this follower has not heard from any member for {age_s:.0f} s. Its data may be older than that. Check "
-            "the members and the network."
+            "the members and the network.",
         )
     ]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import TieBreakerStatus
 from actonce.guards.tie_breaker import Found
@@ -38,12 +39,17 @@ def facts(engine: Engine) -> TieBreakerStatus | None:
     return {"service": tie_breaker.where, "is_armed": is_armed(engine), "trouble": _trouble(engine)}
 
 
-def degraded(engine: Engine) -> list[str]:
+def degraded(engine: Engine) -> list[Problem]:
     """Health warnings about the tie-breaker, and about the kinds that wait for it."""
     warnings = [trouble] if (trouble := _trouble(engine)) else []
     kinds = ", ".join(sorted(filter(engine.guards.awaits_upgrade, engine.guards.fenced_kinds)))
     if kinds and engine.versions.holdouts():
-        warnings.append(f"tasks of {kinds} do not start on this replica, because {upgrade_wait(engine)}")
+        warnings.append(
+            Problem(
+                "kinds await an upgrade",
+                f"tasks of {kinds} do not start on this replica, because {upgrade_wait(engine)}",
+            )
+        )
     return warnings
 
 
@@ -56,21 +62,31 @@ def upgrade_wait(engine: Engine) -> str:
     )
 
 
-def _trouble(engine: Engine) -> str | None:
+def _trouble(engine: Engine) -> Problem | None:
     tie_breaker = engine.pairing.tie_breaker
     if tie_breaker is None:
         return None
     name = f"the tie-breaker {tie_breaker.where}"
     if tie_breaker.problem:
-        return f"{name} cannot be used: {tie_breaker.problem}. {THEN_WAITS} Restore it or the network."
+        return Problem(
+            "tie-breaker unusable",
+            f"{name} cannot be used: {tie_breaker.problem}. {THEN_WAITS} Restore it or the network.",
+        )
     if tie_breaker.found is Found.MISSING:
-        return f"{name} lacks the register of this roster. {THEN_WAITS} If this lasts while both are up: {SAME_LOCK}"
+        return Problem(
+            "tie-breaker lacks register",
+            f"{name} lacks the register of this roster. {THEN_WAITS} If this lasts while both are up: {SAME_LOCK}",
+        )
     if tie_breaker.found is Found.CLOSED and not engine.electorate.has_majority:
-        return (
+        return Problem(
+            "tie-breaker closed",
             f"{name} has let the other voter go on alone. This replica may lack its work, and waits for it. "
-            "Start it, or restore the network."
+            "Start it, or restore the network.",
         )
     peers = engine.membership.member_peers()
     if len(peers) == 1 and peers[0].metadata is not None and not peers[0].metadata.breaks_ties:
-        return f"{peers[0].member.name} has no tie-breaker. This mesh of two has only one voter. {SAME_LOCK}"
+        return Problem(
+            "peer lacks tie-breaker",
+            f"{peers[0].member.name} has no tie-breaker. This mesh of two has only one voter. {SAME_LOCK}",
+        )
     return None

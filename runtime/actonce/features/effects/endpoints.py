@@ -16,6 +16,7 @@ import anyio
 
 from actonce.core.breaker import FAILURES_MAX, Breaker
 from actonce.core.errors import ConfigError, GateClosed, SinkRefused, SinkUnknown, told
+from actonce.core.problems import Problem
 from actonce.core.sink import (
     Gate,
     Locating,
@@ -250,25 +251,31 @@ class EndpointPools:
             self._pools[name] = endpoint_pool(sink)
         return self._pools[name]
 
-    def backing_off(self) -> list[str]:
+    def backing_off(self) -> list[Problem]:
         """A health warning for each endpoint that is backing off. Safe on any thread."""
         return [
-            f"sink {name} ({endpoint.label}) is backing off after {endpoint.breaker.failures} failures in a row: "
-            f"{endpoint.breaker.why}. Posts wait, or use another endpoint. Check the service behind it."
+            Problem(
+                f"sink backs off: {name} {endpoint.label}",
+                f"sink {name} ({endpoint.label}) is backing off after {endpoint.breaker.failures} failures in a row: "
+                f"{endpoint.breaker.why}. Posts wait, or use another endpoint. Check the service behind it.",
+            )
             for name, pool in sorted(self._pools.copy().items())
             for endpoint in pool.endpoints
             if endpoint.breaker.rests
         ]
 
-    def rejecting(self) -> list[str]:
+    def rejecting(self) -> list[Problem]:
         """A health warning for each endpoint that rejects everything, as with a revoked token. Safe on any thread."""
-        warnings: list[str] = []
+        warnings: list[Problem] = []
         for name, pool in sorted(self._pools.copy().items()):  # copies, since the handler loop may change the dicts
             for endpoint in pool.endpoints:
                 reasons = [*endpoint.rejected.copy().values()]
                 if len(reasons) >= FAILURES_MAX:
                     warnings.append(
-                        f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: "
-                        f"{reasons[-1]}. Tasks that post there fail. Fix the cause, then `actonce dead retry` them."
+                        Problem(
+                            f"sink refuses: {name} {endpoint.label}",
+                            f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: "
+                            f"{reasons[-1]}. Tasks that post there fail. Fix the cause, then `actonce dead retry` them.",
+                        )
                     )
         return warnings

@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Iterator
 from itertools import islice
 
+from actonce.core.problems import Problem
 from actonce.core.world import World
 from actonce.model.agent import Agent
 from actonce.model.schedule import NEVER, QUEUED_MAX, Schedule, slot_text
@@ -87,13 +88,16 @@ class Standstills:
         """Count the schedules that stand still."""
         return sum(map(len, self._by_kind().values()))
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Problem]:
         """Give a health warning for each kind that stands still, and for each full queue."""
         for kind, tasks in sorted(self._by_kind().items()):
-            yield _warning(kind, tasks)
+            yield Problem(f"schedule stands still: {kind}", _warning(kind, tasks))
         for name, schedule in sorted(self._declared.items()):
             if self.is_full(schedule):
-                yield f"schedule {name!r} skips new occurrences, because {QUEUED_MAX} are queued. {_OVERFLOW_CURE}"
+                yield Problem(
+                    f"schedule full: {name}",
+                    f"schedule {name!r} skips new occurrences, because {QUEUED_MAX} are queued. {_OVERFLOW_CURE}",
+                )
 
     def _by_kind(self) -> dict[str, list[str]]:
         tasks: dict[str, list[str]] = {}

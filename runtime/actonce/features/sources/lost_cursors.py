@@ -19,6 +19,7 @@ from collections.abc import Iterator
 
 from msgspec import structs
 
+from actonce.core.problems import Problem
 from actonce.model.agent import Agent
 from actonce.model.sources import POLLER, Poll
 from actonce.storage.ledger import Ledger
@@ -52,23 +53,24 @@ class LostCursors:
                 log.warning("%s", reason)
         return bool(reasons)
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Problem]:
         """Give a health warning for each poll that waits, and each cursor that it waits for."""
         for _, poll in sorted(self._polls.items()):
             yield from self._reasons_to_wait(poll)
 
-    def _reasons_to_wait(self, poll: Poll) -> Iterator[str]:
+    def _reasons_to_wait(self, poll: Poll) -> Iterator[Problem]:
         if self._is_in_use(poll.task):
             return
         for name in sorted(self._ledger.state.cursors.keys() - self._polls.keys()):
             task = POLLER + name
             if self._is_in_use(task) and self._kind_of(name) in (None, poll.kind):
                 command = "cancel" if self._ledger.task(task).done is None else "dead drop"
-                yield (
+                yield Problem(
+                    f"former poll: {poll.name} {name}",
                     f"poll {poll.name!r} has not begun, because it may be the former poll {name!r}, whose items would "
                     f"then run again. To go on from that poll's cursor, declare it with name={name!r}. To start "
                     f"afresh, run `actonce {command} {shlex.quote(task)}` once no replica has the former poll. To run "
-                    "both, declare both on this replica."
+                    "both, declare both on this replica.",
                 )
 
     def _is_in_use(self, task: str) -> bool:

@@ -27,6 +27,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from actonce.core.ownership import owner
+from actonce.core.problems import Problem
 from actonce.core.world import World, nothing
 from actonce.features.sources.backoff import AGAIN_S_MAX, pause_s
 from actonce.features.sources.lost_cursors import LostCursors
@@ -206,14 +207,15 @@ class Polls:
         backoff_s = pause_s(self._failures[poll.name], self._world.rng.random(), max(AGAIN_S_MAX, poll.period_s))
         return max(backoff_s, asked_s)
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Problem]:
         """A health warning for each source that waits for a lost cursor, or whose last call failed on this replica."""
         yield from self._lost_cursors.warnings()
         for name, times in sorted(self._failures.items()):
             if self._executor.has(self._agent.polls[name].task):
-                yield (
+                yield Problem(
+                    f"source fails: {name}",
                     f"source {name!r}: {times} calls in a row failed, the last with {self._errors[name]}. No "
-                    "new items arrive until a call succeeds. Fix the error if it persists."
+                    "new items arrive until a call succeeds. Fix the error if it persists.",
                 )
 
     def facts(self) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from actonce.core.errors import ConfigError, MessageInvalid
 from actonce.core.journal import Recovered
+from actonce.core.problems import Problem
 from actonce.core.world import World
 from actonce.mesh.discovery import Discovery
 from actonce.mesh.followers.dissemination import Dissemination
@@ -117,14 +118,15 @@ class LinkRouter:
             self.joins[address] = "" if reach is Reach.DENIED else reason
         (self._dissemination if self.follow else self._mesh).dial_failed(address, reach, reason)
 
-    def unanswered(self) -> list[str]:
+    def unanswered(self) -> list[Problem]:
         """The addresses to join at which there is no replica, each in a sentence."""
         broker = self._world.broker
         out_of_reach = broker.where if broker is not None and broker.problem else ""  # it has a warning of its own
         return [
-            (
+            Problem(
+                f"unanswered join: {at}",
                 f"no replica answers at {at} (--join): {why}. This replica cannot join through it. Start a replica "
-                "there, or correct the address."
+                "there, or correct the address.",
             )
             for at, why in sorted(self.joins.items())
             if why and at != out_of_reach

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from actonce.core.problems import Problem
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.wire.messages import HELD_MS_MAX, Stalled
@@ -89,10 +90,12 @@ class EngineStalls:
         """The totals, under `stalls` in `/status`."""
         return self._status.copy()
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Problem]:
         """The latest GIL stall of each replica, if it is recent."""
         now = self._world.now()
-        return (text for _, (at, text) in sorted(self._warnings.items()) if now - at < WARN_S)
+        for name, (at, text) in sorted(self._warnings.items()):
+            if now - at < WARN_S:
+                yield Problem(f"GIL held: {name}", text)
 
     def tick(self) -> None:
         """Count this tick if it is late."""

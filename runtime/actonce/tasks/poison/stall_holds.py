@@ -19,6 +19,7 @@ import math
 from collections.abc import Iterator, Mapping
 
 from actonce.core.ownership import Member, owner
+from actonce.core.problems import Problem
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.condition import Condition
@@ -85,14 +86,15 @@ class StallHolds:
         """Forget a task that has ended, or is no longer deferred."""
         self._held.pop(task, None)
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Problem]:
         """A warning that names the tasks that are deferred now, if there are any."""
         held = [task for task in self._held if self.reason(task, self._ledger.task(task)) is not None]
         if held:
-            yield (
+            yield Problem(
+                "deferred tasks",
                 f"tasks that may have frozen a silent replica are not taken over: {some_of(held)}. "
                 "They wait for it, since they could freeze this replica too. If this lasts, cancel them with "
-                "`actonce cancel`, and restart the silent replicas."
+                "`actonce cancel`, and restart the silent replicas.",
             )
 
     def reason(self, task: str, state: TaskState) -> str | None:
