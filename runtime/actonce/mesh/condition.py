@@ -28,6 +28,10 @@ class Condition(IntFlag):
 
 
 KNOWN = Condition(sum(Condition))
+OVERLOADED = 64
+"""A further bit of `Heartbeat.condition`: the sender's engine has stalled lately. It is no `Condition`, because it
+serves only warnings. Nobody is excluded for it, since the same load would then fall on fewer replicas.
+"""
 STORAGE_STALLED = Condition.DISK_STALLED | Condition.BLOBS_STALLED
 FAILED = STORAGE_STALLED | Condition.LOOP_STUCK
 """A replica that is excluded for one of these cannot give back its grants and permits, so their leases end."""

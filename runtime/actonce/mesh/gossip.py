@@ -25,6 +25,7 @@ from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.anti_entropy import AntiEntropy
 from actonce.mesh.archive_sync import ArchiveSync
+from actonce.mesh.condition import OVERLOADED
 from actonce.mesh.discovery import Discovery
 from actonce.mesh.guarded_push import GuardedPush
 from actonce.mesh.membership import Membership
@@ -641,7 +642,7 @@ class Gossip:
             first=first,
             throttled=tuple(sorted(load.throttled)),
             disk=int(self.disk.get().disk_level),
-            condition=int(self._membership.condition),
+            condition=int(self._membership.condition) | (OVERLOADED if self._membership.is_overloaded else 0),
             held_ms=round(1000 * (self._world.now() - peer.beat_at)) if peer.beat_at > -math.inf else 0,
             round_trip_ms=max(1, round(1000 * self._membership.round_trip_s)),
         )

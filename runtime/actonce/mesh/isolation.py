@@ -53,7 +53,7 @@ class Isolation:
         quiet = self._membership.quiet_members(self._membership.settings.suspicion_s * QUIET_SHARE)
         return any(member.name not in self._linked_directly for member in quiet)
 
-    def warnings(self) -> Iterator[Problem]:
+    def warnings(self, *, advice: str) -> Iterator[Problem]:
         """A health warning while the broker is unreachable."""
         broker = self._world.broker
         if broker is None or not broker.problem:
@@ -63,5 +63,5 @@ class Isolation:
             consequence = "This replica does not act, and declares nobody dead, until the broker is back."
         yield Problem(
             "broker unreachable",
-            f"the broker {broker.where} is unreachable: {broker.problem}. {consequence} Restore it or the network.",
+            f"the broker {broker.where} is unreachable: {broker.problem}. {consequence} {advice}",
         )

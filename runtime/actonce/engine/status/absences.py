@@ -7,6 +7,7 @@ which is not over for that.
 from __future__ import annotations
 
 from actonce.engine.engine import Engine
+from actonce.engine.status import overload
 
 MISSING = "missing replicas"
 """The key of the warning about replicas that are out of the mesh."""
@@ -21,4 +22,6 @@ def keys(engine: Engine) -> list[str]:
             found += [f"silent: {name}", f"no promise: {name}"]
             if not peer.linked:
                 found.append(f"no link: {name}")
+            if peer.is_overloaded:
+                found.append(overload.key(name))
     return found

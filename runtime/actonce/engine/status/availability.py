@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from actonce.engine.engine import Engine
-from actonce.engine.status import elections
+from actonce.engine.status import elections, overload
 from actonce.engine.status.results import AvailabilityStatus
 from actonce.guards.roster import Voter
 
@@ -46,8 +46,9 @@ def _missing_voters(engine: Engine) -> str | None:
     consequence = "Work goes on, because the others are a majority."
     if len(heard) <= version.majority:
         consequence += f" It stops if one more fails, so keep these running: {', '.join(heard)}."
+    action = overload.advice(engine, missing, elections.RESTORE)
     return (
-        f"{_unreachable(missing, len(version.voters), 'voters')}. {consequence} {elections.RESTORE} If {missing[0]} "
+        f"{_unreachable(missing, len(version.voters), 'voters')}. {consequence} {action} If {missing[0]} "
         f"is lost for good, replace it, and run `actonce retire {missing[0]}`."
     )
 
@@ -85,7 +86,7 @@ def _gone_replicas(engine: Engine) -> str | None:
     goes_on = " Work goes on here." if not needs_votes or engine.electorate.has_majority else ""
     return (
         f"{_unreachable(gone, known, 'replicas')}. If they are still up, unguarded tasks may run twice.{goes_on} "
-        f"{BRING_BACK}"
+        f"{overload.advice(engine, gone, BRING_BACK)}"
     )
 
 

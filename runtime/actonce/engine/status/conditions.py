@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
-from actonce.engine.status import elections
+from actonce.engine.status import elections, overload
 from actonce.mesh.condition import UNFIT, Condition, describe, gravest
 
 _DISK = "Check its volume, or replace the replica."
@@ -49,6 +49,8 @@ def _warning(engine: Engine, name: str, condition: Condition, round_trip_s: floa
     else:
         consequence = "Every post and every start of a turn waits for one of them."
     action = _ACTIONS[cause]
+    if action == _LINKS:  # the round trips of an overloaded replica are long too
+        action = overload.advice(engine, [name], action)
     if cause is Condition.LOOP_STUCK:
         action += " " + elections.restart_advice(engine, "Then restart the replica.", [name])
     causes = [f"{describe(bit)}: {name}" for bit in condition]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
+from actonce.engine.status import overload
 from actonce.engine.status.results import OverlayStatus, ReplicaRow
 from actonce.mesh.followers.dissemination import Dissemination
 from actonce_crdt import TaskState
@@ -21,7 +22,7 @@ to act.
 def degraded(engine: Engine) -> list[Problem]:
     """Health warnings about a follower without contact, or a mesh with too many members."""
     if engine.follow:
-        return _out_of_touch(engine.dissemination, engine.world.now())
+        return _out_of_touch(engine)
     count = len(engine.membership.view.members)
     if count > MESH_MAX:
         return [
@@ -34,23 +35,24 @@ def degraded(engine: Engine) -> list[Problem]:
     return []
 
 
-def _out_of_touch(dissemination: Dissemination, now: float) -> list[Problem]:
+def _out_of_touch(engine: Engine) -> list[Problem]:
+    dissemination = engine.dissemination
     if dissemination.in_touch:
         return []
-    age_s = dissemination.views.age_s(now)
+    age_s = dissemination.views.age_s(engine.world.now())
     if age_s == float("inf"):
         return [
             Problem(
                 "follower out of touch",
-                "this follower has not heard from any member yet. It shows only what its journal holds. Check "
-                "--join and the network.",
+                "this follower has not heard from any member yet. It shows only what its journal holds. "
+                + overload.advice(engine, (), "Check --join and the network."),
             )
         ]
     return [
         Problem(
             "follower out of touch",
-            f"this follower has not heard from any member for {age_s:.0f} s. Its data may be older than that. Check "
-            "the members and the network.",
+            f"this follower has not heard from any member for {age_s:.0f} s. Its data may be older than that. "
+            + overload.advice(engine, (), "Check the members and the network."),
         )
     ]
 

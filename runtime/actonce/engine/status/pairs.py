@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
+from actonce.engine.status import overload
 from actonce.engine.status.results import TieBreakerStatus
 from actonce.guards.tie_breaker import Found
 
@@ -68,9 +69,10 @@ def _trouble(engine: Engine) -> Problem | None:
         return None
     name = f"the tie-breaker {tie_breaker.where}"
     if tie_breaker.problem:
+        action = overload.advice(engine, (), "Restore it or the network.")
         return Problem(
             "tie-breaker unusable",
-            f"{name} cannot be used: {tie_breaker.problem}. {THEN_WAITS} Restore it or the network.",
+            f"{name} cannot be used: {tie_breaker.problem}. {THEN_WAITS} {action}",
         )
     if tie_breaker.found is Found.MISSING:
         return Problem(
@@ -81,7 +83,7 @@ def _trouble(engine: Engine) -> Problem | None:
         return Problem(
             "tie-breaker closed",
             f"{name} has let the other voter go on alone. This replica may lack its work, and waits for it. "
-            "Start it, or restore the network.",
+            + overload.advice(engine, (), "Start it, or restore the network."),
         )
     peers = engine.membership.member_peers()
     if len(peers) == 1 and peers[0].metadata is not None and not peers[0].metadata.breaks_ties:

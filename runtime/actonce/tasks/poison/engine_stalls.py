@@ -8,6 +8,8 @@ tell a held GIL from a stopped or starved process, and it reports with `gil_held
 is *blamed*. Otherwise all that it could not rule out are *suspected*. Peers are told of both, and `stall_holds.py`
 keeps them from taking such a task over. Only blame counts towards quarantine.
 
+Whatever the cause, a replica that has lately lost a whole contact window in late ticks reports itself as *overloaded*.
+
 The records live in RAM. A replica that restarts learns of such a task at its next stall.
 """
 
@@ -22,6 +24,7 @@ from functools import partial
 from actonce.core.problems import Problem
 from actonce.core.settings import Settings
 from actonce.core.world import World
+from actonce.mesh.membership import Membership
 from actonce.mesh.wire.messages import HELD_MS_MAX, Stalled
 from actonce.model.run import Run
 from actonce.model.stalls import StallsStatus
@@ -36,6 +39,10 @@ WARN_S = 600.0
 """How long `status` warns after a stall."""
 SUSPECTED_S = 600.0
 """How long a mere suspicion is remembered. It slows the failover of a task that may be innocent and run for days."""
+LATE_SHARE = 0.2
+"""Of the contact window: a tick that is so late counts towards overload. A round trip takes several such turns."""
+OVERLOAD_WINDOWS = 5
+"""Contact windows for which a late tick counts."""
 TASKS_SHOWN = 5
 REPEATS = 100
 """Heartbeats with which a report is repeated, since links may have broken during the stall."""
@@ -69,6 +76,7 @@ class EngineStalls:
         settings: Settings,
         name: str,
         ledger: Ledger,
+        membership: Membership,
         broadcast: Callable[[Stalled], None],
         note: Callable[[str], None],
     ) -> None:
@@ -76,10 +84,15 @@ class EngineStalls:
         self._settings = settings
         self._name = name
         self._ledger = ledger
+        self._membership = membership
         self._broadcast = broadcast
         self._note = note
         self._status = StallsStatus(count=0, seconds=0.0, longest_s=0.0, gil=0, task=None)
         self._ticked = math.inf
+        self._late_ticks: list[tuple[float, float]] = []
+        """When each recent late tick came, and by how much it was late."""
+        self.lost_s = 0.0
+        """The sum of those delays."""
         self._records: dict[str, _Record] = {}
         self._repeats: dict[Stalled, int] = {}
         """A report of our own stall -> with how many more heartbeats it is sent."""
@@ -107,6 +120,21 @@ class EngineStalls:
             status["count"] += 1
             status["seconds"] = round(status["seconds"] + late_s, 3)
             status["longest_s"] = round(max(status["longest_s"], late_s), 3)
+        if late_s >= LATE_SHARE * self._settings.contact_window_s:
+            self._late_ticks.append((now, late_s))
+        if self._late_ticks:
+            self._judge_load(now)
+
+    def _judge_load(self, now: float) -> None:
+        """An overload begins once a contact window is lost. It ends only when no tick has been late for a while."""
+        window_s = self._settings.contact_window_s
+        self._late_ticks = [(at, late_s) for at, late_s in self._late_ticks if now - at < OVERLOAD_WINDOWS * window_s]
+        self.lost_s = sum(late_s for _, late_s in self._late_ticks)
+        if not self._late_ticks:
+            self._membership.is_overloaded = False
+        elif self.lost_s >= window_s and not self._membership.is_overloaded:
+            self._membership.is_overloaded = True
+            self._note(f"this replica is overloaded: its engine has lost {self.lost_s:.1f} s")
 
     def beat(self) -> None:
         """Repeat recent reports, and forget the tasks that are over or no longer suspected."""
