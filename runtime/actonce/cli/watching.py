@@ -12,6 +12,7 @@ from actonce.cli.screen import Screen
 from actonce.cli.stopping import Stop
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.problems import Problem
+from actonce.core.slices import SLICE_S
 from actonce.engine.engine import Engine
 from actonce.engine.queries import MeshStatus, Queries
 from actonce.engine.status import partition_report
@@ -63,7 +64,7 @@ class _ReportWatch:
         if disputed != self._disputed and self._is_due:
             self._disputed = disputed
             self._steps = queries.disputes()
-            self._finished = advance(self._steps)
+            self._finished = advance(self._steps, queries.now)
 
     async def finish(self) -> None:
         """Read the rest, and print the summary. A report that takes long is read less often."""
@@ -77,7 +78,7 @@ class _ReportWatch:
         while finished is None:
             if self._stop.came():
                 return
-            finished = await self._replica.inspect(lambda _: advance(steps))
+            finished = await self._replica.inspect(lambda engine: advance(steps, Queries(engine).now))
             self._due_at = began_s + min(REPORT_PAUSE_S_MAX, (anyio.current_time() - began_s) / POLL_SHARE_MAX)
             self._is_due = False
         summary = partition_report.summary(finished.value)
@@ -85,6 +86,37 @@ class _ReportWatch:
         if summary is not None and counts != self._counts:
             self._screen.event("report", summary, **counts)
         self._counts = counts
+
+
+class _SnapshotRead:
+    """Takes one snapshot, in as many turns of the engine as that needs."""
+
+    def __init__(self, screen: Screen, report: _ReportWatch) -> None:
+        self._screen = screen
+        self._report = report
+        self._steps: Steps[Snapshot] | None = None
+        self._took_s = 0.0
+
+    async def finish(self, replica: Replica) -> tuple[Snapshot, float]:
+        """The snapshot, and the time that it took the engine. A handler that delays the replies adds none."""
+        while (finished := await replica.inspect(self._advance)) is None:
+            pass
+        return finished.value, self._took_s
+
+    def _advance(self, engine: Engine) -> Finished[Snapshot] | None:
+        queries = Queries(engine)
+        began_s = queries.now()
+        self._steps = self._steps or self._read(queries)
+        finished = advance(self._steps, queries.now)
+        # A turn that took longer was starved or stopped. The next snapshot must come soon enough to tell of that.
+        self._took_s += min(queries.now() - began_s, 2 * SLICE_S)
+        return finished
+
+    def _read(self, queries: Queries) -> Steps[Snapshot]:
+        status = (yield from queries.read_status()) if self._screen.wants_status else None
+        problems = yield from queries.read_problems()
+        self._report.begin(queries)
+        return Snapshot(mesh=queries.mesh(), degraded=problems, status=status)
 
 
 async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...]) -> None:
@@ -95,24 +127,13 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
             waiting, as during a change of the secret, unless its name is taken.
     """
 
-    def take_snapshot(engine: Engine) -> tuple[Snapshot, float]:
-        queries = Queries(engine)
-        began_s = queries.now()
-        snapshot = Snapshot(
-            mesh=queries.mesh(),
-            degraded=queries.problems(),
-            status=queries.status() if screen.wants_status else None,
-        )
-        report.begin(queries)
-        return snapshot, queries.now() - began_s
-
     last: Snapshot | None = None
     printed: dict[str, str] = {}
     report = _ReportWatch(replica, screen, stop)
     with anyio.move_on_after(POLL_S):  # a replica that settles at once need not say first that it has not
         await replica.settled()
     while not stop.came():
-        snapshot, took_s = await replica.inspect(take_snapshot)  # a blocking handler may delay the reply
+        snapshot, took_s = await _SnapshotRead(screen, report).finish(replica)
         began_s = anyio.current_time()
         _tell_changes(screen, last, snapshot)
         # Skip warnings that are gone by the next snapshot, as whenever a replica joins.

@@ -20,6 +20,8 @@ from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import has_model
 from actonce.engine.status.blobs import Placeholder, show_value
 from actonce.engine.status.previews import LargeMessage, message_start
+from actonce.engine.status.steps import SLICE
+from actonce.engine.status.turn_share import give_way
 from actonce_crdt import BlobRef, ValueInvalid, parse_ref, unpack_value
 from actonce_crdt.packing import LeadingFields
 
@@ -32,6 +34,9 @@ Loader = Callable[[BlobRef, bool], Awaitable[bytes | ActonceError]]
 Reserve = Callable[[int], Awaitable[None]]
 """Waits until there is memory for a value of this size."""
 _Result = TypeVar("_Result")
+
+_Place = tuple[Any, Any, Placeholder]
+"""A container, and the key under which it holds the placeholder."""
 
 
 class LargeValues:
@@ -144,7 +149,7 @@ class LargeValues:
 
     async def shorten_shared(self, report: object, *, before: Collection[str], bytes_max: int) -> None:
         """Values in pieces repeat each other. Give all but the last `bytes_max` of them only their first fields."""
-        for container, key, placeholder in reversed(list(_placeholders(report))):
+        for container, key, placeholder in reversed(await _placeholders(report)):
             if placeholder.ref.pieces:
                 bytes_max -= placeholder.ref.size
                 if bytes_max < 0:
@@ -159,7 +164,7 @@ class LargeValues:
             ValueUnavailable: with `whole`, no reachable replica has one of the blobs.
         """
         budget = REPORT_BYTES_MAX
-        messages_last = sorted(_placeholders(report), key=lambda found: isinstance(found[2], LargeMessage))
+        messages_last = sorted(await _placeholders(report), key=lambda found: isinstance(found[2], LargeMessage))
         for container, key, placeholder in messages_last:  # so that they take no budget from whole values
             ref = placeholder.ref
             if whole:
@@ -174,14 +179,27 @@ class LargeValues:
         return report
 
 
-def blob_bytes(report: object) -> int:
+async def blob_bytes(report: object) -> int:
     """The total size of the values that a report has placeholders for."""
-    return sum(placeholder.ref.size for _, _, placeholder in _placeholders(report))
+    return sum(placeholder.ref.size for _, _, placeholder in await _placeholders(report))
 
 
-def _placeholders(node: Any) -> Iterator[tuple[Any, Any, Placeholder]]:
+async def _placeholders(report: object) -> list[_Place]:
+    """Find the placeholders. A report may have 10,000 rows, so the search lets the loop turn."""
+    found = []
+    for number, place in enumerate(_walk(report), 1):
+        if place is not None:
+            found.append(place)
+        if number % SLICE == 0:
+            await give_way()
+    return found
+
+
+def _walk(node: Any) -> Iterator[_Place | None]:
+    """Yield each placeholder, and None after each container."""
     for key, child in node.items() if isinstance(node, dict) else enumerate(node) if isinstance(node, list) else ():
         if isinstance(child, Placeholder):
             yield node, key, child
         elif isinstance(child, dict | list):
-            yield from _placeholders(child)
+            yield from _walk(child)
+            yield None

@@ -290,17 +290,22 @@ class Control:
                 self._ledger.write(Shut(switch.key, self._ledger.stamp(), self._me, state.known))
 
     def open_tasks(self, target: Target) -> int:
-        """Count the tasks that a drain of this target still has to finish.
+        """Count the tasks that a drain of this kind, or of the agent, still has to finish.
 
-        Those are its open tasks, except for polls and for tasks that only wait. For a replica, they are those it holds.
+        Those are its open tasks, except for polls and for tasks that only wait.
         """
         sleepers = self._claims.sleepers
-        if target.replica is not None:
-            return sum(self._holds(target.replica, task) for task in sleepers.awake)
         counts = sleepers.awake_kinds.items()
         awake = sum(count for kind, count in counts if target.kind in (None, kind) and not kind.startswith(POLLER))
         return awake + self._ledger.dormant.awaiting(AWAITS_START, target.kind)
 
-    def _holds(self, replica: str, task: str) -> bool:
+    def awake_tasks(self) -> list[str]:
+        """The tasks that a drain of a replica may have to finish."""
+        return list(self._claims.sleepers.awake)
+
+    def holds(self, replica: str, task: str) -> bool:
+        """Whether a drain of this replica still has to finish the task."""
+        if task not in self._claims.sleepers.awake:
+            return False
         held: frozenset[Member] = self._claims.holders(self._ledger.tasks.resident[task])
         return any(member.name == replica for member in held)

@@ -1,5 +1,6 @@
 """What `actonce run` tells of a replica while it runs."""
 
+import json
 import logging
 from collections.abc import Callable
 from typing import Any, cast
@@ -16,73 +17,85 @@ from actonce.cli.show import print_lines
 from actonce.cli.stopping import Stop
 from actonce.cli.watching import _check_denials, _tell_degraded, watch, watch_leaving
 from actonce.core.errors import ConfigError, JournalFailed
+from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
-from actonce.engine.queries import MeshStatus
+from actonce.engine.queries import MeshStatus, Queries
 from actonce.engine.status.health import DENIAL_S
+from actonce.engine.status.steps import finish
 from actonce.server.replica import Replica
 
 
-def test_what_goes_on_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
-    told: list[str] = []
-    with make_screen("a", as_json=False) as screen:
-        for facts in (["no link to b", "no lock service since 1 s"], ["no lock service since 2 s"], []):
-            _tell_degraded(screen, told, facts)
-            told = facts
+def tell(*snapshots: list[Problem], as_json: bool = False) -> None:
+    told: dict[str, str] = {}
+    with make_screen("a", as_json=as_json) as screen:
+        for problems in snapshots:
+            _tell_degraded(screen, told, problems)
+
+
+def test_what_goes_on_is_told_once_whatever_its_words(capsys: pytest.CaptureFixture[str]) -> None:
+    link = Problem("no link: b", "no link to b")
+    tell([link, Problem("locks", "no lock service since 1 s")], [Problem("locks", "it refuses us")], [])
     assert [line.removeprefix("a: ") for line in capsys.readouterr().out.splitlines()] == [
         "degraded: no link to b",
         "degraded: no lock service since 1 s",
         "no longer: no link to b",
-        "no longer: no lock service since 2 s",
+        "no longer: no lock service since 1 s",
     ]
 
 
-@pytest.mark.parametrize(
-    "facts",
-    [
-        (
-            "source 'room' failed once: no route; it starts again in 1 s",
-            "source 'room' failed 2 times in a row: no route; it runs again",
-            "source 'room' failed 3 times in a row: no route; it starts again in 4 s",
-        ),
-        (
-            "source 'news': 1 calls in a row failed, the last with X",
-            "source 'news': 2 calls in a row failed, the last with X",
-        ),
-        (
-            "sink room is backing off after 5 failures in a row: X",
-            "sink room is backing off after 6 failures in a row: X",
-        ),
-        (
-            "llm/tokens: 12 more units were used here than estimated",
-            "llm/tokens: 3400 more units were used here than estimated",
-        ),
-        (
-            "minority side (1 of 3 voters reachable): 1 task waits for a majority",
-            "minority side (1 of 3 voters reachable): 2 tasks wait for a majority",
-        ),
-        (
-            "no live replica has a handler for kind 'old'. 8 tasks wait for one.",
-            "no live replica has a handler for kind 'old'. 9 tasks wait for one.",
-        ),
-        (
-            "stamps of b are 60 minutes ahead of the local clock. X",
-            "stamps of b are 59 minutes ahead of the local clock. X",
-        ),
-        (
-            "copying the archive of b: 900 of at most 30,000 rows, 9 MB. X",
-            "copying the archive of b: 1,200 of at most 30,100 rows, 12 MB. X",
-        ),
-        ("the archive has 1 damaged row, such as X", "the archive has 2 damaged rows, such as X"),
-    ],
-    ids=["listener", "poll", "sink", "overshoot", "minority", "handler", "clock", "catch-up", "damage"],
-)
-def test_what_goes_on_failing_is_told_once(facts: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
-    told: list[str] = []
+def test_a_problem_that_gets_worse_is_told_and_is_not_over(capsys: pytest.CaptureFixture[str]) -> None:
+    near, reached = Problem("near", "9 of 10"), Problem("reached", "10 of 10", implies=["near"])
+    tell([near], [reached], [near], [], as_json=True)
+    events = map(json.loads, capsys.readouterr().out.splitlines())
+    assert [(event["event"], event["problem"], event["fact"]) for event in events] == [
+        ("degraded", "near", "9 of 10"),
+        ("degraded", "reached", "10 of 10"),
+        ("recovered", "reached", "10 of 10"),
+        ("recovered", "near", "9 of 10"),
+    ]
+
+
+async def watch_for(lab: Lab, told: dict[str, str], seconds: float) -> None:
     with make_screen("a", as_json=False) as screen:
-        for fact in facts:
-            _tell_degraded(screen, told, [fact])
-            told = [fact]
-    assert capsys.readouterr().out.splitlines() == [f"a: degraded: {facts[0]}"]
+        for _ in range(round(seconds * 10)):
+            _tell_degraded(screen, told, finish(Queries(lab.engine("a")).read_problems()))
+            await anyio.sleep(0.1)
+
+
+def test_a_disk_that_goes_on_filling_has_not_recovered(capsys: pytest.CaptureFixture[str]) -> None:
+    async def scenario() -> None:
+        lab, told = Lab(new_agent("kevin")), {}
+        engine = await lab.form()
+        for free_mib in (50, 40, 30):
+            lab.nodes["a"].disk.free_bytes = free_mib << 20
+            await watch_for(lab, told, 1.0)
+        lines = capsys.readouterr().out
+        assert (lines.count("degraded: the disk has"), lines.count("no longer")) == (1, 0)
+        lab.nodes["a"].disk.free_bytes = 100 * engine.settings.disk_reserve_bytes
+        await watch_for(lab, told, 1.0)
+        assert "no longer: the disk has 50.0 MiB free" in capsys.readouterr().out
+
+    run(scenario)
+
+
+def test_a_replica_that_stays_away_is_not_told_to_be_back(capsys: pytest.CaptureFixture[str]) -> None:
+    """Its warning changes: it is silent, then unreachable, and then the majority is gone too."""
+
+    async def scenario() -> None:
+        lab, told = Lab(new_agent("kevin", guard="majority"), "abc", roster=("a", "b", "c")), {}
+        await lab.form()
+        for name in "bc":
+            lab.pause(name)
+            await watch_for(lab, told, 4.0)
+        assert told.keys() >= {"silent: b", "missing replicas", "no majority"}
+        lines = capsys.readouterr().out.splitlines()
+        assert [line for line in lines if "no longer" in line and "no longer: contact" not in line] == []
+        for name in "bc":
+            lab.resume(name)
+        await watch_for(lab, told, 8.0)
+        assert told == {}
+
+    run(scenario)
 
 
 def test_words_of_strangers_do_not_command_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:

@@ -12,6 +12,7 @@ from tests.simulation.mesh import Mesh, Plan
 
 from actonce.core.settings import LAN
 from actonce.engine.status import counts
+from actonce.engine.status.steps import finish
 from actonce.features.effects.stalls import Stalls
 from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import Doubt
@@ -133,7 +134,7 @@ def test_a_receipt_that_returns_with_a_dead_sender_ends_the_skip():
                 return receipt
 
         def skipped():
-            return counts.skipped(mesh.engine("b").ledger)
+            return finish(counts.skipped(mesh.engine("b").ledger))
 
         mesh = Mesh(
             0,

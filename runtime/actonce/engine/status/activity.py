@@ -8,7 +8,7 @@ from typing import TypedDict
 from actonce.core.archive import AWAITS_SIGNAL
 from actonce.engine.census import Category
 from actonce.engine.engine import Engine
-from actonce.engine.status import counts, waits
+from actonce.engine.status import counts, findings, waits
 from actonce.engine.status.steps import Steps, slices
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.reclaim import RECLAIM
@@ -47,6 +47,7 @@ class Activity(TypedDict):
 
 def activity(engine: Engine) -> Steps[Activity]:
     """Read the activity. The cost grows neither with the archive nor with the number of sleeping or queued tasks."""
+    found = yield from findings.read(engine)
     signals = yield from _count_signal_waits(engine)
     until_s, intervals = engine.throughput.history()
     return Activity(
@@ -54,9 +55,9 @@ def activity(engine: Engine) -> Steps[Activity]:
         kinds=kinds(engine),
         attention=Attention(
             signals=signals,
-            doubts=sum(1 for _ in engine.doubts.open()),
-            skipped=counts.skipped(engine.ledger),
-            held=len(engine.waits.holds.held()),
+            doubts=found.doubts,
+            skipped=found.skipped,
+            held=len(found.held),
         ),
         dead_letters=counts.dead_letters(engine).total(),
         history=History(

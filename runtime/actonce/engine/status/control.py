@@ -15,8 +15,9 @@ from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotConfirmed
 from actonce.core.problems import Problem
 from actonce.engine.status.results import ControlResult, ControlRow
+from actonce.engine.status.steps import Steps, slices
 from actonce.tasks.control import Control
-from actonce.tasks.control_state import ActiveControls, describe, target_of
+from actonce.tasks.control_state import ActiveControls, Target, describe, target_of
 from actonce_crdt import Switch, TaskState, stamp_wall_s
 
 CONSEQUENCES = {
@@ -82,13 +83,14 @@ def held(controls: ActiveControls, state: TaskState, owner: str) -> str | None:
     return f"does not start: {why}. {RESUME}" if why else None
 
 
-def result(controls: ActiveControls, control: Control, ordered: Ordered) -> ControlResult:
+def result(controls: ActiveControls, control: Control, ordered: Ordered) -> Steps[ControlResult]:
     """The outcome of a control command.
 
     `open` counts the tasks that a drain of its target still has to finish. `also` lists the other commands in force.
     After a resume that includes those for the same target, so that the operator sees if one still holds it back.
     """
     target = target_of(ordered.switch.key)
+    open_tasks = yield from _open_tasks(control, target)
     is_resume = ordered.switch.mode == "run"  # a resume ends only the commands that its replica had read
     others = [switch for switch in controls.all if is_resume or switch.key != target.key]
     return {
@@ -97,7 +99,7 @@ def result(controls: ActiveControls, control: Control, ordered: Ordered) -> Cont
         "confirmed": list(ordered.confirmed),
         "missing": dict(ordered.missing),
         "beyond": list(ordered.beyond),
-        "open": control.open_tasks(target),
+        "open": open_tasks,
         "also": [describe(switch) for switch in others],
     }
 
@@ -118,3 +120,13 @@ def undone(ordered: Ordered) -> NotConfirmed:
     """The error for an emergency stop that was ended while the caller waited for confirmations."""
     names = tuple(dict(ordered.missing))
     return NotConfirmed(f"the emergency stop was ended before {', '.join(names)} had confirmed it", names)
+
+
+def _open_tasks(control: Control, target: Target) -> Steps[int]:
+    if target.replica is None:
+        return control.open_tasks(target)
+    count = 0
+    for tasks in slices(control.awake_tasks()):
+        count += sum(control.holds(target.replica, task) for task in tasks)
+        yield
+    return count

@@ -7,7 +7,7 @@ census, and archived ones by the archive's totals. Only those that fit no group 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import chain
 
 from actonce.engine.census import Category, Group
@@ -29,6 +29,8 @@ from actonce_crdt import EffectState, State, TaskState
 
 TASKS_PER_STEP = 8
 """Tasks that one step classifies. Their dependencies may have to be read from the archive."""
+CHECKS_PER_STEP = 16
+"""The same for effects, and for other checks that read only RAM."""
 
 
 def tasks(engine: Engine, state_of: Callable[[str, TaskState], str]) -> Steps[Counter[str]]:
@@ -91,7 +93,7 @@ def unsettled_effects(state: State) -> set[str]:
     return (state.effects.keys() & state.disputes.disputed.keys()).union(state.disputes.unanswered)
 
 
-def effects(ledger: Ledger, state_of: Callable[[EffectState], str]) -> Counter[str]:
+def effects(ledger: Ledger, state_of: Callable[[EffectState], str]) -> Steps[Counter[str]]:
     """Count the effects by state.
 
     `state_of` classifies only the `unsettled_effects`. The other resident ones have a receipt, and are counted as
@@ -99,26 +101,42 @@ def effects(ledger: Ledger, state_of: Callable[[EffectState], str]) -> Counter[s
     """
     state = ledger.state
     unsettled = unsettled_effects(state)
-    found = Counter(map(state_of, map(Refusals(state).effect, unsettled)))
-    found["posted"] += len(state.effects) - len(unsettled)
+    found = Counter(posted=len(state.effects) - len(unsettled))
     for label, count in _archived_effects(ledger).items():
         found[archived_effect_state(label)] += count
+    found += yield from _tally(ledger, unsettled, state_of)
     return found
 
 
-def doubts(ledger: Ledger) -> int:
+def doubts(ledger: Ledger) -> Steps[int]:
     """The number of effects that were ever in doubt."""
     state = ledger.state
-    refusals = Refusals(state)
-    resident = sum(was_doubt(refusals.effect(key)) for key in state.effects.keys() & state.disputes.disputed.keys())
-    return resident + sum(count for label, count in _archived_effects(ledger).items() if archived_was_doubt(label))
+    archived = sum(count for label, count in _archived_effects(ledger).items() if archived_was_doubt(label))
+    resident = yield from _tally(ledger, state.effects.keys() & state.disputes.disputed.keys(), was_doubt)
+    return resident[True] + archived
 
 
-def skipped(ledger: Ledger) -> int:
+def skipped(ledger: Ledger) -> Steps[int]:
     """The number of skipped effects that no operator has dealt with."""
-    state = ledger.state
-    resident = sum(needs_review(state.effects[key]) for key in state.disputes.unanswered)
-    return resident + (_archived_effects(ledger)[SKIPPED] if SKIPPED in ledger.archive.head.effects else 0)
+    count = _archived_effects(ledger)[SKIPPED] if SKIPPED in ledger.archive.head.effects else 0
+    for keys in slices(ledger.state.disputes.unanswered, CHECKS_PER_STEP):
+        resident = ledger.state.effects
+        count += sum(needs_review(resident[key]) for key in keys if key in resident)
+        yield
+    return count
+
+
+def _tally[Label](
+    ledger: Ledger, keys: Iterable[str], label_of: Callable[[EffectState], Label]
+) -> Steps[Counter[Label]]:
+    """Count these resident effects by a label. One that is archived meanwhile is left out."""
+    found = Counter[Label]()
+    for batch in slices(keys, CHECKS_PER_STEP):
+        state = ledger.state
+        refusals = Refusals(state)
+        found.update(label_of(refusals.effect(key)) for key in batch if key in state.effects)
+        yield
+    return found
 
 
 def _archived_effects(ledger: Ledger) -> Counter[str]:

@@ -15,6 +15,7 @@ from actonce.core.errors import ArchiveDamaged
 from actonce.core.http_protocol import join_pages
 from actonce.core.times import moment
 from actonce.engine.engine import Engine
+from actonce.engine.status import findings
 from actonce.engine.status import memory as memory_report
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.timeline import Timeline, timeline
@@ -87,7 +88,8 @@ def status(engine: Engine, conversation: str) -> ErasureStatus | None:
 def unfinished_work(engine: Engine, conversation: str) -> Steps[str | None]:
     """Describe a side effect in doubt, or an unfinished descendant of a turn, which an erasure would drop."""
     ledger = engine.ledger
-    doubts = {doubt.effect.intent.task: doubt.key for doubt in engine.doubts.open() if doubt.effect.intent is not None}
+    unresolved = yield from findings.open_doubts(engine)
+    doubts = {doubt.effect.intent.task: doubt.key for doubt in unresolved if doubt.effect.intent is not None}
     resident = yield from resident_links(ledger.state)
     for task in family(ledger.archive, resident, conversation):
         yield

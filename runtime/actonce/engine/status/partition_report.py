@@ -45,6 +45,7 @@ from actonce.mesh.texts import Texts
 from actonce_crdt import (
     SHAPES,
     Cell,
+    CellState,
     Claim,
     Done,
     Doubt,
@@ -109,7 +110,11 @@ def _leaves_doubt(resolution: Row) -> bool:
 
 def memory(state: State, keys: list[str], store: MemoryStore | None = None) -> Iterator[Row]:
     """Places in memory with concurrent values that nobody has replaced. `store` adds the archive."""
-    for key, cells in (store or MemoryStore(state)).conflicts(LOOK_MAX):
+    return _memory_rows((store or MemoryStore(state)).conflicts(LOOK_MAX))
+
+
+def _memory_rows(conflicts: Iterator[tuple[str, CellState]]) -> Iterator[Row]:
+    for key, cells in conflicts:
         place = parse_place(key)
         writes = cells.counted()
         if place is None:
@@ -182,7 +187,10 @@ def read_report(state: State, store: MemoryStore | None, *, view_of: Callable[[s
             if section is not memory:  # that section does not go by keys, and is read once below
                 found[name] += section(view, [key])
         yield
-    found["memory"] = list(memory(state, [], store))
+    store = store or MemoryStore(state)
+    for place in store.possible_conflicts(LOOK_MAX):
+        found["memory"] += _memory_rows(store.conflicts_among([place]))
+        yield
     found["not_looked_at"] = left_out
     return found
 

@@ -7,12 +7,13 @@ than a bounded part of the read. These steps have nothing to do with `ctx.step`.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import TypeAlias, TypeVar
 
-import anyio.lowlevel
+from actonce.core.slices import one_slice
+from actonce.engine.status.turn_share import admission, give_way, loop_clock
 
 _Result = TypeVar("_Result")
 
@@ -31,10 +32,14 @@ class Finished[Result]:
     value: Result
 
 
-def advance[Result](steps: Steps[Result]) -> Finished[Result] | None:
-    """Run one turn's share of a read. None means that it has not finished."""
+def _stopped_clock() -> float:
+    return 0.0
+
+
+def advance[Result](steps: Steps[Result], now: Callable[[], float] = _stopped_clock) -> Finished[Result] | None:
+    """Run one turn's share of a read, which the clock `now` may cut short. None means that it has not finished."""
     try:
-        for _ in range(STEPS_PER_TURN):
+        for _ in one_slice(now, range(STEPS_PER_TURN)):
             next(steps)
     except StopIteration as end:
         return Finished(end.value)
@@ -57,6 +62,8 @@ def slices[Item](items: Iterable[Item], size: int = SLICE) -> Iterator[list[Item
 
 async def paced[Result](steps: Steps[Result]) -> Result:
     """Run a read to its end on this thread, and let its event loop turn between its parts."""
-    while (finished := advance(steps)) is None:
-        await anyio.lowlevel.checkpoint()
+    now = loop_clock()
+    await admission()
+    while (finished := advance(steps, now)) is None:
+        await give_way()
     return finished.value

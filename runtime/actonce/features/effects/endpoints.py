@@ -275,7 +275,8 @@ class EndpointPools:
                         Problem(
                             f"sink refuses: {name} {endpoint.label}",
                             f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: "
-                            f"{reasons[-1]}. Tasks that post there fail. Fix the cause, then `actonce dead retry` them.",
+                            f"{reasons[-1]}. Tasks that post there fail. Fix the cause, then "
+                            "`actonce dead retry` them.",
                         )
                     )
         return warnings

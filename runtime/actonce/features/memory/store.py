@@ -268,8 +268,16 @@ class MemoryStore:
 
     def conflicts(self, limit: int) -> Iterator[tuple[str, CellState]]:
         """The places with concurrent writes, by key: those in the document, and up to `limit` from the archive."""
+        return self.conflicts_among(self.possible_conflicts(limit))
+
+    def possible_conflicts(self, limit: int) -> list[str]:
+        """The keys that `conflicts` looks at."""
         keys = {key for key in list(self.state.cells) if not key.startswith(("l:", "t:"))}
-        for key in sorted(keys.union(islice(self.archived_conflicts(), limit))):
+        return sorted(keys.union(islice(self.archived_conflicts(), limit)))
+
+    def conflicts_among(self, keys: list[str]) -> Iterator[tuple[str, CellState]]:
+        """Those of these places that have concurrent writes. Each costs a read of the archive."""
+        for key in keys:
             state = _join_row(self.state.cells.get(key, _NO_CELLS), self._row(key), partial=True)
             if len(state.live) > 1:
                 yield key, self.cell(key, partial=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from actonce.core.problems import Problem
@@ -84,13 +84,13 @@ class Standstills:
         """Stop reporting a schedule, as when it was paused, replaced or deleted."""
         self._blockers.pop(name, None)
 
-    def count(self) -> int:
-        """Count the schedules that stand still."""
-        return sum(map(len, self._by_kind().values()))
+    def names(self) -> list[str]:
+        """The schedules that may stand still."""
+        return list(self._blockers)
 
-    def warnings(self) -> Iterator[Problem]:
-        """Give a health warning for each kind that stands still, and for each full queue."""
-        for kind, tasks in sorted(self._by_kind().items()):
+    def warnings(self, blockers: dict[str, list[str]]) -> Iterator[Problem]:
+        """Give a health warning for each kind that has `blockers`, and for each full queue."""
+        for kind, tasks in sorted(blockers.items()):
             yield Problem(f"schedule stands still: {kind}", _warning(kind, tasks))
         for name, schedule in sorted(self._declared.items()):
             if self.is_full(schedule):
@@ -99,15 +99,15 @@ class Standstills:
                     f"schedule {name!r} skips new occurrences, because {QUEUED_MAX} are queued. {_OVERFLOW_CURE}",
                 )
 
-    def _by_kind(self) -> dict[str, list[str]]:
-        tasks: dict[str, list[str]] = {}
-        for name, task in list(self._blockers.items()):
+    def blockers_of(self, names: Iterable[str]) -> Iterator[tuple[str, str]]:
+        """Yield the kind and the unfinished task of each of these schedules that still stands still."""
+        for name in filter(self._blockers.__contains__, names):
+            task = self._blockers[name]
             state = self._ledger.task(task)
             if state.task is not None and state.done is None:
-                tasks.setdefault(state.task.kind, []).append(task)
+                yield state.task.kind, task
             else:
                 self.forget(name)
-        return tasks
 
 
 def _warning(kind: str, tasks: list[str]) -> str:

@@ -5,7 +5,7 @@ A deploy or a rollback restarts replicas, so no replica has to know which code t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 
 from actonce.core.world import World
@@ -132,10 +132,19 @@ class Holds:
         """Wake the held tasks after a change of the members."""
         if self._seen and self._seen_version != self._membership.version:
             self._seen_version = self._membership.version
-            for task in self.held():
+            for task in self.held_among(self.seen()):
                 self._sleepers.recheck(task)
 
-    def held(self) -> list[str]:
-        """The tasks that are held now."""
-        self._seen = {task: None for task in self._seen if is_held(self._ledger.task(task))}
-        return [task for task in self._seen if task in self._sleepers.asleep]
+    def seen(self) -> list[str]:
+        """The tasks that may be held."""
+        return list(self._seen)
+
+    def held_among(self, tasks: Iterable[str]) -> list[str]:
+        """Those of these tasks that are held now."""
+        held = []
+        for task in tasks:
+            if not is_held(self._ledger.task(task)):
+                self._seen.pop(task, None)
+            elif task in self._sleepers.asleep:
+                held.append(task)
+        return held

@@ -19,6 +19,7 @@ from actonce.core.http_protocol import HEALTH_PATHS, JSON
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
+from actonce.engine.status.turn_share import admission
 from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Caller, has_conversation_token
 from actonce.server.http.allowances import Allowance, Allowances
 from actonce.server.http.bodies import convert_body, read_body
@@ -263,6 +264,8 @@ class HttpApi:
 async def _run_handler(call: Call, arguments: dict[str, Any]) -> object:
     """Run the route's handler, and have a write confirmed as `Route.guard` says."""
     route = call.route
+    if route.method in SAFE_METHODS:
+        await admission()  # even a short read takes long if a thousand arrive together
     try:
         if route.method in SAFE_METHODS or isinstance(route.guard, Exempt):
             return await route.handler(call, **arguments)

@@ -167,7 +167,7 @@ class Call:
 
     async def report(self, report: object, *, whole: bool = False) -> HttpResponse:
         """Answer with a report that may hold placeholders for large values."""
-        size = blob_bytes(report)
+        size = await blob_bytes(report)
         if size:
             await self.values.fill_in(report, whole=whole)
         return await self.encode(report, size=size)

@@ -76,10 +76,11 @@ LIMITS = (
 def metrics(queries: Queries) -> Steps[str]:
     """The whole page."""
     backlog = yield from queries.backlog()
+    counters = yield from queries.read_counters()
     meters = queries.meters()
     return "".join(
         [
-            *_replica(queries.counters(), queries.cell().slots.cell),
+            *_replica(counters, queries.cell().slots.cell),
             *_backlog(backlog, meters.kinds),
             *_events(meters),
             *_durations(meters),

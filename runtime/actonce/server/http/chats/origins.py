@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import anyio.lowlevel
-
 from actonce.engine.status.steps import STEPS_PER_TURN
+from actonce.engine.status.turn_share import give_way
 from actonce.server.http.call import Call
 from actonce.server.http.chats.messages import Origin
 
@@ -25,7 +24,7 @@ async def find_origins(call: Call, conversation: str, named: Mapping[int, str], 
     last_answers = {task: index for index, task in sorted(named.items())}
     for number, (task, index) in enumerate(sorted(last_answers.items(), key=lambda item: item[1]), 1):
         if number % STEPS_PER_TURN == 0:
-            await anyio.lowlevel.checkpoint()
+            await give_way()
         if task != stops and call.queries.has_answered(conversation, task):
             origins[task] = index, Origin(task)
             continue

@@ -16,6 +16,7 @@ from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
 from actonce.engine.retirement import DeathUnproved, Retired
 from actonce.engine.status.control import unconfirmed, undone
 from actonce.engine.status.results import ControlResult, ControlRow, RosterStatus, UpgradeStatus
+from actonce.engine.status.steps import paced
 from actonce.server.http.all_cells import ask_all, spans_cells
 from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call
@@ -120,9 +121,9 @@ async def _control_here(call: Call, body: Control, limit_s: float) -> tuple[int,
         if body.mode != "halt":
             raise
         progress = call.queries.control_progress(given[0], target)
-        facts = call.queries.control_result(progress)
+        facts = await paced(call.queries.control_result(progress))
         return 504, {"error": str(unconfirmed(progress, limit_s)), **facts}
-    facts = call.queries.control_result(confirmation)
+    facts = await paced(call.queries.control_result(confirmation))
     if confirmation.missing:  # the halt was ended before all had confirmed it
         return 409, {"error": str(undone(confirmation)), **facts}
     if "switch" in call.query:  # internal to the Python API, which returns the entry

@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any, TypedDict
 
-import anyio.lowlevel
 from msgspec import Meta, Struct, structs
 
 from actonce.client.session import RouteCall
@@ -20,11 +19,13 @@ from actonce.core.auth.tokens import Scope
 from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid
 from actonce.core.filters import ANSWERS, BATCH_MAX, DONE, Filters, error_group, lacks_unit
 from actonce.core.sink import SINK_PREFIX
+from actonce.core.slices import one_slice
 from actonce.engine.bulk import BulkAction, Ref
 from actonce.engine.bulk_answers import BulkAnswer
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
 from actonce.engine.status.steps import STEPS_PER_TURN, paced, slices
+from actonce.engine.status.turn_share import give_way
 from actonce.rows import BulkRow, Selected
 from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import one_of
@@ -143,7 +144,7 @@ async def _page(
                 is_owned = _cell_of(call, Ref.decode(row["ref"])) == row["cell"]
                 if (end is None or place >= end) and (is_owned or place not in rows):
                     rows[place] = row
-            await anyio.lowlevel.checkpoint()
+            await give_way()
     places = sorted(rows, reverse=True)[: selection.limit]
     if len(places) < len(rows):
         end = places[-1]
@@ -162,7 +163,7 @@ async def _tasks_here(call: Call, purpose: str, selection: Selection) -> Selecte
             place = Selected(kind=state.task.kind, ref=Ref.of(state, cell).encode(), cursor=cursor.encode())
             if row["state"] != "moved" or selection.state is not None:
                 rows.append({**({"cell": cell} if cell else {}), **row, **place})
-        await anyio.lowlevel.checkpoint()
+        await give_way()
     following = page.next.encode() if page.next else None
     return SelectedPage(rows=rows, next=following, damaged=call.queries.archive()["damaged"])
 
@@ -179,7 +180,7 @@ async def _effects_here(call: Call, selection: Selection, *, sink: str | None, s
             ref = Ref.of_effect(effect, state, cell)
             place = Selected(kind=state.task.kind, ref=ref.encode(), cursor=cursor.encode())
             rows.append({**({"cell": cell} if cell else {}), **row, **place})
-        await anyio.lowlevel.checkpoint()
+        await give_way()
     following = page.next.encode() if page.next else None
     return SelectedPage(rows=rows, next=following, damaged=call.queries.archive()["damaged"])
 
@@ -232,7 +233,7 @@ async def group_dead_letters(call: Call) -> ErrorGroups:
             group["count"] += 1
             group["kinds"] = sorted({*group["kinds"], row["kind"]})
             group["last_ended"] = max(group["last_ended"], row["ended"])
-        await anyio.lowlevel.checkpoint()
+        await give_way()
     return ErrorGroups(groups=sorted(groups.values(), key=lambda group: -group["count"]), next=page["next"])
 
 
@@ -317,10 +318,10 @@ async def _apply_here(call: Call, action: str, batch: Batch) -> list[BulkRow]:
     async with AsyncExitStack() as guards:
         for guard in sorted({call.queries.guard_of(ref.subject.partition("/")[0]) for ref in refs}):
             await guards.enter_async_context(call.confirming(guard, asks_first=not call.queries.is_acting()))
-        for some in slices(refs, STEPS_PER_TURN):
+        while some := refs[len(rows) : len(rows) + STEPS_PER_TURN]:
             _check_served(call, some)
-            rows += map(bulk.apply, some)
-            await anyio.lowlevel.checkpoint()
+            rows += map(bulk.apply, one_slice(call.queries.now, some))
+            await give_way()
         await call.command(call.commands.when_stored)
         await call.command(bulk.when_decided)
     _check_served(call, refs)  # the last copy of a split may have missed the commands

@@ -12,6 +12,7 @@ from actonce.core.errors import WrongState
 from actonce.core.settings import MIB
 from actonce.engine.status.erasure import ConversationExport, ErasureStatus
 from actonce.engine.status.steps import paced
+from actonce.engine.status.turn_share import give_way
 from actonce.model.conversations import conversation_id, split_conversation
 from actonce.server.http.call import Call
 from actonce.server.http.places import of_conversation
@@ -128,5 +129,5 @@ async def export_conversation(call: Call, conversation: ConversationPath) -> Htt
     await call.values.shorten_shared(found["tasks"], before=("messages",), bytes_max=HISTORIES_BYTES_MAX)
     for part in (*found["tasks"], *found["memory"].values()):
         await call.values.fill_in(part, whole=True)
-        await anyio.lowlevel.checkpoint()
+        await give_way()
     return await call.encode(found, size=sys.maxsize)

@@ -55,7 +55,7 @@ async def check_readiness(call: Call) -> HttpResponse:
     if not readiness["ready"] and call.queries.is_acting():
         readiness["acting"] = True
     if isinstance(call.access.admit(call.request), Caller):  # warnings quote errors, whose URLs may hold tokens
-        readiness["degraded"] = call.queries.warnings()
+        readiness["degraded"] = list(map(str, await paced(call.queries.read_problems())))
     return json_response(200 if readiness["ready"] else 503, readiness)
 
 
