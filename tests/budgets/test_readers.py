@@ -64,7 +64,7 @@ async def crowded(size):
         for number in range(size):
             lab.submit("a", kind, f"k{number}", f"k{number}")
     await lab.sure(lambda: len(list(engine.doubts.open())) == size)
-    await asyncio.sleep(15)  # the queued tasks become overdue
+    await lab.lapse(15)  # the queued tasks become overdue
     return HttpApi(engine)
 
 

@@ -59,7 +59,7 @@ async def watch_for(lab: Lab, told: dict[str, str], seconds: float) -> None:
     with make_screen("a", as_json=False) as screen:
         for _ in range(round(seconds * 10)):
             _tell_degraded(screen, told, finish(Queries(lab.engine("a")).read_problems()))
-            await anyio.sleep(0.1)
+            await lab.lapse(0.1)
 
 
 def test_a_disk_that_goes_on_filling_has_not_recovered(capsys: pytest.CaptureFixture[str]) -> None:
