@@ -16,7 +16,6 @@ from typing import Any
 import anyio
 
 from actonce.lab.bench import growth_report
-from actonce.lab.bench.figures import machine
 from actonce.lab.bench.speed import spreads
 from benchmarks import archive_healing, document, document_size
 from benchmarks.chats import compare as chat_comparison
@@ -31,6 +30,7 @@ from benchmarks.tables import commit, conditions, ratios, seconds, spread, table
 from benchmarks.turns import compare
 from benchmarks.turns.cells import Size, by_cells
 from benchmarks.turns.cluster import distance, faults
+from benchmarks.turns.cluster import speed as cluster_speed
 from benchmarks.turns.cluster import systems as clusters
 from benchmarks.turns.systems import SYSTEMS, System
 
@@ -116,23 +116,19 @@ def turns(options: Options) -> list[str]:
 
 
 def cluster(options: Options) -> list[str]:
-    """Agent turns over HTTP: guarded against Restate's cluster, and unguarded against one server."""
-    return _against_restate(options, "cluster", clusters.GUARDED_PAIR, clusters.UNGUARDED_PAIR)
+    """Agent turns over HTTP, against Restate's three nodes."""
+    return _against_restate(options, "cluster", clusters.GUARDED_PAIR)
 
 
-def cluster_without_pgo(options: Options) -> list[str]:
-    """Guarded turns against Restate's cluster, on a Python without profile-guided optimisation."""
-    if machine()["python_pgo"]:
-        raise NotMeasured("this Python is built with PGO")
-    return _against_restate(options, "without-pgo", clusters.GUARDED_PAIR)
+def unguarded(options: Options) -> list[str]:
+    """The same turns without the guard, against one Restate server."""
+    return _against_restate(options, "unguarded", clusters.UNGUARDED_PAIR)
 
 
-def _against_restate(options: Options, name: str, *pairs: Sequence[str]) -> list[str]:
+def _against_restate(options: Options, name: str, pair: Sequence[str]) -> list[str]:
     where = conditions(options.runs)
-    systems = [system for system in options.choose(clusters.SYSTEMS) if any(system.key in pair for pair in pairs)]
-    lines = compare.compare(
-        systems, runs=options.runs, turns=compare.TURNS, say=options.say, deploy=clusters.deployed, pairs=pairs
-    )
+    systems = [system for system in options.choose(clusters.SYSTEMS) if system.key in pair]
+    lines = cluster_speed.compare(systems, runs=options.runs, say=options.say, size=cluster_speed.Size())
     return [_repeat(f"python -m benchmarks --only {name}", where), "", *lines]
 
 
@@ -380,7 +376,7 @@ def convergence(options: Options) -> list[str]:
     plot, picture = _picture(options, PLOT, "entries missing over time, through three cuts and their heals")
     commands = [
         ["convergence"],
-        ["convergence", "--guard", "available", "--replicas", "5,10"],
+        ["convergence", "--guard", "both", "--replicas", "5,10"],
         ["convergence", "--entries", "100000"],
     ]
     rows = []
@@ -480,7 +476,7 @@ PARTS: dict[str, Callable[[Options], list[str]]] = {
     "cluster": cluster,
     "cluster-faults": cluster_faults,
     "distance": cluster_distance,
-    "without-pgo": cluster_without_pgo,
+    "unguarded": unguarded,
     "long-chat": long_chat,
     "long-loop": long_loop,
     "resume": resume,

@@ -6,8 +6,8 @@ import asyncio
 import math
 import os
 import tempfile
-from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -42,39 +42,37 @@ RATIOS = {
 }
 
 Say = Callable[[str], None]
-Deploy = Callable[[System], AbstractAsyncContextManager[Deployment]]
+Measure = Callable[[System], Coroutine[Any, Any, dict[str, float]]]
 
 
-def compare(
-    systems: Sequence[System],
-    *,
-    runs: int,
-    turns: int,
-    say: Say,
-    deploy: Deploy = deployed,
-    pairs: Sequence[Sequence[str]] = (),
-) -> list[str]:
-    """The systems alternate, and every other run reverses their order, so that no slow minute falls on one alone.
-
-    Ratios compare the first system with all others, unless `pairs` has the keys of those to compare.
-    """
+def compare(systems: Sequence[System], *, runs: int, turns: int, say: Say) -> list[str]:
+    """Return the figures of each system, and those of the first divided by them."""
     installed, notes = find_installed(systems)
-    found: dict[str, list[dict[str, float]]] = {system.name: [] for system in installed}
+    found, floor = run_rounds(installed, partial(_measure, turns=turns), runs=runs, say=say)
+    rows = [(name, *_cells(spreads(figures))) for name, figures in found.items()]
+    return [*table(("", *HEADS), rows), *ratios(found, RATIOS), "", floor, *notes]
+
+
+def run_rounds(
+    systems: Sequence[System], measure_one: Measure, *, runs: int, say: Say
+) -> tuple[dict[str, list[dict[str, float]]], str]:
+    """Return the figures of each system round by round, and a note on the machine's floor.
+
+    The systems alternate, and every other round reverses their order, so that no slow minute falls on one alone.
+    """
+    found: dict[str, list[dict[str, float]]] = {system.name: [] for system in systems}
     floors = []
     for run in range(runs):
         with tempfile.TemporaryDirectory() as folder:
             floors.append(measure_floor(Path(folder)))
-        for system in reversed(installed) if run % 2 else installed:
-            found[system.name].append(asyncio.run(_measure(deploy(system), math.ceil(turns * system.share))))
-            say(f"turns, run {run + 1}: {system.name}: {found[system.name][-1]['turns_per_s']:.0f} a second")
-    rows = [(name, *_cells(spreads(figures))) for name, figures in found.items()]
+        for system in reversed(systems) if run % 2 else systems:
+            figures = asyncio.run(measure_one(system))
+            found[system.name].append(figures)
+            listed = ", ".join(f"{name} {value:.1f}" for name, value in figures.items())
+            say(f"turns, run {run + 1}: {system.name}: {listed}")
     floor = spreads(floors)
     parts = f"{floor['fsync_ms']:.2f} ms for an fsync and {floor['round_trip_ms']:.2f} ms for a round trip"
-    facts = [f"- Floor: {spread(floor, 'floor_ms', 2)} ms, with {parts}.", *notes]
-    lines = table(("", *HEADS), rows)
-    for keys in pairs or [[system.key for system in installed]]:
-        lines += ratios({system.name: found[system.name] for system in installed if system.key in keys}, RATIOS)
-    return [*lines, "", *facts]
+    return found, f"- Floor: {spread(floor, 'floor_ms', 2)} ms, with {parts}."
 
 
 def compare_resuming(systems: Sequence[System], *, runs: int, say: Say) -> list[str]:
@@ -130,10 +128,10 @@ def find_installed(systems: Sequence[System]) -> tuple[list[System], list[str]]:
     return installed, notes
 
 
-async def _measure(deploying: AbstractAsyncContextManager[Deployment], turns: int) -> dict[str, float]:
+async def _measure(system: System, turns: int) -> dict[str, float]:
     os.sync()  # the writes that the previous system left behind
-    async with deploying as deployment:
-        return await measure(deployment, turns=turns)
+    async with deployed(system) as deployment:
+        return await measure(deployment, turns=math.ceil(turns * system.share))
 
 
 async def _resume(system: System, *, silent: bool) -> float | None:
@@ -141,11 +139,13 @@ async def _resume(system: System, *, silent: bool) -> float | None:
         return await time_to_resume(deployment, silent=silent, limit_s=RESUME_LIMIT_S)
 
 
+def latency_cell(found: Mapping[str, Any], name: str) -> str:
+    """The p50 and p99 of a step, a post or a turn."""
+    return f"{found[f'{name}_p50_ms']:.1f} / {found[f'{name}_p99_ms']:.1f}" if f"{name}_p50_ms" in found else "-"
+
+
 def _cells(found: dict[str, Any]) -> list[str]:
-    latencies = [
-        f"{found[f'{name}_p50_ms']:.1f} / {found[f'{name}_p99_ms']:.1f}" if f"{name}_p50_ms" in found else "-"
-        for name in ("step", "post", "turn")
-    ]
+    latencies = [latency_cell(found, name) for name in ("step", "post", "turn")]
     return [
         spread(found, "turns_per_s"),
         spread(found, "cpu_ms_per_turn", 1),

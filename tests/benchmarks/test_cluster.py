@@ -6,9 +6,9 @@ import sys
 
 import pytest
 from benchmarks.rivals.servers import Missing
-from benchmarks.turns.cluster import faults, systems
+from benchmarks.turns.cluster import faults, speed, systems
 from benchmarks.turns.cluster.faults import Load, Turn
-from benchmarks.turns.cluster.workload import DEDUPLICATING, KEYED_POSTS, PLAIN, STEP_LOG
+from benchmarks.turns.cluster.workload import DEDUPLICATING, KEYED_POSTS, PLAIN, STEP_LOG, expected_answer
 from benchmarks.turns.servers import Restate, Temporal
 from benchmarks.turns.systems import ROOT
 
@@ -53,6 +53,30 @@ async def test_a_wrong_answer_after_a_refusal_fails_the_run(tmp_path):
 
     with pytest.raises(WorkerFailed, match="turn t0 got the wrong answer 'wrong'"):
         await Mistaken(tmp_path, GUARDED).run_turn([Wire(0)], make_payload("t0"))
+
+
+@pytest.mark.anyio
+async def test_single_turns_go_to_all_nodes_alike(tmp_path):
+    asked = []
+
+    class Answering(systems.Cluster):
+        async def request(self, wire, payload, limit_s):
+            asked.append(wire.port)
+            return 200, expected_answer(payload)
+
+    cluster = Answering(tmp_path, GUARDED)
+    cluster.client_ports = [1, 2, 3]
+    await cluster.drive(turns=6, in_flight=1, prefix="l")
+    assert asked == [1, 2, 3, 1, 2, 3]
+
+
+@pytest.mark.soak
+def test_one_deployment_gives_the_figures_of_both_loads_and_of_single_turns():
+    lines = speed.compare([GUARDED], runs=1, say=print, size=speed.Size(turns=5, single_turns=3, crowd_turns=5))
+    assert lines[0].startswith("|  | turns/s, 24 in flight | turns/s, 200 in flight | single turn, p50 (ms) |")
+    name, *figures = lines[2].strip("| ").split(" | ")
+    assert name == GUARDED.name
+    assert [float(figure.replace(",", "")) > 0 for figure in figures] == [True] * len(speed.FIGURES)
 
 
 @pytest.mark.parametrize("server", [Restate, Temporal])

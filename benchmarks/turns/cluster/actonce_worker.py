@@ -51,7 +51,6 @@ async def main() -> None:
         new=is_founder,
         settings=Settings(may_lag=os.environ["MAY_LAG"] == "True"),
         witness=start.number >= int(os.environ["WORKING"]),
-        roster=names if guard == "majority" else (),
     )
     async with replica:
         gc.freeze()  # as `actonce run` does

@@ -22,28 +22,35 @@ SETTLE_S = 1.0
 POLL_S = 0.005
 
 
-async def measure(deployment: Deployment, *, turns: int, in_flight: int = IN_FLIGHT) -> dict[str, float]:
+async def measure(
+    deployment: Deployment, *, turns: int, in_flight: int = IN_FLIGHT, single_turns: int = LATENCY_TURNS
+) -> dict[str, float]:
     """Warm up, run `turns` with `in_flight` at a time, then some one at a time.
 
     Raises:
         WorkerFailed: a worker failed, or a post is missing or duplicated.
     """
     warm_up = await deployment.drive(turns=min(turns, 2 * in_flight), in_flight=in_flight, prefix="w")
-    before = await deployment.usage()
-    began = time.monotonic()
-    await deployment.drive(turns=turns, in_flight=in_flight, prefix="t")
-    took_s = time.monotonic() - began
-    after = await deployment.usage()
+    under_load = await measure_rate(deployment, turns=turns, in_flight=in_flight, prefix="t")
     disk_bytes = await asyncio.to_thread(deployment.disk_bytes)
     await deployment.take_timings()
-    alone = await deployment.drive(turns=min(turns, LATENCY_TURNS), in_flight=1, prefix="l")
-    _check_posts(deployment.folder, len(warm_up) + turns + len(alone))
+    alone = await deployment.drive(turns=min(turns, single_turns), in_flight=1, prefix="l")
+    check_posts(deployment.folder, len(warm_up) + turns + len(alone))
+    latencies = percentiles({**await deployment.take_timings(), "turn": alone})
+    return {**under_load, **latencies, "disk_mb": disk_bytes / 1e6}
+
+
+async def measure_rate(deployment: Deployment, *, turns: int, in_flight: int, prefix: str) -> dict[str, float]:
+    """Run `turns` with `in_flight` at a time. Return their rate, the CPU time of each, and the memory afterwards."""
+    before = await deployment.usage()
+    began = time.monotonic()
+    await deployment.drive(turns=turns, in_flight=in_flight, prefix=prefix)
+    took_s = time.monotonic() - began
+    after = await deployment.usage()
     return {
         "turns_per_s": turns / took_s,
         "cpu_ms_per_turn": (after["cpu_s"] - before["cpu_s"]) / turns * 1000,
-        **percentiles({**await deployment.take_timings(), "turn": alone}),
         "memory_mb": after["memory_bytes"] / 1e6,
-        "disk_mb": disk_bytes / 1e6,
     }
 
 
@@ -82,7 +89,8 @@ async def _read_link(path: Path, limit_s: float) -> str | None:
     return None
 
 
-def _check_posts(folder: Path, expected: int) -> None:
+def check_posts(folder: Path, expected: int) -> None:
+    """Raise `WorkerFailed` unless so many turns have posted, each of them once."""
     posts = (folder / POSTS).read_text().split()
     if not len(posts) == len(set(posts)) == expected:
         raise WorkerFailed(f"{expected} turns made {len(posts)} posts, of which {len(set(posts))} differ")
