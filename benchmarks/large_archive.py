@@ -83,7 +83,7 @@ def write_rows(folder: Path, rows: Iterator[ArchiveRow], *, agent: str, replica:
 
 
 def _row(number: int, stamp: int) -> ArchiveRow:
-    """What `make_row` gives, without its validation and folding. The first rows are compared with it."""
+    """What `make_row` gives, without its folding. The first rows are compared with it."""
     task = task_id(number)
     kind = KINDS[number % len(KINDS)]
     is_ok = number % FAILED_EVERY != 0
@@ -99,7 +99,8 @@ def _row(number: int, stamp: int) -> ArchiveRow:
     if epoch > 1:
         records.append(Claim(key=task, stamp=stamp + 2, author=author, epoch=epoch, incarnation=1))
     key = task_key(task)
-    data = _encode([0, *sorted(map(_encode, records))])
+    contents = Contents.of(records)
+    data = _encode([0, *sorted(contents.entries)])
     row = ArchiveRow(
         key=key,
         kind=kind,
@@ -110,5 +111,5 @@ def _row(number: int, stamp: int) -> ArchiveRow:
         checksum=row_checksum(key, data),
         data=data,
     )
-    assert number >= CHECKED_ROWS or row == make_row(key, Contents.of(records))
+    assert number >= CHECKED_ROWS or row == make_row(key, contents)
     return row
