@@ -44,7 +44,7 @@ def first_name(node: ast.expr) -> str:
 
 
 def is_on_self(node: ast.Attribute) -> bool:
-    return isinstance(node.value, ast.Name) and node.value.id == "self"
+    return isinstance(node.value, ast.Name) and node.value.id in ("self", "cls")
 
 
 def imported_from_libraries(nodes: list[ast.AST]) -> Iterator[str]:
