@@ -14,8 +14,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 LARGE_BYTES = 256 * 1024
 """Some three thousand entries."""
 
-FULL_COLLECTION_AFTER = 2
-"""The third threshold of `gc.set_threshold`. Python's own is 10."""
+FULL_COLLECTION_AFTER = 0
+"""The third threshold of `gc.set_threshold`. Python's own is 10, and it still waits until a quarter more has come."""
 
 _UNCHANGED = nullcontext()
 

@@ -3,6 +3,9 @@
 The measure of keeping up is *lag*: the time that a probe takes from the engine to the handler loop and back. It covers
 both threads, the GIL that they share, and a machine that is short of CPU. Every peer stores what we write, so one
 whose heartbeats fall behind holds us back too, before it would be evicted as late.
+
+If our own load may be the cause of that, the replica is *strained*, and new work waits until the answers are in time
+again. Otherwise clients would fill every turn of the engine, and a round trip of heartbeats takes several turns.
 """
 
 from __future__ import annotations
@@ -39,6 +42,10 @@ SLOW_LAG_S = 0.2
 SHRINK = 0.9
 PEER_LAG_SHARE = 0.15
 """Of the contact window: a peer is behind when its answer is this much older than its link explains."""
+STRAINED_CLAIMS = 2
+"""Claims in one tick of a strained replica. There are some, since the cause may be a machine that stays slow."""
+BUSY_S = 1.0
+"""For so long after a tick that came a whole tick late, the engine counts as busy."""
 SHORTAGE_S = 1.0
 """How long tasks wait for a slot before the log says so."""
 SHORTAGE_AGAIN_S = 600.0
@@ -69,7 +76,11 @@ class Slots:
         self._world = world
         self._settings = settings
         self.is_strained = False
-        """Many automatic slots are taken, and a peer is behind. No more are handed out, and HTTP writes wait."""
+        """A peer is behind, and load may be why. No further automatic slots are handed out, and HTTP writes wait."""
+        self.claims_left = math.inf
+        """How many more tasks may be claimed before the next tick."""
+        self._ticked_at = math.inf
+        self._busy_until = -math.inf
         self._is_auto = settings.slots == "auto"
         self._is_probing = False
         self._is_slow = False
@@ -109,7 +120,12 @@ class Slots:
 
     def tick(self, peers: Callable[[], Iterable[Peer]]) -> None:
         """Check the peers, and send a probe unless one is under way or the automatic pool is at rest or steady."""
-        self.is_strained = self.is_crowded and any(map(self._is_behind, peers()))
+        now = self._world.now()
+        if now - self._ticked_at >= 2 * self._settings.tick_s:
+            self._busy_until = now + BUSY_S
+        self._ticked_at = now
+        self.is_strained = (self.is_crowded or now < self._busy_until) and any(map(self._is_behind, peers()))
+        self.claims_left = STRAINED_CLAIMS if self.is_strained else math.inf
         if self.is_strained:
             self.auto.size = AUTO_SLOTS_MIN
         if not self._is_probing and (self.auto.runs or self.auto.size > AUTO_SLOTS_MIN) and not self._is_steady():

@@ -52,7 +52,7 @@ async def echo(value):
     return value
 
 
-def test_only_the_first_step_asks_and_a_replay_finds_them_all(asked):
+def test_only_a_replay_asks_for_its_steps_and_finds_them_all(asked):
     calls = []
 
     async def work(number):
@@ -63,13 +63,13 @@ def test_only_the_first_step_asks_and_a_replay_finds_them_all(asked):
         names = ["model", "tool", "model", Step("tool", key="x"), "model"]
         assert [await ctx.step(name, work, number) for number, name in enumerate(names)] == [0, 1, 2, 3, 4]
         if ctx.attempt == 1:
-            assert asked == [1]
+            assert asked == []
             raise RuntimeError("once more")
 
     done, labels = run_handler(turn)
     assert (done.ok, calls) == (True, [0, 1, 2, 3, 4])
     assert labels == ["model", "tool", "model#2", "tool:x", "model#3"]
-    assert asked == [1, 2]
+    assert asked == [2]
 
 
 def test_parallel_steps_count_towards_later_labels():
