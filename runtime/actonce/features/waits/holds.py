@@ -5,9 +5,11 @@ A deploy or a rollback restarts replicas, so no replica has to know which code t
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 
+from actonce.core.slices import one_slice
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
 from actonce.model.outages import AWAITS_OUTAGE, SILENT_MODEL
@@ -43,6 +45,8 @@ class Holds:
         self._sleepers = sleepers
         self._seen: dict[str, None] = {}
         self._seen_version = -1
+        self._unchecked: deque[str] = deque()
+        """The tasks that have yet to be woken for that version of the membership."""
 
     def hold(
         self, run: Run, why: str, then: Callable[[], None], *, source: str = DEPLOY, needs: Sequence[str] = ()
@@ -132,8 +136,11 @@ class Holds:
         """Wake the held tasks after a change of the members."""
         if self._seen and self._seen_version != self._membership.version:
             self._seen_version = self._membership.version
-            for task in self.held_among(self.seen()):
-                self._sleepers.recheck(task)
+            self._unchecked = deque(self._seen)
+        if self._unchecked:
+            for _ in one_slice(self._world.now, range(len(self._unchecked))):
+                for task in self.held_among([self._unchecked.popleft()]):
+                    self._sleepers.recheck(task)
 
     def seen(self) -> list[str]:
         """The tasks that may be held."""
