@@ -4,22 +4,22 @@ import pytest
 
 BUDGETS = {
     # An agent turn, summed over three replicas.
-    "turn: Python calls": 5_850,
+    "turn: Python calls": 5_150,
     "turn: bytes of journal rows": 35_500,
     "turn: bytes of archive rows": 21_000,
     "turn: bytes of messages": 23_800,
     "turn: journal appends that are awaited": 3.3,
     "turn: messages: Kept": 1.4,
     # The same with guard="available".
-    "unguarded turn: Python calls": 4_100,
+    "unguarded turn: Python calls": 3_950,
     "unguarded turn: bytes of journal rows": 34_000,
     "unguarded turn: bytes of archive rows": 21_000,
     "unguarded turn: bytes of messages": 22_500,
     # A turn of a conversation, which reads the end of its history and adds to it.
-    "conversation's turn: Python calls": 7_700,
-    "conversation's turn: archive lookups": 11,
+    "conversation's turn: Python calls": 7_000,
+    "conversation's turn: archive lookups": 8,
     # A turn of the generated app with its page open, summed over three replicas, beyond their ticks and heartbeats.
-    "generated app: calls in Actonce": 28_900,
+    "generated app: calls in Actonce": 25_300,
     "generated app: bytes of journal rows": 25_600,
     "generated app: bytes of messages": 18_850,
     # Its three replicas, with nothing to do.

@@ -212,7 +212,7 @@ def test_heartbeats_of_a_busy_replica_do_not_wait_for_its_tick():
 
 
 def test_planted_bug_of_waiting_for_the_tick_is_caught(bug_patch):
-    bug_patch.setattr(Engine, "_beat_if_overdue", lambda self: None)
+    bug_patch.setattr(Engine, "_beat_if_overdue", lambda self, now: None)
     with pytest.raises(AssertionError, match="it answers"):
         run(with_a_late_tick)
 
