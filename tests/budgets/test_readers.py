@@ -1,6 +1,7 @@
 """No request makes one turn of the engine longer as tasks pile up, and neither do many requests at once."""
 
 import asyncio
+import gc
 import sys
 
 import pytest
@@ -86,11 +87,13 @@ async def longest_turn(*requests):
 
     def run_counted():
         turns.append(0)
+        gc.disable()  # a collection would count the finalizers of earlier tests
         sys.setprofile(count_call)
         try:
             run_once()
         finally:
             sys.setprofile(None)
+            gc.enable()
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(loop, "_run_once", run_counted)
