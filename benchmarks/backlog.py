@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import statistics
 import sys
@@ -18,7 +19,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -46,6 +47,12 @@ REPORT_S = 30.0
 GROWTH_SHARE = 0.05
 GROWTH_BYTES = 10e6
 """Memory is level if the soak's last quarter exceeds its second by at most `GROWTH_SHARE`, plus this."""
+
+NOTES_S = 5.0
+"""A status shows only the latest notes, so they are read this often."""
+LOSS = re.compile(r"leaves the view|is gone|is excluded|goes on without it|takes \S+ over")
+RESYNC = "acts again once it has synced"
+"""After a long stall, a replica makes sure that it is still a member. That pauses it, but nobody has removed it."""
 
 agent = Agent("backlog")
 
@@ -104,11 +111,15 @@ class Trial:
         self._refusals = Counter[str]()
         self._unclear = Counter[str]()
         """The answers that left open whether the task was stored. Such a submission is repeated."""
+        self._notes: dict[tuple[str, str], None] = {}
+        """What each replica has noted, as its name and the note with its time."""
         self.failures: list[str] = []
 
     async def run(self, *, waiting: int, queued: int, soak_s: float, turns_per_s: float) -> None:
-        views = await self._views()
+        await self._read_notes()
+        notes_of_start = len(self._notes)
         reporter = asyncio.create_task(self._report_regularly())
+        reader = asyncio.create_task(self._read_notes_regularly())
         try:
             await self._submit_all("approve", waiting)
             await self._mesh.until("the tasks to begin their waits", self._do_all_wait, LIMIT_S + waiting / 10, 5.0)
@@ -119,17 +130,32 @@ class Trial:
             await self._check_work()
         finally:
             reporter.cancel()
+            reader.cancel()
         await self._report("ended")
         self.failures += [f"{times} submissions got {answer}" for answer, times in self._unclear.items()]
-        if (last_views := await self._views()) != views:
-            self.failures.append(f"a member was lost: the views went from {views} to {last_views}")
+        with suppress(asyncio.CancelledError):
+            await reader  # if it has failed, notes are missing
+        await self._read_notes()
+        notes = list(self._notes)[notes_of_start:]
+        click.echo(f"The replicas have synced again {sum(RESYNC in note for _, note in notes)} times after a stall.")
+        self.failures += [f"{name} has lost a member: {note}" for name, note in notes if LOSS.search(note)]
 
     async def _statuses(self) -> list[Any]:
         return [(await ask(replica, "GET", "/status"))[1] for replica in self._mesh.replicas]
 
-    async def _views(self) -> list[Any]:
-        """Each has a number that grows at every change, so even a brief loss shows."""
-        return [status["view"] for status in await self._statuses()]
+    async def _read_notes(self) -> None:
+        """A note tells of each removal from a view, so even a brief loss shows."""
+        for replica, status in zip(self._mesh.replicas, await self._statuses(), strict=True):
+            notes = dict.fromkeys((replica.name, note) for note in status["notes"])
+            has_earlier = any(name == replica.name for name, _ in self._notes)
+            if has_earlier and self._notes.keys().isdisjoint(notes):
+                self.failures.append(f"{replica.name} has noted more than its status shows")
+            self._notes |= notes
+
+    async def _read_notes_regularly(self) -> None:
+        while True:
+            await asyncio.sleep(NOTES_S)
+            await self._read_notes()
 
     async def _do_all_wait(self) -> bool:
         return all(status["admission"]["open_tasks"]["used"] == 0 for status in await self._statuses())

@@ -38,6 +38,9 @@ STEADY_S = 30.0
 
 REENTRY_DOUBLINGS_MAX = 5
 
+STARVED_PATIENCE = 4
+"""A replica that is short of CPU waits so many times as long before it removes a peer (Lifeguard's local health)."""
+
 LATE_SHARE = 0.75
 """Of the contact window: answers that always take longer leave too little of it to act in."""
 

@@ -43,6 +43,8 @@ LATE_SHARE = 0.2
 """Of the contact window: a tick that is so late counts towards overload. A round trip takes several such turns."""
 OVERLOAD_WINDOWS = 5
 """Contact windows for which a late tick counts."""
+STARVED_TICKS = 3
+"""So many late ticks among those windows show a lasting shortage of CPU. A suspended process has only one."""
 TASKS_SHOWN = 5
 REPEATS = 100
 """Heartbeats with which a report is repeated, since links may have broken during the stall."""
@@ -130,6 +132,7 @@ class EngineStalls:
         window_s = self._settings.contact_window_s
         self._late_ticks = [(at, late_s) for at, late_s in self._late_ticks if now - at < OVERLOAD_WINDOWS * window_s]
         self.lost_s = sum(late_s for _, late_s in self._late_ticks)
+        self._membership.is_starved = len(self._late_ticks) >= STARVED_TICKS
         if not self._late_ticks:
             self._membership.is_overloaded = False
         elif self.lost_s >= window_s and not self._membership.is_overloaded:
