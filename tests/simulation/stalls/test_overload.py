@@ -7,6 +7,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce.engine.queries import Queries
 from actonce.engine.status.reporting import degraded
+from actonce.mesh import suspicion
 from actonce.tasks.intake.minority import CutOff
 
 OVERLOADED = "replica b is overloaded"
@@ -104,3 +105,37 @@ def test_a_short_hiccup_or_a_broken_link_is_no_overload():
             assert "overloaded" not in said(lab, name)
 
     run(scenario)
+
+
+async def seconds_until_c_is_removed(*, stalls):
+    """All stall together so many times, as on one slow core. Then c is cut off."""
+    lab = await formed()
+
+    async def stall():
+        for name in "abc":
+            lab.pause(name)
+        await anyio.sleep(0.3)
+        for name in "abc":
+            lab.resume(name)
+        await anyio.sleep(0.5)
+
+    for _ in range(stalls):
+        await stall()
+    lab.isolate("c")
+    began = anyio.current_time()
+    await lab.sure(lambda: len(lab.engine("a").membership.view.members) == 2)
+    return anyio.current_time() - began
+
+
+def test_starved_replicas_wait_longer_for_a_silent_peer_but_not_for_ever():
+    assert 2.5 < run(lambda: seconds_until_c_is_removed(stalls=4)) < 5
+
+
+@pytest.mark.parametrize("stalls", [0, 1, 2])
+def test_a_stall_or_two_delay_no_failover(stalls):
+    assert run(lambda: seconds_until_c_is_removed(stalls=stalls)) < 1.3
+
+
+def test_a_planted_lack_of_patience_is_caught(bug_patch):
+    bug_patch.setattr(suspicion, "STARVED_PATIENCE", 1)
+    assert run(lambda: seconds_until_c_is_removed(stalls=4)) < 2.5
