@@ -209,7 +209,7 @@ world.expect(await ctx.wait_for({me}), {me})
 """,
         "approval": f"""
 await ctx.post("a", {{"id": {me}, "signal": "approval"}})
-world.expect(await ctx.wait_for("approval", timeout="2d"), {me})
+world.expect(await ctx.wait_for("approval", timeout="2d", returns=str), {me})
 """,
         "message": f"""
 await ctx.post("a", {{"id": {me}, "message": True}})
