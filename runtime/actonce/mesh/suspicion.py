@@ -38,7 +38,7 @@ STEADY_S = 30.0
 
 REENTRY_DOUBLINGS_MAX = 5
 
-STARVED_PATIENCE = 4
+STARVED_PATIENCE = 3
 """A replica that is short of CPU waits so many times as long before it removes a peer (Lifeguard's local health)."""
 
 LATE_SHARE = 0.75

@@ -128,7 +128,7 @@ async def seconds_until_c_is_removed(*, stalls):
 
 
 def test_starved_replicas_wait_longer_for_a_silent_peer_but_not_for_ever():
-    assert 2.5 < run(lambda: seconds_until_c_is_removed(stalls=4)) < 5
+    assert 2.5 < run(lambda: seconds_until_c_is_removed(stalls=4)) < 3.5
 
 
 @pytest.mark.parametrize("stalls", [0, 1, 2])

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -44,7 +45,8 @@ LATE_SHARE = 0.2
 OVERLOAD_WINDOWS = 5
 """Contact windows for which a late tick counts."""
 STARVED_TICKS = 3
-"""So many late ticks among those windows show a lasting shortage of CPU. A suspended process has only one."""
+STARVED_WINDOWS = 20
+"""So many late ticks within so many windows show a lasting shortage of CPU. A suspended process has only one."""
 TASKS_SHOWN = 5
 REPEATS = 100
 """Heartbeats with which a report is repeated, since links may have broken during the stall."""
@@ -95,6 +97,7 @@ class EngineStalls:
         """When each recent late tick came, and by how much it was late."""
         self.lost_s = 0.0
         """The sum of those delays."""
+        self._latest_late_at = deque([-math.inf] * STARVED_TICKS, maxlen=STARVED_TICKS)
         self._records: dict[str, _Record] = {}
         self._repeats: dict[Stalled, int] = {}
         """A report of our own stall -> with how many more heartbeats it is sent."""
@@ -124,6 +127,9 @@ class EngineStalls:
             status["longest_s"] = round(max(status["longest_s"], late_s), 3)
         if late_s >= LATE_SHARE * self._settings.contact_window_s:
             self._late_ticks.append((now, late_s))
+            self._latest_late_at.append(now)
+        starved_until = self._latest_late_at[0] + STARVED_WINDOWS * self._settings.contact_window_s
+        self._membership.is_starved = now < starved_until
         if self._late_ticks:
             self._judge_load(now)
 
@@ -132,7 +138,6 @@ class EngineStalls:
         window_s = self._settings.contact_window_s
         self._late_ticks = [(at, late_s) for at, late_s in self._late_ticks if now - at < OVERLOAD_WINDOWS * window_s]
         self.lost_s = sum(late_s for _, late_s in self._late_ticks)
-        self._membership.is_starved = len(self._late_ticks) >= STARVED_TICKS
         if not self._late_ticks:
             self._membership.is_overloaded = False
         elif self.lost_s >= window_s and not self._membership.is_overloaded:
