@@ -360,7 +360,7 @@ def wakeup_lost(patch: Patch) -> None:
 
 def wake_does_nothing(patch: Patch) -> None:
     """The engine looks only when it ticks."""
-    patch.setattr(Engine, "wake", lambda self: None)
+    patch.setattr(Engine, "wake_waits", lambda self: None)
 
 
 def unsorted_iteration(patch: Patch) -> None:

@@ -111,7 +111,7 @@ FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     ("intent_not_acknowledged", 1, FAR_CRASHES, "posted by"),
     ("absent_counts_at_once", 2, QUICK_CRASHES, "posted by"),
     ("doubt_not_asked", 2, CRASHES, "posted by"),
-    ("wakeup_lost", 1, CRASHES, "without an outcome|not converged|not everything was done"),
+    ("wakeup_lost", 2, CRASHES, "without an outcome|not converged|not everything was done"),
 )
 
 
