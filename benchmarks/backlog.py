@@ -3,7 +3,10 @@
 python -m benchmarks.backlog [--tasks 100000] [--soak 1800] [--core 0]
 
 Some of the tasks wait for a signal. The others are slow jobs, which queue for the worker slots and keep them all busy.
-Each task is submitted once, at default settings, and may be refused. Then quick turns pass the queue at a steady rate
+Each task is submitted once, at default settings, and may be refused.
+
+Finished tasks stay in RAM until they have doubled a log, which compaction then copies. So memory peaks only after that,
+and a burst of quick turns first takes the replicas through one such cycle. Then turns pass the queue at a steady rate
 while the replicas' memory is sampled. It needs Linux, for /proc and for pinning to a core.
 """
 
@@ -38,10 +41,14 @@ WORK_LOG = "BACKLOG_WORK_LOG"
 """The variable that names the file in which all replicas record the steps that they run."""
 CONNECTIONS = 48
 LIMIT_S = 300.0
+RESULT_S = 1200.0
+"""The last turn of a burst waits for all the others."""
 JOB_S = range(20, 61)
 """Jobs take different times, so that slots come free steadily."""
 SIGNALLED = 50
 """How many of the waiting tasks get their signal at the end."""
+QUEUED_PER_TURN = 5
+"""The burst has one turn for so many queued tasks. A turn leaves seven entries, so that doubles the logs."""
 SAMPLE_S = 1.0
 REPORT_S = 30.0
 GROWTH_SHARE = 0.05
@@ -125,7 +132,10 @@ class Trial:
             await self._mesh.until("the tasks to begin their waits", self._do_all_wait, LIMIT_S + waiting / 10, 5.0)
             await self._submit_all("job", queued)
             await self._report("submitted")
-            await self._soak(soak_s, turns_per_s)
+            burst = queued // QUEUED_PER_TURN
+            await self._run_burst(burst)
+            await self._report("past the burst of turns")
+            await self._soak(soak_s, turns_per_s, count(burst))
             await self._signal_some()
             await self._check_work()
         finally:
@@ -204,18 +214,22 @@ class Trial:
         self._refusals[answer["limit"]] += 1
         return False
 
-    async def _soak(self, soak_s: float, turns_per_s: float) -> None:
+    async def _run_burst(self, turns: int) -> None:
+        await self._submit_all("turn", turns)
+        latest = [task for task in self._accepted[-CONNECTIONS:] if task.startswith("turn/")]
+        await asyncio.gather(*(self._check_result(self._mesh.replicas[0], task) for task in latest))
+
+    async def _soak(self, soak_s: float, turns_per_s: float, numbers: Iterator[int]) -> None:
         replicas = self._mesh.replicas
         began, cpu_before_s = time.monotonic(), self._cpu_s()
         samples: list[list[int]] = []
-        numbers = count()
         async with asyncio.TaskGroup() as turns:
             while time.monotonic() < began + soak_s or len(samples) < 4:
                 self._mesh.check()
                 samples.append([resident_bytes(replica.child.pid) for replica in replicas])
                 await self._start_turns(turns, numbers, turns_per_s)
         share = (self._cpu_s() - cpu_before_s) / (time.monotonic() - began)
-        click.echo(f"The soak of {next(numbers):,} turns took {share:.0%} of a core.")
+        click.echo(f"The soak took {share:.0%} of a core.")
         for replica, sizes in zip(replicas, zip(*samples, strict=True), strict=True):
             quarter = len(sizes) // 4
             early, late = statistics.median(sizes[quarter : 2 * quarter]), statistics.median(sizes[-quarter:])
@@ -246,7 +260,7 @@ class Trial:
         await asyncio.gather(*(self._check_result(second, task) for task in chosen))
 
     async def _check_result(self, replica: Replica, task: str) -> None:
-        deadline = time.monotonic() + LIMIT_S
+        deadline = time.monotonic() + RESULT_S
         status, answer = await ask(replica, "GET", f"/result/{task}?wait=30")
         while status == 202 and time.monotonic() < deadline:
             status, answer = await ask(replica, "GET", f"/result/{task}?wait=30")
