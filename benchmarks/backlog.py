@@ -47,6 +47,8 @@ JOB_S = range(20, 61)
 """Jobs take different times, so that slots come free steadily."""
 SIGNALLED = 50
 """How many of the waiting tasks get their signal at the end."""
+NOT_YET = (202, 404, 503)
+"""The task is open, has not reached this replica, or the replica is syncing."""
 QUEUED_PER_TURN = 5
 """The burst has one turn for so many queued tasks. A turn leaves seven entries, so that doubles the logs."""
 SAMPLE_S = 1.0
@@ -262,7 +264,8 @@ class Trial:
     async def _check_result(self, replica: Replica, task: str) -> None:
         deadline = time.monotonic() + RESULT_S
         status, answer = await ask(replica, "GET", f"/result/{task}?wait=30")
-        while status == 202 and time.monotonic() < deadline:
+        while status in NOT_YET and time.monotonic() < deadline:
+            await asyncio.sleep(1.0)
             status, answer = await ask(replica, "GET", f"/result/{task}?wait=30")
         if status != 200 or answer.get("result") != task:
             self.failures.append(f"{task} has no result: {status} {answer}")
