@@ -133,6 +133,10 @@ class EngineStalls:
         if self._late_ticks:
             self._judge_load(now)
 
+    def excuse_next_tick(self) -> None:
+        """A test's clock has jumped over ticks on purpose, so the next one is not late."""
+        self._ticked = math.inf
+
     def _judge_load(self, now: float) -> None:
         """An overload begins once a contact window is lost. It ends only when no tick has been late for a while."""
         window_s = self._settings.contact_window_s
