@@ -44,6 +44,10 @@ def first_name(node: ast.expr) -> str:
 
 
 def is_on_self(node: ast.Attribute) -> bool:
+    return isinstance(node.value, ast.Name) and node.value.id == "self"
+
+
+def is_on_self_or_cls(node: ast.Attribute) -> bool:
     return isinstance(node.value, ast.Name) and node.value.id in ("self", "cls")
 
 
@@ -104,7 +108,7 @@ def patches_and_error_texts(node: ast.AST, libraries: set[str]) -> Iterator[str]
 
 def shared_with_base(cls: ast.ClassDef) -> set[tuple[int, str]]:
     """Return the private names that a class only defines or only reads: its base class does the other half."""
-    attributes = (node for node in ast.walk(cls) if isinstance(node, ast.Attribute) and is_on_self(node))
+    attributes = (node for node in ast.walk(cls) if isinstance(node, ast.Attribute) and is_on_self_or_cls(node))
     read = {(node.lineno, node.attr) for node in attributes if isinstance(node.ctx, ast.Load)}
     defined = set(defined_in(cls))
     own = {name for _, name in read} & {name for _, name in defined}
