@@ -15,8 +15,7 @@ from tests.simulation.planted import only
 
 from actonce import Agent, Conflict, Context
 from actonce.engine.context import SyncContext
-from actonce.features.memory import merge_runner
-from actonce.features.memory.api import MemoryView
+from actonce.features.memory import merge_runner, transaction
 from actonce.features.memory.merges import Dispute, Merges
 from actonce.features.memory.service import pack_memory
 from actonce.lab.sim import run as sim_run
@@ -303,8 +302,7 @@ def replaces_all(patch: pytest.MonkeyPatch) -> None:
 
 def read_is_seen(patch: pytest.MonkeyPatch) -> None:
     """A handler that reads one of the values in conflict, and writes, replaces all of them."""
-    init = MemoryView.__init__
-    patch.setattr(MemoryView, "__init__", lambda self, memory, run, wall, merges: init(self, memory, run, wall, None))
+    patch.setattr(transaction, "_only", lambda found, state, seen: state.context())
 
 
 def replaces_nothing(patch: pytest.MonkeyPatch) -> None:
