@@ -152,7 +152,7 @@ def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
     ("fault", "shows", "says"),
     [
         (recorded_before_it_ran, 2, "where it never ran"),
-        (not_acknowledged, 5, "step '.*' began on"),
+        (not_acknowledged, 4, "step '.*' began on"),
         pytest.param(on_own_disk_only, 3, "step '.*' began on", marks=pytest.mark.modes(guard="available")),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
