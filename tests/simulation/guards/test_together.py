@@ -104,18 +104,20 @@ async def run_again(seed: int, plan: Plan | None) -> list[str]:
     course = Run(seed, STEPWISE, stepwise("majority"), plan)
     outcome = await course.outcome()
     finished: dict[tuple[object, object], tuple[int, float]] = {}
-    ran: set[tuple[object, object, int]] = set()
+    ran: set[tuple[object, ...]] = set()
     found = outcome.violations
     for event in course.cluster.history.events:
         if not event.what.startswith("step "):
             continue
         label = (event.facts[1], event.facts[3])
+        # A process that has lost a task may get it back. It then replays another's result, under a new epoch.
+        step_of_claim = (*label, event.pid, event.facts[2])
         first = finished.get(label)
         if event.what == "step ran":
-            ran.add((*label, event.pid))
+            ran.add(step_of_claim)
         elif event.what == "step begun" and first is not None:
             found.append(f"{label} began again at {event.at}: finished at {first[1]}")
-        elif event.what == "step finished" and (*label, event.pid) in ran:
+        elif event.what == "step finished" and step_of_claim in ran:
             if first is not None and first[0] != event.pid:
                 found.append(f"{label} was finished again at {event.at}: first at {first[1]}")
             finished.setdefault(label, (event.pid, event.at))
@@ -124,7 +126,7 @@ async def run_again(seed: int, plan: Plan | None) -> list[str]:
     return found
 
 
-@pytest.mark.seeds(slow=[1], soak=range(2, 7))
+@pytest.mark.seeds(slow=[1, 689474371], soak=range(2, 7))
 def test_under_majority_a_finished_step_is_never_run_again(seed: int) -> None:
     """Also not on the other side of a long partition: what was finished, whoever is granted the task has read."""
     assert run(run_again, seed, None) == []
