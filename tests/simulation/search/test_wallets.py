@@ -13,7 +13,7 @@ def test_a_few_faults_leave_the_books_right(seed):
     assert search(seed, 2, wallet=True) == []
 
 
-@pytest.mark.seeds(release=range(3, 9), soak=range(9, 200))
+@pytest.mark.seeds(slow=[548970699], release=range(3, 9), soak=range(9, 200))
 def test_many_faults_leave_the_books_right(seed):
     assert search(seed, wallet=True) == []
 

@@ -265,6 +265,29 @@ def test_each_failure_keeps_what_it_has_added(run_agent):
     assert bot.posts("bank") == [[1, 1], [11, 3], [111, 5], [1111, 7]]
 
 
+def test_a_retry_keeps_its_own_writes_and_not_those_that_a_failure_has_dropped(run_agent):
+    async def work(ctx):
+        ctx.conversation["balance"] = ctx.conversation.get("balance", 100) - 10
+        await ctx.gather(await ctx.spawn("charge", None))
+        await ctx.step("receipt", service, "receipt")
+
+    agent = shop(work)
+
+    @agent.task("charge", retries=0)
+    async def charge(ctx, _):
+        await ctx.step("card", service, "card")
+
+    down.add("card")
+    bot = run_agent(agent)
+    task = bot.submit("turn")
+    assert (task.state, bot.memory("balance", conversation=ADA)) == ("failed", None)
+    bot.submit("turn", "c['balance'] = 150").result()
+    down.discard("card")
+    bot.task(f"charge/{task.id}>#1").retry()
+    task.retry()
+    assert (task.state, bot.memory("balance", conversation=ADA)) == ("failed", 140)
+
+
 def test_a_failed_attempt_keeps_nothing(run_agent):
     agent = shop(None)
     seen = []

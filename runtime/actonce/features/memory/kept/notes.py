@@ -60,6 +60,8 @@ class Noted(NamedTuple):
 
     action: str
     generation: int
+    epoch: int
+    """That of the run which has noted them."""
     digest: bytes
     writes: list[PackedWrite]
 
@@ -112,5 +114,6 @@ def noted_writes(steps: Sequence[Step]) -> list[Noted]:
         pending = msgspec.msgpack.decode(packed, type=Pending)
         if pending.base in by_digest:  # else its base is on the other side of a partition
             writes = by_digest[digest(packed)] = by_digest[pending.base][: pending.shared] + pending.added
-            found.append(Noted(read_note(entry)[1], pending.generation, digest(packed), writes))
+            epoch, _ = moment_of(entry)
+            found.append(Noted(read_note(entry)[1], pending.generation, epoch, digest(packed), writes))
     return found

@@ -33,7 +33,10 @@ class WriteNotes:
         self._generation = len(steps.run.keeps)
         inherited = noted_writes(steps.run.steps) if steps.run.steps else []
         of_generation = [noted for noted in inherited if noted.generation == self._generation]
-        self._actions = {noted.action for noted in of_generation}
+        self._actions = {noted.action for noted in of_generation if noted.epoch > steps.run.reopened_epoch}
+        self._outdated = {noted.action for noted in of_generation} - self._actions
+        """The actions whose noted writes a failure has dropped. Other tasks may have written since, so an operator's
+        retry notes its own writes instead. Otherwise its next failure would keep the outdated ones."""
         self._latest: Noted | None = of_generation[-1] if of_generation else None
         self._packed: dict[int, tuple[Write, PackedWrite]] = {}
         """By its id, each write of the latest note with its packed form, so that a loop packs no write twice."""
@@ -51,6 +54,11 @@ class WriteNotes:
         self._packed = {id(write): (write, packed) for write, packed in now_packed}
         self._write(action.id, [packed for _, packed in now_packed])
 
+    async def before_replayed(self, action: Operation) -> None:
+        """The same for an action that an earlier run has made, such as a child that has failed and been retried."""
+        if action.id in self._outdated:
+            await self.before(action)
+
     async def _pack(self, write: Write) -> PackedWrite:
         steps = self._steps
         values = steps.services.values
@@ -65,4 +73,4 @@ class WriteNotes:
         pending = Pending(self._generation, b"" if base is None else base.digest, shared, writes[shared:])
         packed = msgspec.msgpack.encode(pending)
         self._steps.replay.notes(Note.WRITES, split(action, packed))
-        self._latest = Noted(action, self._generation, digest(packed), writes)
+        self._latest = Noted(action, self._generation, self._steps.run.epoch, digest(packed), writes)
