@@ -60,7 +60,7 @@ class Noted(NamedTuple):
 
     action: str
     generation: int
-    epoch: int
+    epoch: float
     """That of the run which has noted them."""
     digest: bytes
     writes: list[PackedWrite]
