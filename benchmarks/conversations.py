@@ -16,9 +16,9 @@ from typing import Any
 import click
 
 from actonce import Agent, Context
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from actonce_crdt import encode
 from benchmarks.tables import table
 

@@ -21,9 +21,9 @@ import anyio
 import click
 
 from actonce import LAN, WAN, Agent, Context, Settings
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from benchmarks.tables import table
 
 TASKS_PER_S = 40

@@ -43,7 +43,7 @@ from tests.plugins import (
     worker_threads,
 )
 
-from actonce.lab.sim.cluster import Cluster
+from actonce.sim.cluster import Cluster
 
 OBJECTS_BETWEEN_COLLECTIONS = 50_000
 

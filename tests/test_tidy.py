@@ -63,6 +63,7 @@ RUNTIME_ORDER = (
     "tasks",
     "features",
     "engine",
+    "facade",
     "channels",
     "matrix",
     "jetstream",
@@ -70,9 +71,10 @@ RUNTIME_ORDER = (
     "actonce",
     "integrations",
     "loop",
-    "lab",
+    "sim",
     "testing",
     "pytest_plugin",
+    "lab",
     "cli",
     "__main__",
 )
@@ -174,6 +176,7 @@ RESIDENT_READERS = (
     "mesh/bootstrap.py",
     # Compaction, and what checks and measures it.
     "mesh/compaction.py",
+    "sim/",
     "lab/",
 )
 

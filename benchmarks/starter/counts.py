@@ -41,9 +41,9 @@ import actonce_transports
 import benchmarks
 from actonce import Agent, CallableSink
 from actonce.core.http_protocol import http_token
-from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.mesh.wire.messages import decode
 from actonce.server.http.api import HttpApi
+from actonce.sim.cluster import Cluster, simulate
 from actonce_transports import HttpRequest
 from benchmarks.starter.calls import Calls, Function
 from benchmarks.starter.page import Page, count_reminders, read_json
@@ -162,6 +162,7 @@ class Simulation:
             count_requests(node.world, self._requests)
         self._owners = {
             Path(actonce.__path__[0]) / "lab": BENCHMARK,
+            Path(actonce.__path__[0]) / "sim": BENCHMARK,
             Path(benchmarks.__path__[0]): BENCHMARK,
             **{Path(package.__path__[0]): OURS for package in (actonce, actonce_crdt, actonce_transports)},
             Path(openai.__path__[0]): CLIENT,

@@ -33,12 +33,12 @@ from actonce.core.world import nothing
 from actonce.guards.autopilot import VOTERS_MIN
 from actonce.lab.bench.turns.measure import IN_FLIGHT
 from actonce.lab.bench.turns.workload import STEPS, make_payload, random_text
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.process import Process
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh.wire.messages import decode
 from actonce.model.agent import GuardName
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed
+from actonce.sim.process import Process
+from actonce.sim.world import SimWorld
 from actonce.storage.recovery import SNAPSHOT
 from benchmarks.tables import table
 
@@ -184,7 +184,7 @@ def _product_name(code: CodeType | str) -> str | None:
     if isinstance(code, CodeType):
         path = Path(code.co_filename)
         for package in PACKAGES:
-            if path.is_relative_to(package) and not path.is_relative_to(package / "lab"):
+            if path.is_relative_to(package) and path.relative_to(package).parts[0] not in ("lab", "sim"):
                 return f"{path.relative_to(package.parent)}: {code.co_qualname}"
     return None
 

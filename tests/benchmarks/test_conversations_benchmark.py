@@ -3,7 +3,7 @@
 import pytest
 from benchmarks.conversations import measure
 
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 @pytest.mark.slow

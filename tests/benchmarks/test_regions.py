@@ -7,7 +7,7 @@ from benchmarks.regions import lose_region
 from tests.simulation.planted import submit_not_on_disk
 
 from actonce import LAN
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 ROUND_TRIP_S = 0.08
 

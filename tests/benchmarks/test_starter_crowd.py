@@ -9,7 +9,7 @@ from benchmarks.starter import crowd
 from benchmarks.starter.workload import Model, question
 from tests.marks import require
 
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 @pytest.mark.soak

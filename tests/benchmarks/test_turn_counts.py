@@ -3,7 +3,7 @@
 import pytest
 from benchmarks.turns.counts import count
 
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 @pytest.mark.parametrize(

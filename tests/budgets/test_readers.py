@@ -8,8 +8,8 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce.engine.status import steps, turn_share
-from actonce.engine.status.steps import paced
+from actonce.facade.status import steps, turn_share
+from actonce.facade.status.steps import paced
 from actonce.server.http.api import HttpApi
 from actonce.storage.archive import Archive
 from actonce.tasks.control_state import Target
@@ -83,7 +83,7 @@ async def longest_turn(*requests):
     run_once = loop._run_once
 
     def count_call(frame, event, argument):
-        turns[-1] += event == "call" and "/lab/" not in frame.f_code.co_filename  # the simulated disk has no index
+        turns[-1] += event == "call" and "/sim/" not in frame.f_code.co_filename  # the simulated disk has no index
 
     def run_counted():
         turns.append(0)

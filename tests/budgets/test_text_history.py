@@ -9,7 +9,7 @@ from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
 
 from actonce.core.journal import TEXT, Row
-from actonce.engine.status.partition_report import text_clashes
+from actonce.facade.status.partition_report import text_clashes
 from actonce.mesh import compaction
 from actonce_crdt import TextDocument, texts
 from actonce_crdt.updates import encode_state_vector

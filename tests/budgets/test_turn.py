@@ -5,7 +5,7 @@ from benchmarks.turns.counts import IN_FLIGHT, RATE, count
 from tests.budgets.limits import BUDGETS, check
 
 from actonce.engine.engine import Engine
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 from actonce.storage.ledger import Ledger
 
 TURNS = 480

@@ -20,9 +20,9 @@ from actonce.core.handler_source import HandlerSource
 from actonce.core.values.restoring import conforms
 from actonce.features.detector import uses
 from actonce.features.replay.parallel.branches import _code_of
-from actonce.lab.sim.loop import VirtualLoop
 from actonce.locks.reasons import describe_cause
 from actonce.server.engine_thread import _is_from_asyncio
+from actonce.sim.loop import VirtualLoop
 from actonce.testing.loop import ManualLoop, _active_threads, awaited_frames
 
 

@@ -12,7 +12,7 @@ from actonce import ActonceError, Agent, Settings
 from actonce.cli.main import commands
 from actonce.core.naming import parse_duration_s
 from actonce.core.times import read_time_s
-from actonce.engine.status.selection import Selection
+from actonce.facade.status.selection import Selection
 from actonce.model.schedule import read_cron
 from actonce.tasks.readiness import make_terms
 from actonce_transports import TransportError

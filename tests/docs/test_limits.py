@@ -11,7 +11,7 @@ TEXT = " ".join(page("reference/limits").read_text(encoding="utf-8").split())
 UNITS = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "days": 86_400, "minutes": 60, "%": 0.01}
 
 STATEMENTS = {
-    "`status` warns above {}.": "actonce.engine.status.followers:MESH_MAX",
+    "`status` warns above {}.": "actonce.facade.status.followers:MESH_MAX",
     "| Voters, or tasks in `after=` | {} |": "actonce_crdt.fields:VOTERS_MAX",
     "in `after=` | {} |": "actonce_crdt.fields:AFTER_MAX",
     "(open and recent work) | {} MiB": "actonce_crdt.updates:DEFAULT_LIMITS.update_bytes_max",

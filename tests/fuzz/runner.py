@@ -17,7 +17,7 @@ from random import Random
 
 from tests.fuzz.registry import Refused
 
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 BATCH = 500
 HANG_CPU_S = 5.0

@@ -39,7 +39,7 @@ async def check_round_trip(adapter, load, expected, folder):
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch):
-    monkeypatch.setattr("actonce.engine.status.memory.PAGE_BYTES", 5000)
+    monkeypatch.setattr("actonce.facade.status.memory.PAGE_BYTES", 5000)
 
 
 async def test_openai_agents(tmp_path):

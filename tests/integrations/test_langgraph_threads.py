@@ -287,7 +287,7 @@ def test_an_import_that_cannot_be_right_fails(turn, monkeypatch):
 
 @pytest.mark.anyio
 async def test_a_client_reads_a_thread_before_its_import_after_it_and_after_a_deletion(tmp_path, monkeypatch):
-    monkeypatch.setattr("actonce.engine.status.memory.PAGE_BYTES", 1)
+    monkeypatch.setattr("actonce.facade.status.memory.PAGE_BYTES", 1)
     graph = durable(paused_app())
     agent = new_agent("threads")
     large = os.urandom(200_000)

@@ -9,7 +9,7 @@ from tests.runtime.harness import run
 from tests.simulation.guards.storm import Storm
 
 from actonce import current_context
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 
 
 async def pay(number: int) -> str:

@@ -13,7 +13,7 @@ from tests.matrix.environment import FOLDER, PLANT, TOKENS
 
 from actonce import Agent, SourceContext
 from actonce.channels.matrix import sink
-from actonce.engine.status import partition_report
+from actonce.facade.status import partition_report
 from actonce.lab.mesh import NAME
 from actonce.model.loading import load_agent
 

@@ -9,7 +9,7 @@ import asyncio
 
 import pytest
 
-from actonce.lab.sim.loop import VirtualLoop
+from actonce.sim.loop import VirtualLoop
 from actonce.testing.loop import ManualLoop
 
 

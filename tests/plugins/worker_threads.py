@@ -11,7 +11,7 @@ import time
 import anyio.to_thread
 import pytest
 
-from actonce.lab.sim import loop as virtual
+from actonce.sim import loop as virtual
 
 PATIENCE_S = 2.0
 """After this real time, a call is taken to wait for something in the simulation, and the clock goes on."""

@@ -14,11 +14,11 @@ from actonce.core.values.payloads import pack_payload
 from actonce.core.world import nothing
 from actonce.engine.engine import Engine
 from actonce.guards.autopilot import VOTERS_MIN
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.run import MakeAgent
-from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.run import MakeAgent
+from actonce.sim.work_checkers import LIVENESS, SAFETY
+from actonce.sim.world import SimWorld
 from actonce.tasks.intake.inbox import Submitted
 from actonce_crdt import VERSION, VOTERS_MAX, Done, Json, TaskState, unpack_value
 

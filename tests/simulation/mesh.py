@@ -17,10 +17,10 @@ from actonce.core.on_doubt import OnDoubt
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.lab.sim.archive_checkers import whole_state
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.archive_checkers import whole_state
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from actonce.tasks.poison.deaths import DEATHS_MAX
 
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s

@@ -30,11 +30,6 @@ from actonce.engine.engine import Engine
 from actonce.features.effects.api import Post
 from actonce.features.effects.outbox import Outbox, Settle
 from actonce.features.effects.pausing import PausingEffect
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
@@ -42,6 +37,11 @@ from actonce.mesh.routes import Routes
 from actonce.mesh.wire.messages import Heartbeat
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.world import SimWorld
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.intake.inbox import Inbox

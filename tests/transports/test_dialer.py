@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from actonce.lab.sim.loop import VirtualLoop
+from actonce.sim.loop import VirtualLoop
 from actonce_transports import Reach, dialer
 from actonce_transports.address import parse_address
 

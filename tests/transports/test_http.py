@@ -11,7 +11,7 @@ import anyio
 import httpx
 import pytest
 
-from actonce.lab.sim.loop import VirtualLoop
+from actonce.sim.loop import VirtualLoop
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse, Identity, Timings, WebsocketTransport
 from actonce_transports.contract_tools import Recorder
 from actonce_transports.http import HttpGuard, is_websocket

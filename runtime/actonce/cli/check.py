@@ -34,7 +34,7 @@ from actonce.engine.context import current_context
 from actonce.engine.dry_run.findings import PROBLEMS, Verdict
 from actonce.engine.dry_run.runs import Interrupted
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
 from actonce.model.reclaim import RECLAIM

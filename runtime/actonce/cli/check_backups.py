@@ -11,7 +11,7 @@ import click
 
 from actonce.cli.failure import Failure
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.server.dry_run import FOLDER_PREFIX
 from actonce.storage.sqlite.backup import import_journal
 

@@ -16,7 +16,7 @@ from actonce.cli.options import cell_option, client_options
 from actonce.cli.repairs import rewind, show_dry_runs
 from actonce.cli.show import on_terminal, print_json, print_tasks
 from actonce.core.filters import without_actions
-from actonce.engine.status.states import DEAD, OPEN_STATES
+from actonce.facade.status.states import DEAD, OPEN_STATES
 
 STATE_HELP = "Only tasks that ended this way."
 

@@ -13,7 +13,7 @@ import click
 from actonce.cli.attributes import parse_attributes, unquoted
 from actonce.cli.options import Decorator
 from actonce.core.filters import DESCRIPTIONS, Filters, read_filter_time
-from actonce.engine.status.states import state_filters
+from actonce.facade.status.states import state_filters
 
 
 def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None, *, acts: bool) -> float | None:

@@ -21,9 +21,9 @@ import anyio.to_thread
 
 from actonce.cli.client import Client
 from actonce.cli.failure import Failure
-from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.sources import POLLER
 from actonce.rows import ListedSchedule

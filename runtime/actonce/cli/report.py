@@ -12,7 +12,7 @@ from actonce.cli.all_cells import note_other_cells
 from actonce.cli.client import Client
 from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_lines
-from actonce.engine.status.partition_report import canonical, counts
+from actonce.facade.status.partition_report import canonical, counts
 
 
 @click.command(epilog="Example: actonce report --json | sha256sum   # the same on every replica that has synced")

@@ -21,10 +21,10 @@ from actonce.core.naming import parse_duration_s
 from actonce.core.text_files import NotText, decode, strip_padding
 from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.doubts import RESULT_BYTES_MAX
-from actonce.lab.sim.batch import REFUSED, Order, Summary, run_batch
-from actonce.lab.sim.checkers import MISSING, UNDONE
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.waits import SKIPS_MAX, STILL_WAITING
+from actonce.sim.batch import REFUSED, Order, Summary, run_batch
+from actonce.sim.checkers import MISSING, UNDONE
+from actonce.sim.plan import Mix
+from actonce.sim.waits import SKIPS_MAX, STILL_WAITING
 from actonce_transports.files import read_file
 
 SHOWN_MAX = 5
@@ -123,7 +123,7 @@ RARE_MEANINGS = {
     "--plan",
     metavar="JSON|FILE",
     help="Run this fault plan, instead of one drawn from each seed, such as "
-    """`[["Crash", {"at": 1, "replica": "a", "for_s": 2}]]`. The module actonce.lab.sim.plan defines the faults.""",
+    """`[["Crash", {"at": 1, "replica": "a", "for_s": 2}]]`. The module actonce.sim.plan defines the faults.""",
 )
 @click.option("--jobs", default=os.cpu_count() or 1, show_default=True, help="Worker processes.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line at the end.")

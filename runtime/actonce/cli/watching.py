@@ -14,10 +14,10 @@ from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.problems import Problem
 from actonce.core.slices import SLICE_S
 from actonce.engine.engine import Engine
-from actonce.engine.queries import MeshStatus, Queries
-from actonce.engine.status import partition_report
-from actonce.engine.status.results import Status, ViewStatus
-from actonce.engine.status.steps import Finished, Steps, advance
+from actonce.facade.queries import MeshStatus, Queries
+from actonce.facade.status import partition_report
+from actonce.facade.status.results import Status, ViewStatus
+from actonce.facade.status.steps import Finished, Steps, advance
 from actonce.server.replica import Replica
 
 POLL_S = 0.5

@@ -1,6 +1,6 @@
 """The contract of the blob store: large values on one replica's disk, named by their SHA-256.
 
-`actonce.storage.blobs.store` implements it with files, and `actonce.lab.sim.blobs` for the simulator.
+`actonce.storage.blobs.store` implements it with files, and `actonce.sim.blobs` for the simulator.
 """
 
 from __future__ import annotations

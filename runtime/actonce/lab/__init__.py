@@ -1,1 +1,1 @@
-"""Tools that exercise the runtime: simulator, benchmarks and demo."""
+"""Tools that run real replicas: the benchmarks and the demos."""

@@ -17,7 +17,7 @@ from actonce.core.settings import LAN
 from actonce.engine.dry_run.findings import Finding
 from actonce.engine.dry_run.runs import DryRuns
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.model.agent import Agent
 from actonce.server.replica import Replica
 

@@ -19,10 +19,10 @@ from actonce.core.naming import check_name
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import REQUEST_BYTES_MAX, Settings
 from actonce.core.world import Cancel
-from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.handler.services import HandlerServices
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.broker import BrokerSetup, open_transport

@@ -18,10 +18,10 @@ from actonce.core.errors import ActonceError, ValueUnavailable, raise_if_error
 from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import has_model
-from actonce.engine.status.blobs import Placeholder, show_value
-from actonce.engine.status.previews import LargeMessage, message_start
-from actonce.engine.status.steps import SLICE
-from actonce.engine.status.turn_share import give_way
+from actonce.facade.status.blobs import Placeholder, show_value
+from actonce.facade.status.previews import LargeMessage, message_start
+from actonce.facade.status.steps import SLICE
+from actonce.facade.status.turn_share import give_way
 from actonce_crdt import BlobRef, ValueInvalid, parse_ref, unpack_value
 from actonce_crdt.packing import LeadingFields
 

@@ -38,11 +38,11 @@ from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
 from actonce.core.signatures import Fitting, Handler, MaybeAwaitable
 from actonce.core.world import Cancel
-from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.handler.job import run_handler
 from actonce.engine.handler.services import HandlerServices
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.broker import read_join

@@ -17,8 +17,8 @@ from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError
-from actonce.lab.sim.locks import SIMULATED_URL
 from actonce.model.agent import Agent
+from actonce.sim.locks import SIMULATED_URL
 from actonce.testing.faults import DEFAULT_KINDS, Fault, check_kinds, list_faults, parse_fault
 from actonce.testing.harness import Harness
 from actonce.testing.progress import without_libraries

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 from actonce.core.events import Event
 from actonce.core.world import nothing
-from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
+from actonce.facade.commands import Commands
 from actonce.model.failures import has_missed_deadline
 from actonce.storage.ledger import Ledger
 from actonce.tasks.cancellations import attached_to

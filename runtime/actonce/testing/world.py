@@ -13,11 +13,11 @@ from typing import Any
 
 from actonce.core.world import Cancel, ProcessId, RunAsync, nothing
 from actonce.features.waits.api import HandlerStopped
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.locks import LockStore
-from actonce.lab.sim.network import Network
-from actonce.lab.sim.world import SimWorld
 from actonce.server.thread_runner import ThreadRunner
+from actonce.sim.disk import Disk
+from actonce.sim.locks import LockStore
+from actonce.sim.network import Network
+from actonce.sim.world import SimWorld
 from actonce.testing.loop import ManualLoop
 
 current_world: ContextVar[HarnessWorld | None] = ContextVar("actonce_test_world", default=None)

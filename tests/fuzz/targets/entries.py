@@ -5,8 +5,8 @@ from tests.fuzz.mutation import mutate_msgpack, until_valid
 from tests.fuzz.registry import target
 from tests.fuzz.samples import ENTRIES
 
-from actonce.lab.sim.cluster import simulate
 from actonce.server.http.api import HttpApi
+from actonce.sim.cluster import simulate
 from actonce_crdt import Document, EntryInvalid, decode, encode
 from actonce_transports import HttpRequest
 

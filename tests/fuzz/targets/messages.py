@@ -12,9 +12,9 @@ from tests.fuzz.samples import MESSAGES
 from tests.release.test_wire_formats import METADATA
 
 from actonce.core.errors import MessageInvalid
-from actonce.lab.sim.cluster import simulate
 from actonce.mesh.session import PeerSession
 from actonce.mesh.wire import envelopes, messages
+from actonce.sim.cluster import simulate
 from actonce_transports import Identity
 
 FRAMES = [messages.encode(message) for message in MESSAGES]

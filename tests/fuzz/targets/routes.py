@@ -15,8 +15,8 @@ from actonce.core.auth.certificate_proof import Challenge
 from actonce.core.auth.signatures import SignatureInvalid, Verifier
 from actonce.core.auth.tokens import token_digest
 from actonce.core.http_protocol import http_token
-from actonce.engine.commands import Commands
-from actonce.engine.status.selection import Cursor
+from actonce.facade.commands import Commands
+from actonce.facade.status.selection import Cursor
 from actonce.features.tokens.service import NewToken
 from actonce.server.http.api import HttpApi
 from actonce.server.http.webhooks import EventRefused, UrlChallenge, payload_of, read_event

@@ -11,7 +11,7 @@ from tests.simulation.chats.ui_pages import Page, reopen
 
 from actonce.core.app import VERSION_VARIABLE
 from actonce.integrations.effects import effect
-from actonce.lab.sim.loop import VirtualLoop
+from actonce.sim.loop import VirtualLoop
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow

@@ -25,7 +25,7 @@ from tests.runtime.harness import run
 from tests.simulation.chats.ui_pages import reopen
 
 from actonce.core.app import VERSION_VARIABLE
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.features.chats.calls import NOT_RUN, UNKNOWN
 from actonce.features.chats.recall import Recall
 from actonce.server.http.chats.ai_sdk_parts import WAS_STOPPED

@@ -6,8 +6,8 @@ from tests.integrations.loop.providers import PROVIDERS, Anthropic, Client, Refu
 from tests.integrations.loop.test_spares import breaking, fallback
 
 from actonce import Settings, TaskFailed
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.features.steps.diagnostics import Began, CallLog
 from actonce.testing import Harness
 

@@ -9,9 +9,9 @@ from tests.marks import require
 from tests.runtime.channels.bots import running
 from tests.runtime.channels.services import NAMES, serving
 
-from actonce.lab.sim.batch import Order, scenario
-from actonce.lab.sim.run import run_seed
 from actonce.model.loading import load_agent
+from actonce.sim.batch import Order, scenario
+from actonce.sim.run import run_seed
 
 pytestmark = pytest.mark.slow
 

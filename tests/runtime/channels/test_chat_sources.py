@@ -9,8 +9,8 @@ from tests.runtime.channels.bots import ask, echo, only, running, said
 
 from actonce import ConfigError
 from actonce.channels import Message
-from actonce.lab.sim.batch import Order, scenario
-from actonce.lab.sim.run import run_seed
+from actonce.sim.batch import Order, scenario
+from actonce.sim.run import run_seed
 
 pytestmark = pytest.mark.slow
 

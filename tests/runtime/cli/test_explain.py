@@ -1,4 +1,4 @@
-"""Who gets which page of `actonce explain`. `tests/runtime/engine/test_story.py` covers the story's lines."""
+"""Who gets which page of `actonce explain`. `tests/runtime/facade/test_story.py` covers the story's lines."""
 
 import asyncio
 import json

@@ -10,7 +10,7 @@ from actonce.cli import demo, show, simulate
 from actonce.cli.main import commands
 from actonce.lab.demo.chat.report import ChatReport
 from actonce.lab.demo.report import Report
-from actonce.lab.sim.batch import Summary
+from actonce.sim.batch import Summary
 
 HEADING = "\nWhat the counts mean:\n"
 

@@ -16,7 +16,7 @@ from tests.processes import WAIT_S
 
 from actonce import Replica
 from actonce.cli.main import commands
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

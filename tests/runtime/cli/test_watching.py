@@ -19,9 +19,9 @@ from actonce.cli.watching import _check_denials, _tell_degraded, watch, watch_le
 from actonce.core.errors import ConfigError, JournalFailed
 from actonce.core.problems import Problem
 from actonce.engine.engine import Engine
-from actonce.engine.queries import MeshStatus, Queries
-from actonce.engine.status.health import DENIAL_S
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import MeshStatus, Queries
+from actonce.facade.status.health import DENIAL_S
+from actonce.facade.status.steps import finish
 from actonce.server.replica import Replica
 
 

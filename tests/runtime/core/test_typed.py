@@ -24,7 +24,7 @@ from actonce.core.errors import PayloadInvalid
 from actonce.core.naming import key_text
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import payload_type, restore, return_type, to_json
-from actonce.lab.sim.examples import make_example
+from actonce.sim.examples import make_example
 from actonce_crdt import same_value, unpack_value
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, PayloadInvalid, Replica
 from actonce.core.values.typed import payload_type, restore, return_type
-from actonce.lab.sim.examples import make_example
+from actonce.sim.examples import make_example
 from actonce.testing import Harness
 
 SOURCE = """

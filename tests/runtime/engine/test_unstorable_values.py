@@ -10,8 +10,8 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, Later, run
 
 from actonce.engine.context import Context
-from actonce.lab.sim.feed import FeedSink
 from actonce.model.agent import Agent
+from actonce.sim.feed import FeedSink
 from actonce_crdt import Json, unpack_value
 
 

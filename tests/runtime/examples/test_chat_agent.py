@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from actonce import Client, Replica
-from actonce.lab.sim.batch import Order, scenario
-from actonce.lab.sim.run import run_seed
 from actonce.model.loading import load_agent
+from actonce.sim.batch import Order, scenario
+from actonce.sim.run import run_seed
 
 pytestmark = pytest.mark.slow
 TARGET = f"{Path(__file__).resolve().parents[3] / 'runtime' / 'examples' / 'chat_agent.py'}:agent"

@@ -8,14 +8,14 @@ from typing import Any
 import anyio
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine import listed
+from tests.runtime.facade import listed
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import ConfigError, RosterRefused
 from actonce.core.journal import VIEW
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.engine.status import elections, reporting
+from actonce.facade.status import elections, reporting
 from actonce.mesh.catch_up import Settled
 from actonce.model.agent import Agent
 from actonce.server.replica import Replica
@@ -222,7 +222,7 @@ def test_a_mesh_that_is_made_anew_from_a_file_has_a_roster(monkeypatch: pytest.M
         for name in "abc":
             lab.wipe(name)
         disk.rows += imported
-        monkeypatch.setattr("actonce.lab.sim.disk.only_own", lambda updates, name: True)
+        monkeypatch.setattr("actonce.sim.disk.only_own", lambda updates, name: True)
         await lab.form()
         assert await lab.outcome("pay", 0.0) == (True, "paid")
         await lab.sure(lambda: all(engine.electorate.votes for engine in lab.live()))

@@ -18,8 +18,8 @@ from actonce.lab.bench.healing import count_delayed, rows, summary
 from actonce.lab.bench.plain_sync import measure_plain_sync
 from actonce.lab.bench.shapes import SHAPES, make_cut
 from actonce.lab.bench.workload import check_memory
-from actonce.lab.sim.feed import FeedSink
 from actonce.mesh.gossip import Gossip
+from actonce.sim.feed import FeedSink
 from actonce_crdt import Document, Json
 
 KEYS = {"heal_p50_s", "heal_p99_s", "limit_s", "bytes_per_task", "doubled", "doubled_bound", "lost"}

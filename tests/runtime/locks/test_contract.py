@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 import pytest
 from tests.runtime.locks.servers import Server, etcd_server, nats_server, running
 
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.locks import LockStore, SimLockService
 from actonce.locks import LockConflict, LockService, LockUnreachable, open_locks
 from actonce.locks.contract_suite import LockBench, LockContract, put_until
+from actonce.sim.cluster import simulate
+from actonce.sim.locks import LockStore, SimLockService
 
 T = TypeVar("T")
 

@@ -10,11 +10,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from actonce.lab.sim.loop import VirtualLoop
 from actonce.locks import LockConflict, LockError, LockUnreachable, Register, open_locks
 from actonce.locks import etcd as etcd_locks
 from actonce.locks import nats as nats_locks
 from actonce.server.locks import EdgeLocks
+from actonce.sim.loop import VirtualLoop
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

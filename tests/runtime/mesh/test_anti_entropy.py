@@ -13,11 +13,11 @@ from tests.runtime.mesh.test_gossip import make_agent
 import actonce.mesh.anti_entropy
 from actonce.core.settings import LAN, LAPTOP
 from actonce.engine.engine import Engine
-from actonce.lab.sim.process import Process
 from actonce.mesh.anti_entropy import NEWS_MAX
 from actonce.mesh.session import CHUNK_BYTES, PeerSession
 from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
 from actonce.mesh.wire.messages import Ask, Heartbeat, Message, decode, encode
+from actonce.sim.process import Process
 from actonce_crdt import Delta
 from actonce_crdt.buckets import encode_rows
 

@@ -17,8 +17,8 @@ from actonce.core.errors import ConfigError, NotAMember, ReplicaFailed
 from actonce.core.ownership import Member
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
-from actonce.engine.status import followers, reporting
-from actonce.engine.status.followers import MESH_MAX
+from actonce.facade.status import followers, reporting
+from actonce.facade.status.followers import MESH_MAX
 from actonce.mesh.wire.overlay_messages import Contact, Swap
 from actonce.storage.sqlite import maintenance
 

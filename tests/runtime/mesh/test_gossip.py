@@ -10,7 +10,7 @@ from tests.runtime.harness import Lab, run, turns
 from actonce.core.ownership import View
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN
 from actonce.engine.context import Context
-from actonce.engine.status.reporting import degraded
+from actonce.facade.status.reporting import degraded
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.discovery import PEERS_MAX
 from actonce.mesh.followers.link_router import LinkRouter

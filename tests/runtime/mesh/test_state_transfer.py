@@ -18,12 +18,12 @@ from tests.runtime.server.test_replica import WAIT_S, Work, replica
 
 import actonce.mesh.state_transfer
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN, WAN, Settings
-from actonce.lab.sim.process import Process
 from actonce.mesh.session import PeerSession
 from actonce.mesh.state_transfer import KEEP_S, _checksum
 from actonce.mesh.wire.base import DIGEST_BYTES
 from actonce.mesh.wire.messages import Bye, Message, Push, decode, encode
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
+from actonce.sim.process import Process
 from actonce_crdt import EMPTY_UPDATE
 
 TASKS = 24

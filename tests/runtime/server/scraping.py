@@ -2,8 +2,8 @@
 
 import re
 
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import paced
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import paced
 from actonce.server.http.metrics import metrics
 
 SAMPLE = re.compile(r'([a-z_]+)((?:\{(?:[a-z_]+="(?:[^"\\\n]|\\["\\n])*",?)+\})?) (-?[0-9.e+]+)\n')

@@ -13,7 +13,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine.listed import posts
+from tests.runtime.facade.listed import posts
 
 from actonce import CallableSink, Context, Replica, SyncContext
 from actonce.core.errors import (

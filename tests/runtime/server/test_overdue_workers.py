@@ -4,7 +4,7 @@ import anyio
 import pytest
 from tests.runtime.server.test_process_executor import WAIT_S, hanging, start
 
-from actonce.engine.status import overdue
+from actonce.facade.status import overdue
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -15,7 +15,7 @@ from actonce import NonRetryable, Replica
 from actonce.client.exchange import decode_body
 from actonce.core.errors import ValueUnavailable
 from actonce.core.http_protocol import JSON, MSGPACK, http_token
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.server.http import outcome_waits
 from actonce.server.http.api import HttpApi
 from actonce_transports.http import make_request

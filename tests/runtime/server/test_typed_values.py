@@ -12,8 +12,8 @@ from tests.agents import new_agent
 
 from actonce import PayloadInvalid, Replica, TaskFailed, follow_jsonl
 from actonce.core.errors import ConfigError
-from actonce.engine.status.partition_report import canonical
-from actonce.lab.sim.adopt import left_out, work_of
+from actonce.facade.status.partition_report import canonical
+from actonce.sim.adopt import left_out, work_of
 
 WAIT_S = 60
 agent = new_agent("shop")

@@ -17,7 +17,7 @@ from actonce.core.archive import (
     RowChange,
     RowWrite,
 )
-from actonce.lab.sim.archive import SimArchive
+from actonce.sim.archive import SimArchive
 from actonce.storage.open_tasks import task_digest
 from actonce.storage.sqlite.archive import KEYS_PER_QUERY
 

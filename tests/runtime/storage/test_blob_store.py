@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 from actonce.core.blob_store import BlobSlice, BlobStatus, WriteFailed
-from actonce.lab.sim.blobs import BlobDisk, SimBlobStore
-from actonce.lab.sim.process import Process
+from actonce.sim.blobs import BlobDisk, SimBlobStore
+from actonce.sim.process import Process
 from actonce.storage.blobs.files import BlobFiles
 from actonce.storage.blobs.store import FileBlobStore
 from actonce_crdt import BlobRef

@@ -9,7 +9,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import CallableSink, ConfigError, Effect, FileSink, NonRetryable, Step, TaskFailed
-from actonce.lab.sim.function_calls import FunctionCalls
+from actonce.sim.function_calls import FunctionCalls
 from actonce.testing import exploration, explore
 
 

@@ -9,7 +9,7 @@ from tests.runtime.harness import Lab, broken
 
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.core.values.payloads import pack_payload
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 from actonce.storage.archive_rows import task_key
 
 EXPIRING = replace(EAGER_ARCHIVE, retention_s=1.0, forget_after_s=2.0)

@@ -12,13 +12,13 @@ from tests.simulation.archive.archiving import Archiving, keys
 from tests.simulation.archive.scenarios import SCENARIOS
 
 from actonce.core.settings import EAGER_ARCHIVE
-from actonce.lab.sim import batch
-from actonce.lab.sim.archive import SimArchive
-from actonce.lab.sim.archive_checkers import OutcomeWitness
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import run_seed
 from actonce.mesh import archive_sync
+from actonce.sim import batch
+from actonce.sim.archive import SimArchive
+from actonce.sim.archive_checkers import OutcomeWitness
+from actonce.sim.cluster import simulate
+from actonce.sim.plan import Mix
+from actonce.sim.run import run_seed
 
 
 @pytest.fixture(autouse=True)

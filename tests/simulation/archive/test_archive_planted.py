@@ -3,9 +3,9 @@
 import pytest
 from tests.simulation.archive import scenarios
 
-from actonce.lab.sim.cluster import simulate
 from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.compaction import Compactor
+from actonce.sim.cluster import simulate
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import is_intact
 from actonce.storage.expiry import Expiry

@@ -14,10 +14,10 @@ from tests.agents import new_agent, with_drawn_properties
 from tests.simulation.assistant.assisting import acting_runs
 
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.plan import Burst, Join, Mix, Skew, draw
-from actonce.lab.sim.run import Run, Scenario, Work, quiet_handlers
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import FeedSink
+from actonce.sim.plan import Burst, Join, Mix, Skew, draw
+from actonce.sim.run import Run, Scenario, Work, quiet_handlers
 from actonce_crdt import unpack_value
 
 SECONDS = 1.6

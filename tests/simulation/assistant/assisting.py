@@ -10,11 +10,11 @@ from tests.simulation.conversations.conversing import HOUR_S, Chat, _ranking
 
 from actonce import Concurrency, Effect
 from actonce.core.settings import LAN
-from actonce.engine.commands import Commands
-from actonce.engine.status.states import outcome_state
+from actonce.facade.commands import Commands
+from actonce.facade.status.states import outcome_state
 from actonce.features.streams.readers import Batch, Position
-from actonce.lab.sim.feed import FeedSink
 from actonce.model.concurrency import group_of
+from actonce.sim.feed import FeedSink
 from actonce_crdt import unpack_value
 
 UNLOADING = replace(LAN, unload_after_s=0.2)

@@ -9,7 +9,7 @@ from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce import Concurrency, PayloadInvalid, WaitTimeout
-from actonce.engine.status import reporting
+from actonce.facade.status import reporting
 from actonce.features.waits.deadlocks import TASKS_MAX
 from actonce_crdt import Note, read_note, unpack_value
 

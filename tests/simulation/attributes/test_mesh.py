@@ -5,10 +5,10 @@ import asyncio
 from tests.runtime.harness import run
 from tests.simulation.waits.waiting import ARCHIVING, Desk, compact, put_to_disk
 
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.steps import finish
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.steps import finish
 from actonce_crdt import Attributes, pack_value, unpack_value
 
 

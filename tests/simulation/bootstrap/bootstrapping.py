@@ -9,7 +9,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.journal import BOOTSTRAP, VIEW
-from actonce.engine.status.reporting import degraded, may_act
+from actonce.facade.status.reporting import degraded, may_act
 from actonce.guards import roster
 from actonce.mesh.bootstrap import Acceptance
 from actonce.mesh.catch_up import Settled

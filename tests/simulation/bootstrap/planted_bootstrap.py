@@ -4,11 +4,11 @@ from dataclasses import replace
 
 from tests.simulation.bootstrap import bootstrapping
 
-from actonce.lab.sim.disk import Disk
 from actonce.mesh import bootstrap
 from actonce.mesh.bootstrap import Acceptance, Bootstrap
 from actonce.mesh.membership import Membership
 from actonce.mesh.wire.bootstrap_messages import Candidacy
+from actonce.sim.disk import Disk
 
 
 def acceptance_not_recovered(patch):

@@ -8,7 +8,7 @@ from tests.runtime.harness import run
 from tests.simulation.bootstrap.bootstrapping import PERMITS, SCENARIOS, Fleet, seeded
 from tests.simulation.bootstrap.planted_bootstrap import PLANTED
 
-from actonce.engine.status.reporting import degraded
+from actonce.facade.status.reporting import degraded
 from actonce.mesh.bootstrap import SeedList
 
 

@@ -13,8 +13,8 @@ from tests.simulation.cells.deployment import AGENT, Deployment
 from actonce.core.cells import HOME_SLOT, slot_of
 from actonce.core.errors import NoSuchTask, NotInCell, NotSettled, Overloaded, WrongState
 from actonce.core.values.payloads import pack_payload
-from actonce.engine.commands import Commands
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.commands import Commands
+from actonce.sim.feed import FeedSink
 from actonce.tasks.readiness import Terms
 from actonce_crdt import unpack_value
 

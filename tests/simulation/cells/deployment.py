@@ -10,13 +10,13 @@ from tests.simulation.cells.network import SimNetwork
 
 from actonce.core.errors import ActonceError, NotSettled, raise_if_error
 from actonce.core.settings import LAN
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.features.cells.directory import Directory
 from actonce.features.cells.following import follow
 from actonce.features.cells.messages import Request
 from actonce.features.cells.split import Split
-from actonce.lab.sim.locks import LockStore, SimLockService
 from actonce.server.http.api import HttpApi
+from actonce.sim.locks import LockStore, SimLockService
 
 AGENT = "kevin"
 SECRET = b"a secret that all cells of the deployment share"

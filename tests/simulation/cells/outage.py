@@ -13,9 +13,9 @@ from tests.simulation.cells.network import SimNetwork
 
 from actonce.client.network import Message
 from actonce.core.http_protocol import http_token
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import FeedSink
 from actonce.model.errands import ERRAND
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import FeedSink
 from actonce_transports.address import parse_address
 
 HERE, AWAY = STAYING[0], MOVING[0]

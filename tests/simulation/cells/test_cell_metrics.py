@@ -8,9 +8,9 @@ from tests.runtime.server.scraping import scrape
 from tests.simulation.cells.traffic import MOVING, Traffic
 
 from actonce.core.errors import NotSettled
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.cells.calls import UNREACHABLE_S
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 async def raised(engine):

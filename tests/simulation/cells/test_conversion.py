@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.cells.traffic import Traffic
 
 from actonce.features.cells import tasks
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 async def convert(seed):

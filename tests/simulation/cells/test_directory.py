@@ -9,7 +9,7 @@ from tests.simulation.cells.deployment import SECRET, SimCell
 from actonce.core.errors import ConfigError
 from actonce.features.cells import following, split
 from actonce.features.cells.directory import Directory
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 KEY = "layout.kevin"
 OTHER = b"the secret of another deployment"

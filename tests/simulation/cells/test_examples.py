@@ -13,11 +13,11 @@ from actonce.cli import init
 from actonce.core.cells import slot_of_submission
 from actonce.core.values.payloads import pack_payload
 from actonce.features.cells.directory import Directory
-from actonce.lab.sim.adopt import Adopted, work_of
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.locks import SimLockService
 from actonce.model.cell_refusals import declared_refusals
 from actonce.model.loading import load_agent
+from actonce.sim.adopt import Adopted, work_of
+from actonce.sim.cluster import simulate
+from actonce.sim.locks import SimLockService
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_conversation
 

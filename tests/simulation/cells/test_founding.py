@@ -9,9 +9,9 @@ from tests.simulation.cells.chatting import MOVING, STAYING, Chats
 from tests.simulation.cells.deployment import SimCell
 
 from actonce.core.journal import VIEW
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.cells.founding import Founding
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 ADA, BOB = MOVING[0], STAYING[0]
 

@@ -14,9 +14,9 @@ from tests.simulation.cells.deployment import AGENT, Deployment
 from actonce import WaitTimeout
 from actonce.core.cells import slot_of
 from actonce.core.settings import EAGER_ARCHIVE
-from actonce.engine.commands import Commands
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.commands import Commands
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import FeedSink
 from actonce_crdt import is_moved, pack_value, unpack_value
 
 FORGETFUL = replace(EAGER_ARCHIVE, retention_s=5.0, forget_after_s=10.0, unload_after_s=0.5)

@@ -7,7 +7,7 @@ import pytest
 from tests.simulation.cells.traffic import COMMAND, MOVING, Traffic
 
 from actonce.features.cells.sides import Side
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 PLACES = ("source", "target", "between", "directory")
 REQUESTS = {"copying": 4, "draining": 1, "frozen": 10, "switched": 2}

@@ -13,13 +13,13 @@ from actonce import ConfigError, QuotaTimeout
 from actonce.core.cells import Phase
 from actonce.core.errors import WrongState
 from actonce.core.settings import LAN
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.cells.split import Split
 from actonce.features.quotas import service
 from actonce.features.quotas.division import Price
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.limit_checkers import over
 from actonce.model.quotas import BURST
+from actonce.sim.cluster import simulate
+from actonce.sim.limit_checkers import over
 
 SETTINGS = replace(LAN, retry_wait_max_s=1.0)
 ADA, EVE = MOVING[0], STAYING[0]

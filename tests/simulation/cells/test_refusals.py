@@ -6,8 +6,8 @@ from tests.simulation.cells.deployment import SimCell
 
 from actonce.core.cells import slot_of, slot_of_id
 from actonce.core.errors import ConfigError, NotInCell, PayloadInvalid, WrongState
-from actonce.engine.commands import Commands
-from actonce.lab.sim.cluster import simulate
+from actonce.facade.commands import Commands
+from actonce.sim.cluster import simulate
 from actonce.storage.scopes import scope_of
 from actonce.storage.slots import slot_of_scope
 from actonce.tasks.children import child_key

@@ -21,11 +21,11 @@ from actonce.core.cells import Phase, slot_of
 from actonce.core.errors import ConfigError, NotConfirmed, NotSettled, WrongState
 from actonce.core.user_keys import user_prefix
 from actonce.features.cells.split import Split
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import FeedSink
 from actonce.server.http.chats.messages import ACTED_NOTICE
 from actonce.server.http.chats.retries import Attempt
 from actonce.server.http.visit import Hop, Visit
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import FeedSink
 from actonce_transports import HttpRequest
 
 ADA, BOB = MOVING[:2]

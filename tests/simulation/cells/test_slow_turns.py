@@ -15,7 +15,7 @@ from actonce.core.cells import slot_of
 from actonce.core.errors import NotSettled, WrongState
 from actonce.features.cells.split import DRAIN_S, DRAINING, PAUSE_S
 from actonce.features.cells.stopping import Stopping
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 ADA, BOB = MOVING[:2]
 MODEL_S = 10

@@ -9,8 +9,8 @@ from tests.runtime.harness import dice
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, Deployment
 
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import FeedSink
 from actonce_crdt import is_moved
 
 PEOPLE = [*MOVING[:3], STAYING[0]]

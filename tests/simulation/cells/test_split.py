@@ -11,11 +11,11 @@ from tests.simulation.cells.chatting import MOVING, STAYING, Chats
 from actonce.core.cells import Phase
 from actonce.core.errors import NotSettled
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.cells.rows import MovingRows
 from actonce.features.cells.sides import Side
 from actonce.features.cells.split import Split
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 from actonce.storage.eraser import Eraser
 from actonce.storage.slots import HeldSlots
 

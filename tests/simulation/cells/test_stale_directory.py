@@ -7,7 +7,7 @@ import pytest
 from tests.simulation.cells.chatting import MOVING, Chats
 
 from actonce.core.cells import Phase
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 PAUSE_S = 4
 

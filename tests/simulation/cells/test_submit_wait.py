@@ -9,7 +9,7 @@ from tests.simulation.cells.deployment import AGENT
 from tests.simulation.cells.two_cells import TwoCells
 
 from actonce.core.cells import slot_of
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 ACCEPTED = {"task": "parcel/1", "new": True}
 PEOPLE = [f"p{number}" for number in range(100)]

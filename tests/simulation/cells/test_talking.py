@@ -22,7 +22,7 @@ from actonce.core.errors import KeyReused, NoSuchTask, NotSettled, WrongState
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.cells import calls
 from actonce.features.waits.signals import Signals
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import OLDEST_VERSION
 

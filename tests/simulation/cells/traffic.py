@@ -17,7 +17,7 @@ from actonce.client.network import Fault, NoAnswer
 from actonce.client.operations import Operations, TaskOperations
 from actonce.client.session import Session
 from actonce.core.errors import NoSuchTask, NotSettled, Overloaded, WrongState
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 
 MOVING, STAYING = people(4, range(130, 256)), people(3, range(120))
 CALLERS = (*MOVING[:2], STAYING[0])

@@ -10,7 +10,7 @@ from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
 from tests.simulation.chats.ui_pages import Page
 
-from actonce.engine.status.health import troubles
+from actonce.facade.status.health import troubles
 from actonce.mesh.clock_vote import ClockVote
 from actonce.tasks.turns.queues import TurnQueues
 from actonce_crdt import stamp_wall_s

@@ -19,9 +19,9 @@ from actonce.client.network import Message
 from actonce.client.operations import Operations, TaskOperations
 from actonce.client.session import Session
 from actonce.core.http_protocol import http_token
-from actonce.lab.sim.cluster import Node
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.cluster import Node
+from actonce.sim.disk import Disk
+from actonce.sim.feed import FeedSink
 from actonce.tasks.intake.minority import Minority
 from actonce_transports.address import parse_address
 

@@ -19,7 +19,7 @@ from tests.simulation.chats.outages import (
 )
 from tests.simulation.chats.ui_pages import reopen, screen
 
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.features.chats.replacements import Replacements
 
 NAMED = [(client, history) for client in (AiSdk, AgUi, OpenAi) for history in ("client", "agent")]

@@ -22,7 +22,7 @@ from actonce.core.cells import slot_of
 from actonce.core.errors import WrongState
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import PAYLOAD_BYTES_MAX
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.storage import archive_rows
 from actonce_crdt import VERSION, blob_refs, pack_value, parse_ref, value_size
 

@@ -8,7 +8,7 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import SETTINGS, Shop, answer, chats, content, echo, person, read_events, start
 
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.features.conversations.erasure import Erasures
 
 ERASE = "POST /user-erasures/reply/ada"

@@ -9,12 +9,12 @@ from tests.simulation.control.planted_control import SETTINGS, make_agent
 
 from actonce.core.control_commands import Ordered
 from actonce.core.settings import Settings
-from actonce.lab.sim import ordering
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim import ordering
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed
+from actonce.sim.work_checkers import LIVENESS, SAFETY
+from actonce.sim.world import SimWorld
 from actonce.tasks.control_state import Target
 
 AGENT = Target()

@@ -12,12 +12,12 @@ from tests.simulation.planted import Patch, only
 
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work
+from actonce.sim.world import SimWorld
 from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor

@@ -15,10 +15,10 @@ from tests.simulation.sources.polling import Polling
 from actonce.core.errors import Draining, NoSuchTarget, PayloadInvalid
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed
+from actonce.sim.world import SimWorld
 from actonce.tasks.control_state import Target
 from actonce_crdt import Json
 

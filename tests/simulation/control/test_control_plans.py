@@ -12,8 +12,8 @@ from tests.simulation.control.planted_control import ORDERS, make_agent, payload
 from tests.simulation.planted import Patch, only
 
 from actonce.core.settings import LAN
-from actonce.lab.sim.plan import Burst, Mix, Order, Plan, SlowLink
-from actonce.lab.sim.run import Work, run_seed
+from actonce.sim.plan import Burst, Mix, Order, Plan, SlowLink
+from actonce.sim.run import Work, run_seed
 
 pytestmark = pytest.mark.slow
 

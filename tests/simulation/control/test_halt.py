@@ -15,9 +15,9 @@ from tests.simulation.planted import Patch
 
 from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotSettled, WrongState
-from actonce.engine.queries import Queries
-from actonce.lab.sim import ordering
-from actonce.lab.sim.cluster import Cluster
+from actonce.facade.queries import Queries
+from actonce.sim import ordering
+from actonce.sim.cluster import Cluster
 from actonce.sinks.sink import CallableSink
 from actonce.tasks.control_state import Target
 from actonce_crdt import Json

@@ -15,9 +15,9 @@ from tests.agents import new_agent, with_drawn_properties
 
 from actonce import WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.plan import Burst, Join, Mix, Skew, draw
-from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.sim.feed import FeedSink
+from actonce.sim.plan import Burst, Join, Mix, Skew, draw
+from actonce.sim.run import Scenario, Work, run_seed
 
 SECONDS = 2.2
 NAMES = "abc"

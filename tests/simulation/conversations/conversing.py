@@ -17,7 +17,7 @@ from actonce import WaitTimeout
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.memory.scopes import scope_of
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 from actonce_crdt import unpack_value
 
 HOUR_S = 3600.0

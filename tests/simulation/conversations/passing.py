@@ -13,7 +13,7 @@ from tests.simulation.schedules.reminders import ADA, Reminders
 from actonce import WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.memory.scopes import scope_of
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 from actonce_crdt import place, unpack_value
 
 

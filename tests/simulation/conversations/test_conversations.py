@@ -9,7 +9,7 @@ from tests.simulation.conversations import conversation_seeds
 from tests.simulation.conversations.conversing import SCENARIOS, Chat, two_owners_claim_two_turns
 from tests.simulation.conversations.planted_conversations import PLANTED, only_voters
 
-from actonce.lab.sim.conversation_checkers import ORDER
+from actonce.sim.conversation_checkers import ORDER
 
 
 @pytest.mark.parametrize("scenario", first_is_quick(SCENARIOS))

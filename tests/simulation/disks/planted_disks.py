@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from tests.simulation.planted import Patch
 
-import actonce.lab.sim.disk
+import actonce.sim.disk
 from actonce.core.journal import Recovered, Row
-from actonce.lab.sim.disk import Disk
 from actonce.mesh.peers import Peer
+from actonce.sim.disk import Disk
 from actonce.storage import recovery
 from actonce.storage.recovery import StoredRow, Verdict, verify_rows
 
@@ -26,7 +26,7 @@ def mark_ignored(patch: Patch) -> None:
     def judged(image: Sequence[StoredRow], durable: int) -> Verdict:
         return verify_rows(image, len(image))
 
-    patch.setattr(actonce.lab.sim.disk, "verify_rows", judged)
+    patch.setattr(actonce.sim.disk, "verify_rows", judged)
 
 
 def started_as_empty(patch: Patch) -> None:

@@ -21,11 +21,11 @@ from tests.simulation.planted import Patch, make_agent, only, scenario
 from actonce.core.errors import MessageInvalid
 from actonce.core.journal import UPDATE, Row, checksum
 from actonce.core.settings import LAN
-from actonce.engine.status.health import troubles
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.disk_faults import WAYS, damage
-from actonce.lab.sim.plan import Mix, to_json
-from actonce.lab.sim.run import run_seed
+from actonce.facade.status.health import troubles
+from actonce.sim.disk import Disk
+from actonce.sim.disk_faults import WAYS, damage
+from actonce.sim.plan import Mix, to_json
+from actonce.sim.run import run_seed
 from actonce.storage.recovery import StoredRow, name_rows, verify_rows
 from actonce_crdt import Change, Document, Entry, EntryInvalid
 from actonce_crdt.ranges import Ranges

@@ -18,12 +18,12 @@ from actonce.core.errors import SinkRefused
 from actonce.core.settings import LAN
 from actonce.core.sink import Sink
 from actonce.engine.context import Context
-from actonce.engine.status import reporting
+from actonce.facade.status import reporting
 from actonce.features.effects.endpoints import Endpoint
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from actonce.tasks.poison.deaths import DEATHS_MAX, WAITED_LONG_S
 from actonce_crdt import Json
 

@@ -10,7 +10,7 @@ from tests.simulation.tasks.bulk import LosesAnswers, small_pages, states  # noq
 
 from actonce.client.session import RouteCall
 from actonce.core.errors import NoSuchTarget, PayloadInvalid
-from actonce.engine import bulk_answers
+from actonce.facade import bulk_answers
 
 RESOLVED = ("resolved", None)
 

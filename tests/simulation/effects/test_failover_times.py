@@ -6,7 +6,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import CallableSink
-from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.sim.cluster import Cluster, simulate
 
 TAKEOVER_S = 2
 

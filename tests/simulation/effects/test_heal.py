@@ -13,13 +13,13 @@ from tests.runtime.harness import Lab, dice, run
 from tests.simulation.planted import Patch, only
 
 from actonce.engine.context import Context
-from actonce.engine.status import partition_report
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Run, Scenario, Work
-from actonce.lab.sim.world import SimWorld
+from actonce.facade.status import partition_report
 from actonce.model.agent import Agent
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Run, Scenario, Work
+from actonce.sim.world import SimWorld
 from actonce_crdt import Json, State, decode
 
 BOTH_ACT = 2

@@ -23,15 +23,15 @@ from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
-from actonce.engine.status.states import was_doubt
+from actonce.facade.status.states import was_doubt
 from actonce.features.effects.api import Post
 from actonce.features.effects.outbox import Outbox
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
 from actonce.model.run import Run
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.work_checkers import LIVENESS, SAFETY
+from actonce.sim.world import SimWorld
 from actonce_crdt import EffectState, Json
 
 ANSWERS = ("posted", "resend", "skip")

@@ -17,12 +17,12 @@ from tests.simulation.planted import only
 from actonce import CallableSink
 from actonce.engine.context import Context
 from actonce.engine.handler.actions import Actions
-from actonce.lab.sim.adopt import Adopted
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, SeedOutcome, Work, run_seed
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
+from actonce.sim.adopt import Adopted
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, SeedOutcome, Work, run_seed
+from actonce.sim.world import SimWorld
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from tests.simulation.tasks import bulk
 
 from actonce import Effect
 from actonce.client.session import RouteCall
-from actonce.engine.status import effects
+from actonce.facade.status import effects
 from actonce.features.effects.function_sink import ATOMIC_HINT
 from actonce.features.effects.pausing import ASSUMED_LAG
 

@@ -11,7 +11,7 @@ from tests.simulation.tasks import bulk
 
 from actonce import Effect, NonRetryable, SinkRefused, WrongState
 from actonce.client.session import RouteCall
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.features.effects import functions
 from actonce.features.effects.refusals import Refusals
 from actonce.features.steps.errors import pack_error

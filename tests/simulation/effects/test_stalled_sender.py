@@ -11,10 +11,10 @@ from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
 from actonce.core.settings import LAN
-from actonce.engine.status import counts
-from actonce.engine.status.steps import finish
+from actonce.facade.status import counts
+from actonce.facade.status.steps import finish
 from actonce.features.effects.stalls import Stalls
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 from actonce_crdt import Doubt
 
 pytestmark = pytest.mark.modes(guard="available")

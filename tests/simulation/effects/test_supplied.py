@@ -10,7 +10,7 @@ from tests.runtime.harness import Lab, run
 from actonce import CallableSink, Effect, TaskFailed
 from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.core.settings import EAGER_ARCHIVE
-from actonce.engine.status.reporting import explain
+from actonce.facade.status.reporting import explain
 from actonce.features.effects import doubts
 from actonce.features.effects.doubts import error_of
 from actonce.server.http.api import HttpApi

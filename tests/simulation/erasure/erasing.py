@@ -7,10 +7,10 @@ from tests.agents import in_modes, new_agent
 from tests.runtime.harness import Lab, broken, dice
 
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
+from actonce.sim.feed import FeedSink
 from actonce_crdt import is_erased, unpack_value
 
 MARKER = "passport-X7741"

@@ -12,12 +12,12 @@ from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.lab.sim.checkers import SAFETY
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh.followers.overlay import ACTIVE_HARD_MAX, ACTIVE_MAX
 from actonce.model.agent import Agent
+from actonce.sim.checkers import SAFETY
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 
 MEMBERS = ("a", "b", "c")
 

@@ -15,8 +15,6 @@ import actonce.mesh.followers.link_router
 from actonce.core.errors import ConfigError, NotAMember
 from actonce.core.settings import LAN
 from actonce.core.values.payloads import pack_payload
-from actonce.lab.sim.cluster import Node
-from actonce.lab.sim.disk import Disk
 from actonce.mesh.followers.overlay import ACTIVE_MAX
 from actonce.mesh.session import PeerSession
 from actonce.mesh.wire.messages import Ack, Ask, Heartbeat, Message, Push, encode
@@ -32,6 +30,8 @@ from actonce.mesh.wire.overlay_messages import (
     Swap,
     Walk,
 )
+from actonce.sim.cluster import Node
+from actonce.sim.disk import Disk
 from actonce.storage.ledger import Ledger
 from actonce.tasks.control_state import Target
 

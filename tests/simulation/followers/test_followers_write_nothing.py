@@ -9,11 +9,11 @@ from tests.simulation.followers import flocks
 from tests.simulation.followers.flocks import Flock, run
 
 from actonce.core.settings import LAN
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh import compaction
 from actonce.model.agent import Agent
 from actonce.model.quotas import Resource
+from actonce.sim.feed import Feed
+from actonce.sim.world import SimWorld
 
 DAY_S = 5
 

@@ -24,12 +24,12 @@ from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
 from actonce.features.schedules.scheduler import MARK_EVERY_S
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.plan import Mix, Plan
-from actonce.lab.sim.run import Scenario, SeedOutcome, Work
-from actonce.lab.sim.world import EPOCH_S, SimWorld
 from actonce.model.schedule import slot_text
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed
+from actonce.sim.plan import Mix, Plan
+from actonce.sim.run import Scenario, SeedOutcome, Work
+from actonce.sim.world import EPOCH_S, SimWorld
 from actonce_crdt import Cell, Done, is_settled, place
 
 SECONDS = 30.0

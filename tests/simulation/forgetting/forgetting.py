@@ -12,11 +12,11 @@ from tests.simulation.planted import make_agent
 
 import actonce.mesh.compaction
 from actonce.core.settings import LAN, Settings
-from actonce.lab.sim.checkers import Checker
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Run, Scenario, SeedOutcome, Work
 from actonce.mesh.compaction import Compactor
+from actonce.sim.checkers import Checker
+from actonce.sim.cluster import simulate
+from actonce.sim.plan import Mix
+from actonce.sim.run import Run, Scenario, SeedOutcome, Work
 
 RETENTION_S, FORGET_AFTER_S = 3.0, 6.0
 SOON: Settings = replace(LAN, retention_s=RETENTION_S, forget_after_s=FORGET_AFTER_S)

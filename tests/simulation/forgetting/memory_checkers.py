@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from actonce.engine.engine import Engine
-from actonce.lab.sim.archive_checkers import whole_state
-from actonce.lab.sim.checkers import long_apart, runs
-from actonce.lab.sim.cluster import Cluster
+from actonce.sim.archive_checkers import whole_state
+from actonce.sim.checkers import long_apart, runs
+from actonce.sim.cluster import Cluster
 from actonce_crdt import State, is_settled
 
 
@@ -87,7 +87,7 @@ ENTRIES_LEFT_MAX = 32
 """Entries a log: the roster, which lives for ever; floors, marks of the shortening, what is on its way."""
 
 
-SIMULATED = ("actonce.lab.sim.", "asyncio", "_asyncio")
+SIMULATED = ("actonce.sim.", "asyncio", "_asyncio")
 """Modules whose objects are not looked into: they are not the replica's."""
 
 

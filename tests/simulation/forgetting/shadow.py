@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from actonce.engine.engine import Engine
-from actonce.lab.sim.cluster import Cluster
+from actonce.sim.cluster import Cluster
 from actonce_crdt import (
     Cell,
     Change,

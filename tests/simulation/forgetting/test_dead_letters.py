@@ -11,9 +11,9 @@ from tests.runtime.harness import Lab, run
 from actonce import NonRetryable, QuotaSpent
 from actonce.core.settings import EAGER_ARCHIVE, MIB
 from actonce.core.world import nothing
-from actonce.engine.commands import Commands
-from actonce.engine.status.counts import dead_letters
-from actonce.engine.status.health import troubles
+from actonce.facade.commands import Commands
+from actonce.facade.status.counts import dead_letters
+from actonce.facade.status.health import troubles
 from actonce.storage.expiry import Expiry
 from actonce.storage.id_filter import IdFilter
 from actonce.storage.retention import Retention

@@ -10,7 +10,7 @@ import pytest
 from tests.simulation.forgetting.everything import SCENARIO, SHORT, run_everything
 
 import actonce_crdt.compaction
-from actonce.lab.sim import run as sim_run
+from actonce.sim import run as sim_run
 from actonce.storage.archived_memory import ArchivedMemory
 from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine import listed
+from tests.runtime.facade import listed
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FAR, FORGET_AFTER_S, NEAR, RETENTION_S, SOON, run
@@ -20,10 +20,10 @@ from actonce.core.ownership import owner
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
-from actonce.engine.status import reporting
-from actonce.engine.status.health import troubles
-from actonce.lab.sim.cluster import simulate
+from actonce.facade.status import reporting
+from actonce.facade.status.health import troubles
 from actonce.mesh import compaction as compactor
+from actonce.sim.cluster import simulate
 from actonce.storage.residency import Residency
 from actonce.tasks.readiness import Terms
 from actonce_crdt import stamp_wall_s

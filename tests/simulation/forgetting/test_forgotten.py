@@ -14,9 +14,9 @@ from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce import Agent, Context
 from actonce.core.errors import SinkRefused, SinkUnknown
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from actonce_crdt import Json
 
 STUCK_S = RETENTION_S + 8 * FORGET_AFTER_S

@@ -23,9 +23,9 @@ from actonce import Agent, Context, SyncContext
 from actonce.core.errors import SinkRefused
 from actonce.engine.engine import Engine
 from actonce.features.effects import outbox
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from actonce.storage.ledger import Ledger
 from actonce.tasks import throughput
 from actonce_crdt import Document, Json

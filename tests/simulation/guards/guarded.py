@@ -9,9 +9,9 @@ from tests.runtime.harness import Lab
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 
 
 class Guarded(Lab):

@@ -19,12 +19,12 @@ from actonce.guards.electorate import Electorate
 from actonce.guards.majority import Majority
 from actonce.guards.roster import Version
 from actonce.guards.voting import Voting
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.run import Scenario, Work
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed
+from actonce.sim.run import Scenario, Work
+from actonce.sim.world import SimWorld
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.claims import Claims

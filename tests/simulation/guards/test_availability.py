@@ -9,9 +9,9 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, dice, run
 
 from actonce.guards.availability import Availability
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.network import SimLink
 from actonce.mesh import session
+from actonce.sim.feed import FeedSink
+from actonce.sim.network import SimLink
 
 WAIT_S_MAX = 3.0
 ORDERS = 8

@@ -11,7 +11,7 @@ from tests.simulation.guards.planted_majority import ownership_off
 from tests.simulation.voters import Voters
 
 from actonce import NonRetryable
-from actonce.engine.status.elections import guard_facts
+from actonce.facade.status.elections import guard_facts
 from actonce_crdt import Claim, Done
 
 

@@ -33,10 +33,10 @@ from tests.simulation.guards.planted_majority import ownership_off, scenario
 from tests.simulation.planted import only
 
 from actonce.core.settings import LAN
-from actonce.lab.sim import run as sim_run
-from actonce.lab.sim.disk_faults import Damage
-from actonce.lab.sim.elections import Operation, is_linearizable
-from actonce.lab.sim.plan import (
+from actonce.sim import run as sim_run
+from actonce.sim.disk_faults import Damage
+from actonce.sim.elections import Operation, is_linearizable
+from actonce.sim.plan import (
     Burst,
     Crash,
     DropLink,
@@ -49,7 +49,7 @@ from actonce.lab.sim.plan import (
     Wipe,
     to_json,
 )
-from actonce.lab.sim.run import Scenario, run_seed
+from actonce.sim.run import Scenario, run_seed
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from tests.runtime.harness import Lab, run
 from actonce import CallableSink, Traits
 from actonce.core.settings import LAPTOP
 from actonce.core.world import nothing
-from actonce.engine import commands
+from actonce.facade import commands
 from actonce.guards.keepers import Keepers
 from actonce.guards.quorums import Quorums
 from actonce.mesh.blobs import downloads

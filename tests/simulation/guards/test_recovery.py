@@ -8,7 +8,7 @@ from tests.simulation.voters import Voters
 
 from actonce import NonRetryable
 from actonce.core.world import nothing
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 
 SEEDS = pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 20))
 

@@ -19,11 +19,11 @@ from actonce.core.placement import Traits
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.guards.majority import Majority
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Burst, Mix, Partition, Plan
-from actonce.lab.sim.run import Run, Scenario, Work
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Burst, Mix, Partition, Plan
+from actonce.sim.run import Run, Scenario, Work
+from actonce.sim.world import SimWorld
 
 STEPS = ("read", "draft", "send")
 

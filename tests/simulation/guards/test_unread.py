@@ -17,8 +17,8 @@ from tests.simulation.mesh import GIVEN_UP_S
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN
 from actonce.core.world import nothing
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import Cluster
+from actonce.sim.world import SimWorld
 from actonce.tasks.claiming.merge_holds import MergeHolds
 from actonce_crdt import Json, pack_value
 

@@ -12,8 +12,8 @@ from actonce import Agent, ConfigError, NonRetryable, TaskFailed
 from actonce.channels import Channel, Message
 from actonce.channels.api import Api
 from actonce.channels.sink import ChatSink
-from actonce.engine.status import reporting
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.status import reporting
+from actonce.sim.feed import FeedSink
 from actonce.testing import Harness
 
 

@@ -10,9 +10,9 @@ from tests.simulation.voters import Voters
 
 from actonce import Effect
 from actonce.core.settings import LAN, LAPTOP
-from actonce.engine.bulk import BulkAction, Ref
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
+from actonce.facade.bulk import BulkAction, Ref
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.server.http.api import HttpApi, HttpRequest
 
 SEEDS = pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 20))

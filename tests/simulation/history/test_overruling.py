@@ -10,7 +10,7 @@ from tests.runtime.harness import LAN, Lab, run
 from actonce import NonRetryable
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.endings.overruling import Overruling
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 
 SETTINGS = {
     "loaded": replace(LAN, unload_after_s=600.0),

@@ -8,9 +8,9 @@ from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
 from actonce.core.world import nothing
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce_crdt import Done, Reopen
 
 TASKS = [f"job/{number}" for number in range(10)]

@@ -11,7 +11,7 @@ from tests.lab.machines import guide
 from tests.runtime.harness import Lab, run
 
 from actonce import LAPTOP
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 
 WEEK_S = 7 * 86_400
 SETTINGS = replace(LAPTOP, tick_s=0.25, heartbeat_s=0.5, compact_after_entries=128, compact_absent_after_s=20)

@@ -7,8 +7,8 @@ from tests.runtime.harness import Lab, run
 from actonce import CallableSink
 from actonce.cli import report
 from actonce.cli.show import status_lines
-from actonce.engine.queries import Queries
-from actonce.engine.status import partition_report
+from actonce.facade.queries import Queries
+from actonce.facade.status import partition_report
 
 
 def test_a_deduplicated_resend_is_explained_and_needs_no_operator():

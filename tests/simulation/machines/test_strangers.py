@@ -7,8 +7,8 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce.core.journal import UPDATE
-from actonce.lab.sim.disk import Disk
 from actonce.mesh.strangers import Strangers
+from actonce.sim.disk import Disk
 
 agent = new_agent("shop", guard="available")
 

@@ -9,8 +9,8 @@ from tests.simulation.roster.replacing import LIMIT, Fleet
 
 from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
-from actonce.engine.queries import Queries
 from actonce.engine.witness import Witness
+from actonce.facade.queries import Queries
 from actonce.storage.retention import Retention
 
 DAY_S = 86_400

@@ -17,17 +17,17 @@ from tests.simulation.planted import only
 
 from actonce.engine.context import Context, SyncContext
 from actonce.engine.engine import Engine
-from actonce.engine.status import memory as memory_report
+from actonce.facade.status import memory as memory_report
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import Memory
-from actonce.lab.sim import run as sim_run
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.work_checkers import LIVENESS
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim import run as sim_run
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.work_checkers import LIVENESS
+from actonce.sim.world import SimWorld
 from actonce_crdt import Cell, Done, Tally
 
 

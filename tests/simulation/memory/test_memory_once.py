@@ -11,7 +11,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine.listed import finish
+from tests.runtime.facade.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import recall
 from tests.runtime.harness import run
@@ -19,13 +19,13 @@ from tests.simulation.planted import only
 
 from actonce import Agent, Context
 from actonce.core.settings import EAGER_ARCHIVE, LAN, Settings
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.memory.corrector import Corrector
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.memory_checker import memory_counts_once
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.feed import Feed
+from actonce.sim.memory_checker import memory_counts_once
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.world import SimWorld
 from actonce.storage.archived_memory import ArchivedMemory
 from actonce_crdt import ClearState, Done, Tally, Void, unpack_value
 from actonce_crdt.memory import state as memory_state

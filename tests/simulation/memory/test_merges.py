@@ -18,14 +18,14 @@ from actonce.engine.context import SyncContext
 from actonce.features.memory import merge_runner, transaction
 from actonce.features.memory.merges import Dispute, Merges
 from actonce.features.memory.service import pack_memory
-from actonce.lab.sim import run as sim_run
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.work_checkers import LIVENESS
-from actonce.lab.sim.world import SimWorld
 from actonce.model.writes import Put
+from actonce.sim import run as sim_run
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.work_checkers import LIVENESS
+from actonce.sim.world import SimWorld
 from actonce_crdt import Cell, CellState, Done, State, place, unpack_value
 from actonce_crdt.memory.state import join_cells, lift_cell
 

@@ -10,8 +10,8 @@ from tests.marks import require
 
 from actonce import CallableSink, Step
 from actonce.cli.report import _lines
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.features.replay.memory.reads import Reads
 
 

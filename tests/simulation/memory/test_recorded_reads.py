@@ -9,7 +9,7 @@ from tests.runtime.harness import run
 from tests.simulation.erasure.erasing import MARKER, Assistant
 
 from actonce.core.settings import EAGER_ARCHIVE
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 
 TEXT_BYTES = 200_000
 TASK_BYTES_MAX = 4000

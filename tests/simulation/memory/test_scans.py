@@ -6,8 +6,8 @@ import pytest
 from tests.agents import new_agent
 
 from actonce.features.memory.store import PAGE_PLACES
-from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.model.writes import Put
+from actonce.sim.cluster import Cluster, simulate
 from actonce.storage.archive import Archive
 from actonce_crdt import Cell, pack_value, place, unpack_value
 

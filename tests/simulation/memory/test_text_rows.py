@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine.listed import finish
+from tests.runtime.facade.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
 
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce_crdt import text_merge, text_rivals
 
 TEXTS = 20

@@ -15,17 +15,17 @@ from tests.simulation.planted import only
 from actonce import Agent, Context, SyncContext
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import Memory
-from actonce.lab.sim import run as sim_run
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.work_checkers import LIVENESS
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh.text_sync import TextSync
 from actonce.mesh.texts import Texts
 from actonce.mesh.wire.messages import Edit, Push
 from actonce.model.writes import Revision
+from actonce.sim import run as sim_run
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.work_checkers import LIVENESS
+from actonce.sim.world import SimWorld
 from actonce_crdt import Done, State
 from actonce_crdt.drafts import Track
 

@@ -7,9 +7,9 @@ from tests.runtime.harness import run
 from tests.simulation.outages.provider import Provider, asking, waiting_mesh
 
 from actonce.cli.show import status_lines
-from actonce.engine.queries import Queries
-from actonce.engine.status import reporting
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status import reporting
+from actonce.facade.status.steps import finish
 from actonce.server.http.metrics import metrics
 
 CONVERSATIONS = pytest.mark.parametrize("conversation", [None, str], ids=["task", "turn"])

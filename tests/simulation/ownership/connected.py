@@ -19,12 +19,12 @@ from tests.simulation.planted import TRAVEL_S, ConnectingSink, only
 
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.lab.sim.archive_checkers import whole_state
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.plan import Mix, Plan, to_json
-from actonce.lab.sim.run import MakeAgent, Run, Scenario, SeedOutcome, Work
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.archive_checkers import whole_state
+from actonce.sim.feed import Feed
+from actonce.sim.plan import Mix, Plan, to_json
+from actonce.sim.run import MakeAgent, Run, Scenario, SeedOutcome, Work
+from actonce.sim.world import SimWorld
 from actonce_crdt import Json
 
 FAULTS = {"Crash": 5, "Pause": 4, "Suspend": 2, "Leave": 3, "Join": 3, "Burst": 1, "Skew": 1, "Drift": 1, "SlowDisk": 1}

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.errors import GateClosed
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 from actonce_crdt import Json
 
 LONG_S = GIVEN_UP_S + 1.0

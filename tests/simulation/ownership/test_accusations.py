@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from actonce.engine.engine import Engine
-from actonce.lab.sim import batch
-from actonce.lab.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, SlowPeer, from_json
-from actonce.lab.sim.run import run_seed
+from actonce.sim import batch
+from actonce.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, SlowPeer, from_json
+from actonce.sim.run import run_seed
 
 pytestmark = pytest.mark.modes(guard="available")
 

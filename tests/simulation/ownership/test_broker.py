@@ -7,11 +7,11 @@ from tests.runtime.harness import run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.settings import LAN
-from actonce.engine.queries import Queries
-from actonce.lab.sim.broker import SimBroker
+from actonce.facade.queries import Queries
 from actonce.mesh.death_proof import DeathProver
 from actonce.mesh.isolation import Isolation
 from actonce.mesh.membership import Membership
+from actonce.sim.broker import SimBroker
 
 pytestmark = pytest.mark.modes(guard="available")
 

@@ -7,7 +7,7 @@ from tests.runtime.harness import run
 from tests.simulation import planted
 from tests.simulation.ownership import connected
 
-from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
+from actonce.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
 
 
 @pytest.mark.promise("Replicas join, leave, restart or are overloaded")

@@ -18,8 +18,8 @@ from tests.simulation.disks.planted_disks import lose_all
 from tests.simulation.mesh import Mesh
 from tests.simulation.mesh import Plan as Handlers
 
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.disk import Disk
+from actonce.sim.feed import FeedSink
 from actonce_crdt import Json
 
 pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]

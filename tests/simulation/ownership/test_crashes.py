@@ -10,8 +10,8 @@ from tests.runtime.harness import dice, run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.settings import LAN
-from actonce.lab.sim.checkers import posted_once
-from actonce.lab.sim.disk import Disk
+from actonce.sim.checkers import posted_once
+from actonce.sim.disk import Disk
 
 NEW_VIEW_S = 0.05
 """Until all have heard, and stored, that somebody leaves."""

@@ -14,9 +14,9 @@ from tests.simulation import planted
 from tests.simulation.planted import scenario
 
 from actonce.core.errors import ConfigError
-from actonce.lab.sim import plan as faults
-from actonce.lab.sim.plan import KINDS, Fault, Plan, from_json, to_json
-from actonce.lab.sim.run import run_seed
+from actonce.sim import plan as faults
+from actonce.sim.plan import KINDS, Fault, Plan, from_json, to_json
+from actonce.sim.run import run_seed
 
 NAMES = ("a", "b", "c")
 SECONDS = 6.0

@@ -14,16 +14,16 @@ from tests.simulation.planted import intent_not_adopted, settled_on_any_word
 
 from actonce.core.journal import Row
 from actonce.core.settings import LAN
-from actonce.lab.sim.disk import SimJournal
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.process import Process
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh import membership
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.envelopes import is_envelope
 from actonce.mesh.wire.messages import Announce, decode
+from actonce.sim.disk import SimJournal
+from actonce.sim.feed import FeedSink
+from actonce.sim.process import Process
+from actonce.sim.world import SimWorld
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce_crdt import Json
 

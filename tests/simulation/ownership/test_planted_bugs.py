@@ -23,8 +23,8 @@ from tests.simulation.planted import only, scenario
 from tests.simulation.simulator.trace import printed
 
 from actonce.core.settings import LAN, Settings
-from actonce.lab.sim.plan import Crash, DropLink, Mix, OneWay, Pause, Plan, SlowDisk, to_json
-from actonce.lab.sim.run import Scenario, run_seed
+from actonce.sim.plan import Crash, DropLink, Mix, OneWay, Pause, Plan, SlowDisk, to_json
+from actonce.sim.run import Scenario, run_seed
 
 pytestmark = [pytest.mark.slow, pytest.mark.modes(guard="available")]
 

@@ -11,7 +11,7 @@ from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.ownership.gate import StoppedAtTheGate, paused_at_the_gate
 
 from actonce.core.settings import LAN, Settings
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 
 pytestmark = pytest.mark.modes(guard="available")
 

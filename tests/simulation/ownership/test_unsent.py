@@ -14,7 +14,7 @@ from tests.simulation.mesh import Mesh, Plan
 
 import actonce.tasks.claiming.claims
 from actonce.core.ownership import View, next_epoch
-from actonce.lab.sim.checkers import SAFETY
+from actonce.sim.checkers import SAFETY
 from actonce_crdt import Claim
 
 pytestmark = pytest.mark.modes(guard="available")

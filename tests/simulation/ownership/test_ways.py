@@ -8,8 +8,8 @@ import pytest
 from tests.marks import others_soak
 from tests.simulation.planted import make_agent, scenario
 
-from actonce.lab.sim.plan import CutLink, DropLink, OneWay, Partition, Pause, Plan, SlowLink, SlowPeer
-from actonce.lab.sim.run import Scenario, SeedOutcome, run_seed
+from actonce.sim.plan import CutLink, DropLink, OneWay, Partition, Pause, Plan, SlowLink, SlowPeer
+from actonce.sim.run import Scenario, SeedOutcome, run_seed
 
 pytestmark = pytest.mark.slow
 

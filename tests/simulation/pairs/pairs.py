@@ -5,7 +5,7 @@ import asyncio
 from tests.simulation.roster.shops import Shop
 
 from actonce.core.settings import LAN
-from actonce.engine.status import elections, pairs, reporting
+from actonce.facade.status import elections, pairs, reporting
 
 OTHER = {"a": "b", "b": "a"}
 

@@ -18,9 +18,9 @@ from tests.simulation.pairs.pairs import Pair
 
 from actonce.core.settings import LAN
 from actonce.guards.roster import BALLOT_MAX
-from actonce.lab.sim.elections import ELECTIONS
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.locks import LockStore
+from actonce.sim.elections import ELECTIONS
+from actonce.sim.feed import FeedSink
+from actonce.sim.locks import LockStore
 
 SETTINGS = replace(
     LAN,

@@ -9,12 +9,12 @@ from tests.simulation.pairs.pairs import Pair
 
 from actonce.cli.show import status_lines
 from actonce.core.lock_service import LockRefused
-from actonce.engine.queries import Queries
-from actonce.engine.status import elections, reporting
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status import elections, reporting
+from actonce.facade.status.steps import finish
 from actonce.guards.tie_breaker import CHECK_S
-from actonce.lab.sim.locks import LockStore
 from actonce.server.http.metrics import metrics
+from actonce.sim.locks import LockStore
 
 
 def failover_line(pair, name):

@@ -13,8 +13,8 @@ from actonce.core.events import Event
 from actonce.core.settings import LAN
 from actonce.guards import roster
 from actonce.guards.roster import BALLOT_MAX
-from actonce.lab.sim.elections import decided_before_acting, one_roster
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.elections import decided_before_acting, one_roster
+from actonce.sim.feed import FeedSink
 
 EITHER = pytest.mark.parametrize("name", "ab")
 

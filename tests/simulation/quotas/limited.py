@@ -16,13 +16,13 @@ from actonce.features.quotas.escrow import Account
 from actonce.features.quotas.pool import PermitPool, Pool
 from actonce.features.quotas.resource_state import ResourceState, SteadyWallClock
 from actonce.features.quotas.service import Quotas
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Crash, Mix, Partition, Plan
-from actonce.lab.sim.run import MakeAgent, Scenario, SeedOutcome, Work
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.model.quotas import Resource
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Crash, Mix, Partition, Plan
+from actonce.sim.run import MakeAgent, Scenario, SeedOutcome, Work
+from actonce.sim.world import SimWorld
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Json
 

@@ -16,12 +16,12 @@ from actonce.engine.context import Context, SyncContext
 from actonce.engine.engine import Engine
 from actonce.engine.handler.services import HandlerServices
 from actonce.features.quotas.api import Spending
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.limit_checkers import over
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import TaskSpec
 from actonce.model.quotas import Resource
 from actonce.model.run import Run
+from actonce.sim.cluster import Cluster
+from actonce.sim.limit_checkers import over
+from actonce.sim.world import SimWorld
 from actonce.tasks.deadline import AttemptDeadline
 
 

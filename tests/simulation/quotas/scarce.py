@@ -19,12 +19,12 @@ from tests.simulation.planted import only
 from tests.simulation.quotas.limited import SETTINGS, about_limits
 
 from actonce.engine.context import Context
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Fault, Leave, Mix, Partition, Plan, Wipe, to_json
-from actonce.lab.sim.run import MakeAgent, Run, Scenario, SeedOutcome, Work, quiet_handlers
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Fault, Leave, Mix, Partition, Plan, Wipe, to_json
+from actonce.sim.run import MakeAgent, Run, Scenario, SeedOutcome, Work, quiet_handlers
+from actonce.sim.world import SimWorld
 from actonce_crdt import TAKEN, Json
 
 SECONDS = 4.0

@@ -13,9 +13,9 @@ from tests.simulation.quotas.quota_work import Work, form_later_in_the_day, long
 
 from actonce.core.journal import UPDATE, Recovered
 from actonce.engine.context import Context
-from actonce.engine.status import quotas as quota_report
-from actonce.engine.status import reporting
-from actonce.lab.sim.disk import Disk
+from actonce.facade.status import quotas as quota_report
+from actonce.facade.status import reporting
+from actonce.sim.disk import Disk
 
 
 def test_one_learns_of_a_cool_down_and_all_obey_it() -> None:

@@ -14,10 +14,10 @@ from tests.simulation.quotas import limited
 from tests.simulation.quotas.limited import SETTINGS
 from tests.simulation.quotas.quota_work import Callers, check, held, used
 
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.limit_checkers import PermitMonitor, conserved
-from actonce.lab.sim.provider import Uses, over_window
 from actonce.model.quotas import Resource
+from actonce.sim.disk import Disk
+from actonce.sim.limit_checkers import PermitMonitor, conserved
+from actonce.sim.provider import Uses, over_window
 
 LATENCY_S = (0.02, 0.08)
 

@@ -7,7 +7,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 from tests.simulation.quotas.quota_work import Callers, Work, check, held, used
 
-from actonce.engine.status import quotas as quota_report
+from actonce.facade.status import quotas as quota_report
 
 
 @pytest.mark.parametrize("later", [False, True])

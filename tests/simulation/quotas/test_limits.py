@@ -14,8 +14,8 @@ from tests.marks import others_soak
 from tests.simulation.quotas import limited
 from tests.simulation.quotas.limited import about_limits, scenario
 
-from actonce.lab.sim.plan import Join, Mix, Plan
-from actonce.lab.sim.run import MakeAgent, Scenario, run_seed
+from actonce.sim.plan import Join, Mix, Plan
+from actonce.sim.run import MakeAgent, Scenario, run_seed
 
 pytestmark = pytest.mark.slow
 

@@ -12,10 +12,10 @@ from tests.simulation.quotas.quota_work import Work, permits, quick
 from actonce.core.errors import QuotaTimeout
 from actonce.core.settings import LAN
 from actonce.engine.context import Context, SyncContext
-from actonce.engine.status import reporting
-from actonce.lab.sim.adopt import Adopted, work_of
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, run_seed
+from actonce.facade.status import reporting
+from actonce.sim.adopt import Adopted, work_of
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, run_seed
 
 
 def test_a_turn_is_waited_for_and_explained() -> None:

@@ -22,13 +22,13 @@ from tests.simulation.quotas.planted_leases import (
 from tests.simulation.quotas.quota_work import Callers, check, held, used
 
 from actonce.core.errors import ConfigError
-from actonce.engine.status import quotas as quota_report
-from actonce.engine.status import reporting
+from actonce.facade.status import quotas as quota_report
+from actonce.facade.status import reporting
 from actonce.features.quotas.demand import Need
 from actonce.features.quotas.transfers import _usable
-from actonce.lab.sim.limit_checkers import PermitMonitor, over, permits_return
-from actonce.lab.sim.run import run_seed
 from actonce.model.agent import Agent
+from actonce.sim.limit_checkers import PermitMonitor, over, permits_return
+from actonce.sim.run import run_seed
 from actonce_crdt import QuotaState
 
 LIMIT, RECLAIM_S, FLIGHT_S, WINDOW_S = 30, 7.0, 0.5, 2.0

@@ -9,9 +9,9 @@ from tests.marks import first_is_quick
 from tests.simulation.quotas import limited, planted_leases, scarce
 from tests.simulation.quotas.limited import Patch
 
-from actonce.lab.sim.plan import Crash, CutLink, Drift, Leave, OneWay, Partition, Skew, SlowDisk, Suspend
-from actonce.lab.sim.provider import over_periods
 from actonce.model.reclaim import RECLAIM
+from actonce.sim.plan import Crash, CutLink, Drift, Leave, OneWay, Partition, Skew, SlowDisk, Suspend
+from actonce.sim.provider import over_periods
 
 
 @pytest.mark.seeds(slow=range(1, 9), soak=range(9, 109))

@@ -14,8 +14,8 @@ from actonce.core.errors import QuotaTimeout
 from actonce.core.limit_headers import LimitNotice
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.engine.status import quotas as quota_report
-from actonce.engine.status import reporting
+from actonce.facade.status import quotas as quota_report
+from actonce.facade.status import reporting
 from actonce.tasks.control_state import Target
 from actonce.tasks.poison.deaths import WAITED_LONG_S
 

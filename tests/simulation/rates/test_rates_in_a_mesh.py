@@ -9,7 +9,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import LAN, Lab, run
 
 from actonce import Concurrency, Rate
-from actonce.engine.status import reporting, wait_reasons
+from actonce.facade.status import reporting, wait_reasons
 from actonce.features.rates.log import STARTS, TIMES_MAX
 from actonce.features.rates.starts import RateGate
 from actonce.model.concurrency import group_of

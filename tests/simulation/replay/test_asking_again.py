@@ -8,7 +8,7 @@ from tests.simulation.replay.deploying import release
 
 from actonce import TaskFailed, WaitTimeout
 from actonce.core.app import VERSION_VARIABLE
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.replay.matching import Matcher
 from actonce.features.waits import signals
 from actonce.features.waits.answers import Answers

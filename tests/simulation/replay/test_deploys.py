@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.replay.deploying import deployed, release
 
 from actonce import ConfigError, Context, StepsChanged, TaskFailed
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.steps.service import Steps
 from actonce.testing import Harness
 

@@ -10,8 +10,8 @@ from tests.runtime.harness import Lab, run
 from actonce import CallableSink, Effect, Step
 from actonce.cli.report import _lines
 from actonce.core.settings import EAGER_ARCHIVE
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.testing import Harness
 
 

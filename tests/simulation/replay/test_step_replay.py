@@ -15,10 +15,10 @@ from actonce.features.effects.functions import _Send
 from actonce.features.replay.exact import Exactness
 from actonce.features.replay.matching import Matcher
 from actonce.features.steps.service import Steps
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.work_checkers import steps_once
 from actonce.mesh.membership import Membership
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.work_checkers import steps_once
 
 
 class Overloaded(Exception):

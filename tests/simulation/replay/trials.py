@@ -14,7 +14,7 @@ from tests.agents import new_agent
 from tests.simulation.replay.programs import Generator, source
 
 from actonce import LAN, CallableSink, SinkRefused, TaskFailed, idempotency_key
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.testing import Harness
 
 ROUNDS_MAX = 400

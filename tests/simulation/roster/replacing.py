@@ -11,13 +11,13 @@ from tests.runtime.harness import Lab
 
 from actonce.core.errors import raise_if_error
 from actonce.core.settings import LAN
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.lab.sim.cluster import Node
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.elections import ELECTIONS
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.limit_checkers import PermitMonitor, limits_kept
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.sim.cluster import Node
+from actonce.sim.disk import Disk
+from actonce.sim.elections import ELECTIONS
+from actonce.sim.feed import FeedSink
+from actonce.sim.limit_checkers import PermitMonitor, limits_kept
 
 LIMIT = 60
 WINDOW_S = 2.0

@@ -8,11 +8,11 @@ from tests.agents import new_agent
 from tests.simulation.roster.replacing import LIMIT, WINDOW_S, Fleet
 
 from actonce.core.errors import raise_if_error
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.features.tokens.service import NewToken
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import FeedSink
 from actonce_crdt import parse_ref, unpack_value
 from actonce_crdt.memory.state import place
 

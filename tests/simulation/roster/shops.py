@@ -8,7 +8,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 
 
 class Shop(Lab):

@@ -22,10 +22,10 @@ from actonce.cli.client import Client, Refused
 from actonce.cli.main import commands
 from actonce.client.exchange import Answer
 from actonce.core.errors import SinkUnknown
-from actonce.engine import status as status_package
-from actonce.engine.commands import Commands
-from actonce.lab.sim.loop import VirtualLoop
+from actonce.facade import status as status_package
+from actonce.facade.commands import Commands
 from actonce.server.http.api import HttpApi
+from actonce.sim.loop import VirtualLoop
 from actonce.tasks.control_state import Target
 from actonce_crdt import VERSION, Floor, Task, pack_value
 from actonce_transports import HttpRequest

@@ -13,11 +13,11 @@ from tests.simulation.roster.replacing import LIMIT, RESOURCE, WINDOW_S, Fleet
 
 from actonce.core.errors import ConfigError, RosterRefused
 from actonce.core.settings import LAN
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.guards import departures
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import run_seed
+from actonce.sim.plan import Mix
+from actonce.sim.run import run_seed
 from actonce_crdt.roster import VERSIONS_KEPT
 
 

@@ -8,7 +8,7 @@ from tests.runtime.harness import dice, run
 from tests.simulation.roster.shops import Shop
 
 from actonce.core.settings import LAN
-from actonce.engine.status import reporting
+from actonce.facade.status import reporting
 from actonce.guards.electorate import Electorate
 from actonce.guards.first_roster import FirstRoster
 from actonce.guards.majority import Majority

@@ -8,7 +8,7 @@ from tests.runtime.harness import Lab, run
 from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
 from actonce.engine.census import OVERDUE_S
-from actonce.engine.status import reporting
+from actonce.facade.status import reporting
 from actonce.mesh.condition import Condition
 from actonce.tasks.claiming import claims
 

@@ -6,9 +6,9 @@ from tests.runtime.harness import run
 from tests.simulation.roster.replacing import LIMIT, Fleet, fleet_of, retire
 
 from actonce.core.errors import RosterRefused
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
 from actonce.engine.retirement import DeathUnproved
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from tests.runtime.harness import run
 from tests.simulation.roster.shops import Shop
 
 from actonce import Traits
-from actonce.engine.status import elections, reporting
+from actonce.facade.status import elections, reporting
 from actonce.guards.autopilot import Autopilot
 
 STARTS = pytest.mark.parametrize("how", ["new", "expect"])

@@ -8,10 +8,10 @@ from tests.simulation.roster import planted_autopilot
 from tests.simulation.roster.replacing import LIMIT, RESOURCE, SHARE, WINDOW_S, Fleet, fleet_of, retire
 
 from actonce.core.errors import NoSuchTarget, RosterRefused, WrongState
-from actonce.engine.queries import Queries
 from actonce.engine.retirement import DeathUnproved
+from actonce.facade.queries import Queries
 from actonce.features.quotas.service import Quotas
-from actonce.lab.sim.limit_checkers import limits_kept
+from actonce.sim.limit_checkers import limits_kept
 from actonce_crdt import VERSION
 
 

@@ -12,10 +12,10 @@ from tests.simulation.roster.replacing import LIMIT
 from tests.simulation.roster.rollouts import COPY_S_MAX, VALUE_BYTES, Studio, run_rollout
 
 from actonce.core.errors import WrongState
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
 from actonce.engine.retirement import Retired
-from actonce.engine.status.steps import finish
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.features.quotas.service import Quotas
 from actonce.mesh.blobs import repair
 from actonce.server.http.metrics import metrics

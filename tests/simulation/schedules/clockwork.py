@@ -10,10 +10,10 @@ from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import EPOCH_S, SimWorld
 from actonce.model.agent import Agent
 from actonce.model.schedule import Missed, Overlap
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import EPOCH_S, SimWorld
 
 
 class Clockwork(Lab):

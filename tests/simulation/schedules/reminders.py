@@ -12,13 +12,13 @@ from tests.runtime.harness import Lab, broken, dice
 
 from actonce.core.errors import raise_if_error
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.features.schedules.definitions import Arguments
 from actonce.features.schedules.occurrences import read_occurrence
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.world import EPOCH_S
+from actonce.sim.feed import FeedSink
+from actonce.sim.world import EPOCH_S
 
 ADA = "chat/ada"
 

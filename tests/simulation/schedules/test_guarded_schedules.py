@@ -9,9 +9,9 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.schedules.clockwork import Clockwork
 
-from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.feed import Feed
+from actonce.sim.world import SimWorld
 
 pytestmark = pytest.mark.slow
 

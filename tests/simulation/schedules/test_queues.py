@@ -7,7 +7,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import run
 from tests.simulation.schedules.clockwork import Clockwork
 
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.schedules import scheduler, standstills
 from actonce.testing import Harness
 

@@ -11,7 +11,7 @@ from tests.simulation.schedules.reminders import ADA, Reminders, violations
 
 from actonce.core.errors import NotSettled
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.features.memory.scopes import internal_name
 from actonce.features.schedules import due
 from actonce.features.schedules.changes import ScheduleChanges

@@ -16,9 +16,9 @@ from tests.simulation.schedules.clockwork import Clockwork
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
 from actonce.features.schedules.scheduler import BACKFILL_MAX, MISSED_AFTER_S, Scheduler
-from actonce.lab.sim import world as sim_world
-from actonce.lab.sim.world import EPOCH_S
 from actonce.model.schedule import Missed, Overlap, Schedule, slot_text
+from actonce.sim import world as sim_world
+from actonce.sim.world import EPOCH_S
 
 SECONDS = 120
 LATE_S = LAN.suspicion_s + LAN.grace_s + LAN.start_alone_after_s / 10

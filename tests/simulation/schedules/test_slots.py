@@ -6,9 +6,9 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.schedules.clockwork import Clockwork
 
-from actonce.engine.status import health, reporting
-from actonce.lab.sim.world import EPOCH_S
+from actonce.facade.status import health, reporting
 from actonce.model.schedule import slot_text
+from actonce.sim.world import EPOCH_S
 from actonce_crdt import Done
 
 

@@ -8,8 +8,8 @@ from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.schedules.reminders import ADA, Reminders
 
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.features.schedules import standstills
 from actonce.testing import Harness
 

@@ -5,7 +5,7 @@ import json
 
 from tests.simulation.search.carts import ENDED, REFUSED, SCANS, is_for_sale
 
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 
 TASK = "cart/cart"
 RESEND_S = 0.1

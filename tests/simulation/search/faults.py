@@ -12,7 +12,7 @@ from itertools import product
 from tests.simulation.search.plans import CUTS, Fault, Heal, Kind, Place, Point
 from tests.simulation.search.setups import StoreOutage
 
-from actonce.lab.sim.process import Crash
+from actonce.sim.process import Crash
 
 DELIVERY_S = 0.0025
 """Just above the longest delay of a frame."""

@@ -25,10 +25,10 @@ from tests.simulation.search.users import Users
 from tests.simulation.search.wallet_tasks import WalletTasks
 
 from actonce.core.settings import Settings
-from actonce.engine.status import pairs
-from actonce.engine.status.blobs import show_value
-from actonce.engine.status.memory import recall
-from actonce.engine.status.steps import finish
+from actonce.facade.status import pairs
+from actonce.facade.status.blobs import show_value
+from actonce.facade.status.memory import recall
+from actonce.facade.status.steps import finish
 from actonce.features.memory.scopes import scope_of
 from actonce.features.schedules.listing import conversation_schedules
 from actonce.server.http.api import HttpApi, HttpRequest
@@ -264,7 +264,7 @@ def read_memory(engine, names, scope=""):
 
     values = {}
     for name in names:
-        with patch("actonce.engine.status.memory.show_value", show_whole):
+        with patch("actonce.facade.status.memory.show_value", show_whole):
             shown = finish(recall(engine.memory, scope + name, int(engine.world.wall() * 1000)))
         if shown and shown["value"]:
             values[name] = shown["value"]

@@ -5,7 +5,7 @@ from tests.simulation.search.known import KNOWN
 from tests.simulation.search.plans import CUTS, Heal, Kind
 from tests.simulation.search.trials import Subject, new_among, search
 
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.effects.settlements import Settlements
 from actonce.features.endings.in_flight import InFlightActions
 

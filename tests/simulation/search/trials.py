@@ -27,7 +27,7 @@ from tests.simulation.search.wallets import draw_wallet, judge_wallet
 
 from actonce.core import sink
 from actonce.features.effects import pauses
-from actonce.lab.sim.run import quiet_handlers
+from actonce.sim.run import quiet_handlers
 
 TRIALS = 10
 PLANS_MAX = 1_000

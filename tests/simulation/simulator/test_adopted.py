@@ -8,12 +8,12 @@ from tests.agents import new_agent
 
 from actonce import Context
 from actonce.cli.simulate import _print
-from actonce.lab.sim import plain
-from actonce.lab.sim.adopt import Adopted, work_of
-from actonce.lab.sim.batch import Summary, _add, describe
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, run_seed
+from actonce.sim import plain
+from actonce.sim.adopt import Adopted, work_of
+from actonce.sim.batch import Summary, _add, describe
+from actonce.sim.cluster import simulate
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, run_seed
 
 
 @pytest.mark.slow

@@ -9,9 +9,9 @@ from tests.runtime.harness import run
 from tests.simulation.planted import make_agent
 
 from actonce.cli.simulate import facts
-from actonce.lab.sim.batch import Summary
-from actonce.lab.sim.checkers import MISSING, converged, everything_posted, never_posted, one_executor_per_epoch
-from actonce.lab.sim.cluster import Cluster
+from actonce.sim.batch import Summary
+from actonce.sim.checkers import MISSING, converged, everything_posted, never_posted, one_executor_per_epoch
+from actonce.sim.cluster import Cluster
 from actonce_crdt import Doubt, Intent, pack_value
 
 

@@ -8,11 +8,11 @@ from tests.agents import new_agent
 from tests.simulation.simulator.examples import EXAMPLES, stand_ins  # noqa: F401
 
 from actonce import ConfigError
-from actonce.lab.sim.adopt import Adopted
-from actonce.lab.sim.batch import Order, scenario
-from actonce.lab.sim.plan import DiskFull, Mix, from_json
-from actonce.lab.sim.run import NOT_IN_TIME, Scenario, run_seed
 from actonce.model.loading import load_agent
+from actonce.sim.adopt import Adopted
+from actonce.sim.batch import Order, scenario
+from actonce.sim.plan import DiskFull, Mix, from_json
+from actonce.sim.run import NOT_IN_TIME, Scenario, run_seed
 
 
 @pytest.mark.slow
@@ -59,7 +59,7 @@ def test_a_run_that_does_not_finish_names_the_task(monkeypatch):
     async def hang(ctx, slot):
         await asyncio.Event().wait()
 
-    monkeypatch.setattr("actonce.lab.sim.run.LIVENESS_S", 1.0)
+    monkeypatch.setattr("actonce.sim.run.LIVENESS_S", 1.0)
     [violation] = run_seed(1, Scenario(seconds=6.0, work=()), scheduled(hang, "5s"), ()).violations
     assert violation.startswith(f"{NOT_IN_TIME}: cron:tick:2023-11-14T22:13:25Z")
     assert "still open on a" in violation

@@ -11,9 +11,9 @@ from tests.runtime.harness import Lab, run
 from actonce import SinkRefused, SinkUnknown
 from actonce.cli.main import commands
 from actonce.core.world import nothing
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.plan import CutLink, Offline
-from actonce.lab.sim.run import Run, Scenario
+from actonce.sim.feed import FeedSink
+from actonce.sim.plan import CutLink, Offline
+from actonce.sim.run import Run, Scenario
 
 AGENT = """
 from actonce import Agent, CallableSink

@@ -10,10 +10,10 @@ from tests.agents import new_agent
 from actonce import Effect, EffectFailed, SinkRefused, idempotency_key
 from actonce.features.effects.api import Post
 from actonce.features.effects.pausing import PausingEffect
-from actonce.lab.sim.adopt import Adopted, work_of
-from actonce.lab.sim.operator import Operator
-from actonce.lab.sim.plan import Crash, Partition
-from actonce.lab.sim.run import Scenario, run_seed
+from actonce.sim.adopt import Adopted, work_of
+from actonce.sim.operator import Operator
+from actonce.sim.plan import Crash, Partition
+from actonce.sim.run import Scenario, run_seed
 
 CRASH = (Crash(0.9, "a", 0.1),)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 def test_a_task_that_begins_while_another_outlasts_its_cancellation_is_ended():

@@ -19,7 +19,7 @@ from click.testing import CliRunner
 from actonce.cli import simulate
 from actonce.cli.main import commands
 from actonce.cli.stopping import INTERRUPTED
-from actonce.lab.sim.batch import Order, run_batch
+from actonce.sim.batch import Order, run_batch
 
 AGENT = """
 import os
@@ -266,7 +266,7 @@ def test_workers_leave_ctrl_c_to_the_command(tmp_path: Path) -> None:
     (tmp_path / "bot.py").write_text(AGENT)
     order = Order(f"{tmp_path / 'bot.py'}:agent", seconds=2.0, tasks=6)
     text = json.dumps({"order": asdict(order), "seeds": list(range(1, 100)), "prints": False})
-    command = [sys.executable, "-m", "actonce.lab.sim.batch"]
+    command = [sys.executable, "-m", "actonce.sim.batch"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as worker:
         assert worker.stdin is not None
         assert worker.stdout is not None

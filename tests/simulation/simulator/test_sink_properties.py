@@ -8,9 +8,9 @@ from tests.agents import new_agent
 
 from actonce import CallableSink, Failover
 from actonce.core.sink import SinkProperties
-from actonce.lab.sim.adopt import Adopted, work_of
-from actonce.lab.sim.plan import Crash
-from actonce.lab.sim.run import Scenario, run_seed
+from actonce.sim.adopt import Adopted, work_of
+from actonce.sim.plan import Crash
+from actonce.sim.run import Scenario, run_seed
 from actonce.testing.sinks import RecordingSink
 
 DECLARED = SinkProperties(

@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh
 
-from actonce.lab.sim.process import Process
+from actonce.sim.process import Process
 
 NAMES = "abcd"
 

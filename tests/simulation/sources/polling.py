@@ -17,10 +17,10 @@ from tests.runtime.harness import Lab, broken, dice
 from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.core.settings import LAN, Settings
 from actonce.engine.engine import Engine
-from actonce.engine.status.reporting import status
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.facade.status.reporting import status
 from actonce.model.agent import GuardName
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 
 PERIOD_S = 0.5
 BATCH = 4

@@ -16,11 +16,11 @@ from tests.runtime.harness import Lab, broken, dice, run
 from actonce import Agent, Context, SourceContext
 from actonce.core.errors import ConfigError, PayloadInvalid, UnknownKind
 from actonce.core.settings import PAYLOAD_BYTES_MAX
-from actonce.engine.status.reporting import status
+from actonce.facade.status.reporting import status
 from actonce.features.sources.backoff import AGAIN_S, AGAIN_S_MAX, pause_s
 from actonce.features.sources.listeners import HEALTHY_S
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 
 MESSAGES = 30
 

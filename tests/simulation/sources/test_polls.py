@@ -15,7 +15,7 @@ from tests.simulation.sources.polling import PERIOD_S, Polling, away, killed
 from actonce import Item, Polled, SourceContext
 from actonce.core.errors import WrongState
 from actonce.core.settings import LAN
-from actonce.engine.status.reporting import status
+from actonce.facade.status.reporting import status
 from actonce.tasks.control_state import Target
 from actonce_crdt import Cursor
 

@@ -12,10 +12,10 @@ from tests.agents import new_agent
 
 from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.engine.engine import Engine
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.run import Run, Scenario, SeedOutcome
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.run import Run, Scenario, SeedOutcome
+from actonce.sim.world import SimWorld
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from tests.simulation.cells.deployment import AGENT, Deployment
 
 from actonce import LAN, Item, Polled
 from actonce.core.world import nothing
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.sources.lost_cursors import LostCursors
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 
 
 class Shop(Lab):

@@ -8,7 +8,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce import Item, Polled, SinkRefused
-from actonce.engine.status.health import troubles
+from actonce.facade.status.health import troubles
 
 
 def answer(status, headers):

@@ -11,9 +11,9 @@ import anyio
 from tests.agents import new_agent, with_drawn_properties
 
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.plan import BlockedLoop, HungBlobs, HungDisk, Leave, Mix, SlowDisk, SlowPeer, draw
-from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.sim.feed import FeedSink
+from actonce.sim.plan import BlockedLoop, HungBlobs, HungDisk, Leave, Mix, SlowDisk, SlowPeer, draw
+from actonce.sim.run import Scenario, Work, run_seed
 
 GUARDS = ("available", "majority", "fenced")
 SECONDS = 20.0

@@ -12,9 +12,9 @@ from actonce import Item, NotSettled, Polled
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import LAN
 from actonce.core.values.payloads import pack_payload
-from actonce.engine.queries import Queries
-from actonce.lab.sim.checkers import no_long_wait
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.queries import Queries
+from actonce.sim.checkers import no_long_wait
+from actonce.sim.feed import FeedSink
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_conversation
 

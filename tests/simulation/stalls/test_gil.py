@@ -9,8 +9,8 @@ from tests.runtime.harness import Lab, broken, run
 from tests.simulation.mesh import GIVEN_UP_S
 
 from actonce.core.ownership import owner
-from actonce.engine.status.reporting import degraded, explain, status
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.status.reporting import degraded, explain, status
+from actonce.sim.feed import FeedSink
 from actonce.tasks.poison.deaths import Poison
 from actonce.tasks.poison.engine_stalls import STALLS_MAX, EngineStalls
 from actonce.tasks.poison.stall_holds import HOST_UP_S, StallHolds

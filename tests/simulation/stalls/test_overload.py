@@ -5,8 +5,8 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
-from actonce.engine.queries import Queries
-from actonce.engine.status.reporting import degraded
+from actonce.facade.queries import Queries
+from actonce.facade.status.reporting import degraded
 from actonce.mesh import suspicion
 from actonce.tasks.intake.minority import CutOff
 

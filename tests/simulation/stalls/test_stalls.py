@@ -12,7 +12,7 @@ from tests.simulation.stalls.stalling import THINK_S, Chats
 from actonce import NotSettled
 from actonce.core.placement import Traits
 from actonce.core.settings import LAN
-from actonce.engine.status.reporting import status
+from actonce.facade.status.reporting import status
 from actonce.tasks.intake.inbox import Submitted
 
 slow = pytest.mark.slow

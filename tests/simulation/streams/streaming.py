@@ -10,9 +10,9 @@ from tests.agents import new_agent
 
 from actonce import ActonceError, StreamLost
 from actonce.features.streams.readers import Ended, Position
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Run, Scenario, Work
+from actonce.sim.cluster import simulate
+from actonce.sim.plan import Mix
+from actonce.sim.run import Run, Scenario, Work
 from actonce_crdt import unpack_value
 
 SCENARIO = Scenario(

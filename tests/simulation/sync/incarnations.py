@@ -20,16 +20,16 @@ from tests.simulation.planted import Patch, make_agent, only, scenario
 import actonce.mesh.anti_entropy
 import actonce.mesh.compaction
 from actonce.core.journal import UPDATE, Recovered, Row
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.process import Process
-from actonce.lab.sim.run import Run, Scenario, SeedOutcome
 from actonce.mesh.anti_entropy import AntiEntropy, _Side
 from actonce.mesh.membership import Membership
 from actonce.mesh.wire.anti_entropy_messages import Rows
 from actonce.mesh.wire.envelopes import Kind, is_envelope, open_envelope
 from actonce.mesh.wire.messages import Heartbeat, decode
+from actonce.sim.cluster import simulate
+from actonce.sim.disk import Disk
+from actonce.sim.plan import Mix
+from actonce.sim.process import Process
+from actonce.sim.run import Run, Scenario, SeedOutcome
 from actonce_crdt import Delta
 from actonce_crdt.buckets import Standing
 from actonce_crdt.updates import encode_update

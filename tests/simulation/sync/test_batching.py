@@ -8,7 +8,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, broken, run
 
 from actonce.engine.wiring import Parts
-from actonce.lab.sim.world import SimRunner
+from actonce.sim.world import SimRunner
 from actonce.storage import batching
 from actonce.storage.batching import HOLD_S_MAX
 from actonce.tasks.barrier import ReplicationBarrier

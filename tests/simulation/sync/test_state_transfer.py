@@ -10,9 +10,9 @@ from tests.marks import others_soak
 from tests.simulation.sync.incarnations import FAR_DROPS, FEW, NEWS, SCENARIOS, run
 
 import actonce.mesh.state_transfer
-from actonce.lab.sim.run import Scenario, SeedOutcome
 from actonce.mesh.anti_entropy import CLIENTS_FEW, NEWS_MAX
 from actonce.mesh.state_transfer import StateTransfer
+from actonce.sim.run import Scenario, SeedOutcome
 
 Patch = pytest.MonkeyPatch
 

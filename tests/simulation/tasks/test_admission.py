@@ -14,7 +14,7 @@ from tests.simulation.sources.polling import Polling
 
 from actonce import Overloaded
 from actonce.core.settings import LAN, MIB
-from actonce.engine.status.reporting import degraded
+from actonce.facade.status.reporting import degraded
 from actonce.features.schedules.scheduler import MISSED_AFTER_S
 from actonce.features.sources.polls import Polls
 from actonce.storage.ledger import Ledger

@@ -12,7 +12,7 @@ from tests.runtime.harness import Lab, broken, dice, run
 
 from actonce.core.ownership import is_first
 from actonce.core.settings import LAN, Settings
-from actonce.engine.status.reporting import explain
+from actonce.facade.status.reporting import explain
 from actonce.tasks.children import child_key
 from actonce.tasks.intake.inbox import task_id
 from actonce.tasks.poison import deaths as poison

@@ -14,7 +14,7 @@ from tests.runtime.harness import Lab, run
 from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.server.http.api import HttpApi
 from actonce.tasks import slots
 from actonce.tasks.claiming.claims import READY_SCAN_MAX

@@ -18,7 +18,7 @@ from actonce.client.operations import Operations
 from actonce.client.session import RouteCall
 from actonce.core.errors import NeedsUpgrade, NoSuchTarget, NotSettled, PayloadInvalid
 from actonce.core.filters import Filters, error_group
-from actonce.engine.bulk import BulkAction
+from actonce.facade.bulk import BulkAction
 from actonce.server.http.route import RouteTable
 
 

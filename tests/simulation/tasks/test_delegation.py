@@ -9,8 +9,8 @@ from tests.simulation.planted import make_agent, only, scenario
 
 from actonce.core.placement import Traits
 from actonce.core.settings import LAN
-from actonce.lab.sim.plan import Crash, Mix, Pause
-from actonce.lab.sim.run import Run, run_seed
+from actonce.sim.plan import Crash, Mix, Pause
+from actonce.sim.run import Run, run_seed
 
 SETTINGS = replace(LAN, slots=2)
 

@@ -9,9 +9,9 @@ from tests.simulation.waits.waiting import ARCHIVING, DAY_S, Desk, put_to_disk
 from actonce import Overloaded
 from actonce.core.settings import LAN, MIB
 from actonce.engine.census import OVERDUE_S
-from actonce.engine.queries import Queries
-from actonce.engine.status.reporting import degraded, status
-from actonce.lab.sim.cluster import simulate
+from actonce.facade.queries import Queries
+from actonce.facade.status.reporting import degraded, status
+from actonce.sim.cluster import simulate
 
 RESERVE = ARCHIVING.disk_reserve_bytes
 PLENTY = 10_000 * MIB

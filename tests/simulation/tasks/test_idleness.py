@@ -11,7 +11,7 @@ from tests.agents import new_agent
 from actonce.core.settings import LAN
 from actonce.engine import idleness
 from actonce.engine.engine import Engine
-from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.sim.cluster import Cluster, simulate
 from actonce.tasks.intake.admission import Admission
 
 NAMES = ("a", "b", "c")

@@ -16,11 +16,11 @@ from tests.simulation.planted import only
 
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.world import SimWorld
 from actonce.tasks.executor import Executor
 from actonce.tasks.poison.deaths import DEATHS_MAX, LEAVES_LONG_S, Poison
 from actonce.tasks.poison.trials import Trials

@@ -11,10 +11,10 @@ from tests.runtime.harness import Lab, run
 
 from actonce.core.placement import Traits
 from actonce.engine.context import Context
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.sim.cluster import Cluster
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.world import SimWorld
 
 KINDS = {"all": "spread", "one": "primary", "here": "local", "europe": "region=eu"}
 STAND_IN_S = 5.0

@@ -13,12 +13,12 @@ import pytest
 from tests.agents import new_agent
 
 from actonce.engine.context import Context
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.plan import Mix
-from actonce.lab.sim.run import Scenario, Work, run_seed
-from actonce.lab.sim.world import SimWorld
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.plan import Mix
+from actonce.sim.run import Scenario, Work, run_seed
+from actonce.sim.world import SimWorld
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.claiming.rescan import RescanTracker
 

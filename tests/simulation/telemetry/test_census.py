@@ -12,13 +12,13 @@ from actonce.core.archive import RowFlag
 from actonce.core.values.payloads import pack_payload
 from actonce.engine import census
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
-from actonce.engine.status import backlog, listings, reporting, waits
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.states import ARCHIVED_STATES, OPEN_STATES
-from actonce.engine.status.steps import advance, finish
-from actonce.lab.sim.run import run_seed
+from actonce.facade.queries import Queries
+from actonce.facade.status import backlog, listings, reporting, waits
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.states import ARCHIVED_STATES, OPEN_STATES
+from actonce.facade.status.steps import advance, finish
 from actonce.server.http.api import HttpApi
+from actonce.sim.run import run_seed
 from actonce.storage.resident_rows import ResidentRows
 from actonce.tasks.control_state import Target
 from actonce.tasks.readiness import Terms

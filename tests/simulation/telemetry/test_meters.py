@@ -9,7 +9,7 @@ from tests.simulation.telemetry.metered import make_agent
 
 from actonce import Effect, SinkRefused, SinkUnknown
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.engine.status import counts
+from actonce.facade.status import counts
 from actonce.features.telemetry.meters import Histogram
 
 

@@ -13,8 +13,8 @@ from tests.simulation.followers.flocks import run as run_flock
 from actonce.core.placement import Traits
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.engine.status import elections, wait_reasons
-from actonce.engine.status.reporting import explain
+from actonce.facade.status import elections, wait_reasons
+from actonce.facade.status.reporting import explain
 from actonce.tasks.control_state import Target
 
 BEFORE_GRACE_S = LAN.suspicion_s + LAN.grace_s / 2

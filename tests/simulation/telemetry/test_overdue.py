@@ -13,10 +13,10 @@ from actonce.cli.show import status_lines
 from actonce.core.placement import Traits
 from actonce.core.settings import LAN
 from actonce.engine.census import OVERDUE_S
-from actonce.engine.queries import Queries
-from actonce.engine.status import overdue, reporting, wait_reasons
-from actonce.engine.status.steps import finish
-from actonce.engine.status.wait_reasons import Cause
+from actonce.facade.queries import Queries
+from actonce.facade.status import overdue, reporting, wait_reasons
+from actonce.facade.status.steps import finish
+from actonce.facade.status.wait_reasons import Cause
 from actonce.server.http.metrics import metrics
 from actonce.tasks.claiming import claims, dormancy
 from actonce.tasks.control_state import Target

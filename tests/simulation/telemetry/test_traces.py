@@ -14,7 +14,7 @@ from tests.simulation.telemetry.metered import Room
 
 from actonce import LAN
 from actonce.core.trace_context import current_trace_headers
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.features.telemetry.service import Telemetry
 from actonce.server.http.api import HttpApi
 from actonce.server.otel_tracer import OtelTracer

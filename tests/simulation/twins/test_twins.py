@@ -16,11 +16,11 @@ from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
-from actonce.lab.sim.feed import FeedSink
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.mesh.gossip import Gossip
 from actonce.mesh.membership import Membership
+from actonce.sim.feed import FeedSink
 from actonce.storage.archived_memory import ArchivedMemory
 from actonce_transports.limits import Timings
 

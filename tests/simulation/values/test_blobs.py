@@ -13,11 +13,11 @@ from tests.simulation.values import planted_blobs
 from actonce.core.errors import KeyReused, ValueUnavailable
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN
 from actonce.core.values.payloads import pack_payload
-from actonce.engine.queries import Queries
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.facade.queries import Queries
 from actonce.mesh.blobs import repair
 from actonce.model.sources import Item
+from actonce.sim.feed import FeedSink
+from actonce.sim.run import Scenario, Work, run_seed
 from actonce.sinks.sink import CallableSink
 from actonce.storage.blobs import collector
 from actonce_crdt import BlobRef, pack_value, parse_ref, unpack_value

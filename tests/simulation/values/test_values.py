@@ -11,7 +11,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import KeyReused, PayloadInvalid, raise_if_error
 from actonce.core.values.payloads import pack_payload
-from actonce.engine.status.reporting import status
+from actonce.facade.status.reporting import status
 from actonce_crdt import unpack_value
 
 UNSORTED = {"zoe": 1, "ada": {"y": 1, "x": 2}}

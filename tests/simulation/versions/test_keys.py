@@ -12,10 +12,10 @@ from tests.simulation.cells.deployment import AGENT, Deployment
 
 from actonce import CallableSink, SinkUnknown, idempotency_key
 from actonce.core.sink import shorten
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.steps import finish
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.steps import finish
 from actonce.features.effects.outbox import Outbox
 from actonce.model.run import Run
 from actonce.tasks.intake.inbox import Inbox

@@ -10,7 +10,7 @@ import pytest
 from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.versions.upgrading import LONG_S, OLD, OldMesh
 
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.mesh.versions import Versions
 
 # A guard would hide a replica that acts too early.

@@ -9,7 +9,7 @@ from tests.simulation.waits.waiting import ARCHIVING, DAY_S, Desk, are_dormant, 
 from actonce import NonRetryable, WrongState
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.world import nothing
-from actonce.engine.commands import Commands
+from actonce.facade.commands import Commands
 from actonce.tasks import cancellations
 from actonce.tasks.cancellations import Cancellations
 from actonce.tasks.children import child_key

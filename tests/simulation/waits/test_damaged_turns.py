@@ -9,8 +9,8 @@ from tests.simulation.waits.waiting import ARCHIVING, DAY_S, FORGETFUL, Desk, pu
 
 from actonce.core.errors import ArchiveDamaged
 from actonce.engine.census import OVERDUE_S
-from actonce.engine.status.reporting import degraded, status
-from actonce.lab.sim.cluster import simulate
+from actonce.facade.status.reporting import degraded, status
+from actonce.sim.cluster import simulate
 from actonce.storage.archive_rows import task_key
 
 FIRST = task_key("chat/0")

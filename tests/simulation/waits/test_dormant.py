@@ -19,14 +19,14 @@ from tests.simulation.waits.waiting import (
     put_to_disk,
 )
 
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.chats import list_turns
-from actonce.engine.status.reporting import degraded
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.steps import finish
-from actonce.lab.sim.cluster import simulate
-from actonce.lab.sim.run import run_seed
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.chats import list_turns
+from actonce.facade.status.reporting import degraded
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.steps import finish
+from actonce.sim.cluster import simulate
+from actonce.sim.run import run_seed
 from actonce.storage import dormant, open_tasks
 from actonce.storage.archive_rows import task_key
 from actonce.storage.dormant import DormantTasks

@@ -5,10 +5,10 @@ from tests.runtime.harness import run
 from tests.simulation.waits.waiting import ARCHIVING, Desk, put_to_disk
 
 from actonce.core.errors import PayloadInvalid
-from actonce.engine.queries import Queries
-from actonce.engine.status import listings
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status import listings
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.steps import finish
 
 
 def test_approvals_are_found_in_ram_and_on_disk_and_a_vain_search_ends_early(monkeypatch):

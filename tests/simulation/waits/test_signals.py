@@ -13,10 +13,10 @@ from tests.simulation.waits.waiting import ARCHIVING, QUICK, Desk, compact
 
 from actonce import CallableSink, NonRetryable, WaitTimeout, WrongState
 from actonce.core.http_protocol import http_token
-from actonce.engine.status.reporting import explain
+from actonce.facade.status.reporting import explain
 from actonce.features.waits import signals
-from actonce.lab.sim.cluster import simulate
 from actonce.server.http.api import HttpApi, HttpRequest
+from actonce.sim.cluster import simulate
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.confirmed import Confirmations
 from actonce.testing import Harness

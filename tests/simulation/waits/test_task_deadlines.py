@@ -4,8 +4,8 @@ import asyncio
 
 from tests.simulation.waits.waiting import ARCHIVING, DAY_S, Desk, are_dormant, put_to_disk
 
-from actonce.lab.sim.cluster import simulate
 from actonce.model.failures import has_missed_deadline
+from actonce.sim.cluster import simulate
 from actonce.tasks.control_state import Target
 
 

@@ -9,8 +9,8 @@ from tests.runtime.harness import Lab, broken
 
 from actonce import WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.run import Scenario, Work
+from actonce.sim.feed import FeedSink
+from actonce.sim.run import Scenario, Work
 from actonce_crdt import parse_ref, unpack_value
 
 DAY_S = 86_400.0

@@ -27,9 +27,9 @@ from actonce.lab.bench.partition import Real, run_real
 from actonce.lab.bench.plot import check_plot, plot_convergence, plot_divergence
 from actonce.lab.bench.shapes import SHAPES, make_cut
 from actonce.lab.dropping import check_dropping
-from actonce.lab.sim.adopt import Adopted, work_of
-from actonce.lab.sim.run import MakeAgent
 from actonce.model.loading import load_agent
+from actonce.sim.adopt import Adopted, work_of
+from actonce.sim.run import MakeAgent
 from actonce_crdt import VOTERS_MAX
 
 REPLICAS_MAX = 100

@@ -3,7 +3,7 @@
 An `Observation` wraps one call, such as that of a step's function or of a model. It reports `Began` and `Ended` to the
 run's `CallLog`, which writes each as a note of the task. So this data is replicated, archived and erased with its task.
 No replay depends on it, and nothing waits for it. An input is written when its call begins, since that call may hang or
-end its process. `engine/status/diagnostics.py` reads the notes for `actonce explain`.
+end its process. `facade/status/diagnostics.py` reads the notes for `actonce explain`.
 """
 
 from __future__ import annotations

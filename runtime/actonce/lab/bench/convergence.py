@@ -22,8 +22,8 @@ from itertools import count
 
 from actonce.core.settings import LAN, Settings
 from actonce.engine.engine import Engine
-from actonce.engine.status import pairs
-from actonce.engine.status.reporting import task_state
+from actonce.facade.status import pairs
+from actonce.facade.status.reporting import task_state
 from actonce.lab.bench.floor import Missing, measure_missing
 from actonce.lab.bench.healing import Healed, count_delayed
 from actonce.lab.bench.holdings import distinct_entries, entry_bytes, known_tasks, most_bytes_lacking, tasks_through
@@ -31,14 +31,14 @@ from actonce.lab.bench.meter import Meter, Traffic
 from actonce.lab.bench.plain_sync import measure_plain_sync
 from actonce.lab.bench.shapes import Cut, make_cut, outlasts
 from actonce.lab.bench.workload import check_memory, post_and_remember, read_memory, task_of
-from actonce.lab.sim.archive_checkers import whole_state
-from actonce.lab.sim.checkers import effect_tasks
-from actonce.lab.sim.cluster import Cluster, simulate
-from actonce.lab.sim.feed import Feed, FeedSink
-from actonce.lab.sim.locks import SIMULATED_URL
-from actonce.lab.sim.run import MakeAgent, Work
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
+from actonce.sim.archive_checkers import whole_state
+from actonce.sim.checkers import effect_tasks
+from actonce.sim.cluster import Cluster, simulate
+from actonce.sim.feed import Feed, FeedSink
+from actonce.sim.locks import SIMULATED_URL
+from actonce.sim.run import MakeAgent, Work
+from actonce.sim.world import SimWorld
 from actonce.tasks.intake.inbox import task_id
 from actonce_crdt import Claim, Done, Task, pack_value
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from actonce.engine.engine import Engine
-from actonce.lab.sim.archive_checkers import all_records, whole_state
+from actonce.sim.archive_checkers import all_records, whole_state
 from actonce_crdt import encode
 
 

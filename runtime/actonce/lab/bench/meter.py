@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from actonce.engine.engine import Engine
-from actonce.lab.sim.cluster import Cluster
-from actonce.lab.sim.process import Process
-from actonce.lab.sim.world import SimWorld
+from actonce.sim.cluster import Cluster
+from actonce.sim.process import Process
+from actonce.sim.world import SimWorld
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ from typing import Any
 
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce_crdt import Json
 
 

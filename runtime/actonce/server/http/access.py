@@ -29,9 +29,9 @@ from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.auth.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
 from actonce.core.errors import ArchiveDamaged, NotSettled
 from actonce.core.http_protocol import ERROR_HEADER, hook_token, http_token
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.tokens import iso_time
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.tokens import iso_time
 from actonce.model.webhooks import Webhook
 from actonce.server.http.origins import Origins, is_cross_origin
 from actonce.server.http.responses import error_response, response_to, uncached

@@ -13,7 +13,7 @@ from actonce.client.exchange import part
 from actonce.client.session import RouteCall
 from actonce.core.cells import Phase, slot_of
 from actonce.core.errors import ActonceError, NoSuchTarget, NoSuchTask, NotSettled, WrongState, raise_if_error
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.model.errands import ERRAND
 from actonce.server.http.call import Call
 from actonce.server.http.pages import read_limit

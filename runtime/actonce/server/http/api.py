@@ -16,10 +16,10 @@ from actonce.client.session import RouteCall
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.errors import ActonceError, NotSettled, UnknownKind
 from actonce.core.http_protocol import HEALTH_PATHS, JSON
-from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
-from actonce.engine.queries import Queries
-from actonce.engine.status.turn_share import admission
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.turn_share import admission
 from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Caller, has_conversation_token
 from actonce.server.http.allowances import Allowance, Allowances
 from actonce.server.http.bodies import convert_body, read_body

@@ -13,8 +13,8 @@ import anyio
 from actonce.core.auth.tokens import Scope, allows
 from actonce.core.errors import KeyReused, NotSettled, WrongState, raise_if_error
 from actonce.core.http_protocol import MSGPACK
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.server.http.access import Access, Caller
 from actonce.server.http.allowances import Allowance
 from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response

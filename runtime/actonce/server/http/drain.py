@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 from actonce.core.errors import NotSettled
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.server.http.responses import hold_while_streaming
 from actonce_transports import HttpResponse
 

@@ -11,13 +11,13 @@ from itertools import accumulate
 from typing import Any
 
 from actonce.core import cells
-from actonce.engine.queries import Queries
-from actonce.engine.status.backlog import Backlog, Phase
-from actonce.engine.status.replication import Lag
-from actonce.engine.status.results import ArchiveStatus, Counters, QuotaReport
-from actonce.engine.status.states import DEAD
-from actonce.engine.status.steps import Steps
-from actonce.engine.status.wait_reasons import Cause
+from actonce.facade.queries import Queries
+from actonce.facade.status.backlog import Backlog, Phase
+from actonce.facade.status.replication import Lag
+from actonce.facade.status.results import ArchiveStatus, Counters, QuotaReport
+from actonce.facade.status.states import DEAD
+from actonce.facade.status.steps import Steps
+from actonce.facade.status.wait_reasons import Cause
 from actonce.features.telemetry.meters import BUCKETS_S, Counts, Histogram, Meters
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

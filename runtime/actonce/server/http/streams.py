@@ -16,8 +16,8 @@ from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.core.streams import KEEP_ALIVE_S
 from actonce.core.values.typed import json_default
 from actonce.core.world import nothing
-from actonce.engine.commands import Commands
-from actonce.engine.status.blobs import show_value
+from actonce.facade.commands import Commands
+from actonce.facade.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.waking import Pauses, Wakeup
 from actonce.server.large_values import LargeValues

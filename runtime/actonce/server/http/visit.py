@@ -14,7 +14,7 @@ from actonce.core.cells import slot_of, slot_of_submission
 from actonce.core.errors import NoSuchTarget, NotSettled
 from actonce.core.naming import key_text
 from actonce.core.times import LATEST_S
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 
 POLL_S = 0.05
 _Result = TypeVar("_Result")

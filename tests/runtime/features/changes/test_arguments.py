@@ -25,7 +25,7 @@ from pydantic import SecretStr
 from tests.simulation.replay.deploying import release
 
 from actonce import Effect, Step, TaskFailed
-from actonce.engine.status import reporting
+from actonce.facade.status import reporting
 from actonce.features.changes.unsaved import Unsaved
 from actonce.testing import Harness
 

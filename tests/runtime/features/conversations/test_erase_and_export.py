@@ -6,7 +6,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import Client, PayloadInvalid, Replica, TaskFailed, evict_on_erasure
-from actonce.engine.status import memory as memory_report
+from actonce.facade.status import memory as memory_report
 from actonce.testing import Harness
 
 agent = new_agent("kevin")

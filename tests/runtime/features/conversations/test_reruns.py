@@ -4,7 +4,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import PayloadInvalid
-from actonce.engine.status.health import handlers
+from actonce.facade.status.health import handlers
 
 
 def bot(handler, *, reminds=True, **options):

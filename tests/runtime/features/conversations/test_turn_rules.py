@@ -11,9 +11,9 @@ from tests.simulation.conversations.conversing import Chat
 
 from actonce import Concurrency, ConfigError, Item, KeyReused, PayloadInvalid
 from actonce.core.values.payloads import pack_payload
-from actonce.engine.queries import Queries
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.steps import paced
+from actonce.facade.queries import Queries
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.steps import paced
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turns.terms import with_conversation

@@ -17,7 +17,7 @@ from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.engine.status.states import was_doubt
+from actonce.facade.status.states import was_doubt
 from actonce_crdt import Claim, Intent, Json, Receipt, State, pack_value
 
 EFFECT = "post/k/#1"

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from tests.agents import new_agent
 from tests.docs.pages import DOCS
-from tests.runtime.engine.listed import dead, posts
+from tests.runtime.facade.listed import dead, posts
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab, run
 from tests.runtime.sinks.test_http_sink import http, serving

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine.listed import posts, tasks
+from tests.runtime.facade.listed import posts, tasks
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.features.effects.test_api import EFFECT, taken_over
 from tests.runtime.harness import Lab, run
 
 from actonce.core.breaker import FAILURES_MAX
 from actonce.core.errors import NoSuchTask, SinkRefused, SinkUnknown, WrongState
-from actonce.engine.status.reporting import explain, status
+from actonce.facade.status.reporting import explain, status
 from actonce.features.effects.doubts import Open
 from actonce.features.effects.supplied import RESULT_HINT
 from actonce_crdt import Claim, Doubt, Intent, pack_value

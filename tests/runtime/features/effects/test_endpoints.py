@@ -17,7 +17,7 @@ from tests.runtime.sinks.test_http_sink import opened
 from actonce.core.breaker import BACKOFF_S, BACKOFF_S_MAX, FAILURES_MAX, SHY_S, Breaker
 from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools, Failover, endpoint_pool
-from actonce.lab.sim.cluster import simulate
+from actonce.sim.cluster import simulate
 from actonce_crdt import Json
 
 BUSY = SinkRefused("busy")

@@ -9,7 +9,7 @@ from tests.runtime.features.steps.scripted import TASK, Script
 import actonce
 from actonce import ConfigError, Effect, EffectFailed, SinkRefused, SinkUnknown
 from actonce.core.sink import RecipientPaused
-from actonce.engine.status.reporting import post_row
+from actonce.facade.status.reporting import post_row
 from actonce_crdt import is_dismissed, pack_value
 
 KEY = f"{TASK}/mail#0"

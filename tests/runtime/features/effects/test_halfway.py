@@ -10,7 +10,7 @@ from tests.agents import new_agent
 from tests.runtime.cli.test_cli import Asked
 
 from actonce import ConfigError, Effect, Replica, SinkRefused, idempotency_key
-from actonce.engine.status.reporting import explain
+from actonce.facade.status.reporting import explain
 from actonce.features.detector.attempt import warn_once
 from actonce.features.effects.pauses import FAILED_CALLS_MAX
 from actonce.testing import Harness

@@ -19,7 +19,7 @@ from actonce import (
     TaskFailed,
     idempotency_key,
 )
-from actonce.engine.status.reporting import explain, status
+from actonce.facade.status.reporting import explain, status
 from actonce.features.effects.pauses import POLL_S_MAX
 from actonce.testing import Harness, explore
 

@@ -6,9 +6,9 @@ from tests.runtime.harness import Lab, run
 
 from actonce import CallableSink, NonRetryable, WrongState
 from actonce.core.settings import EAGER_ARCHIVE
-from actonce.engine.bulk import BulkAction, Ref
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
+from actonce.facade.bulk import BulkAction, Ref
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
 from actonce.testing import Harness
 
 

@@ -7,8 +7,8 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import ConfigError, Effect, FileSink, TaskFailed
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.testing import Harness, explore
 
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from actonce.engine.engine import Engine
-from actonce.engine.status import memory as memory_report
+from actonce.facade.status import memory as memory_report
 
 
 def complete(steps: memory_report.Steps[Any]) -> Any:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.engine.listed import finish
+from tests.runtime.facade.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import names, recall
 from tests.runtime.harness import run
@@ -13,11 +13,11 @@ from tests.runtime.server.test_http_api import JSON, Api
 
 from actonce import Agent, Conflict, Context
 from actonce.core.errors import ArchiveDamaged
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import pack_memory
-from actonce.lab.sim.archive import SimArchive
 from actonce.model.writes import Put
+from actonce.sim.archive import SimArchive
 from actonce.storage.archive_head import ArchiveHead
 
 FILL = {
@@ -163,7 +163,7 @@ def test_the_end_of_a_long_list_costs_as_much_as_that_of_a_short_one(monkeypatch
 
 
 def test_names_and_collections_come_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.engine.status.memory.COUNTED_MAX", 4)
+    monkeypatch.setattr("actonce.facade.status.memory.COUNTED_MAX", 4)
 
     def fill(memory: MemoryView, numbers: range) -> None:
         for number in numbers:

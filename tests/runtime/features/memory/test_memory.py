@@ -10,8 +10,8 @@ from tests.runtime.server.test_http_api import JSON, Api
 
 from actonce.core.errors import ConfigError, MemoryFull, MemoryInvalid
 from actonce.engine.context import Context, SyncContext
-from actonce.engine.status import memory as memory_report
-from actonce.engine.status import partition_report
+from actonce.facade.status import memory as memory_report
+from actonce.facade.status import partition_report
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import VALUE_BYTES_MAX, WRITES_MAX
 from actonce.model.agent import Agent

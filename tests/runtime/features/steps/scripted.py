@@ -6,7 +6,7 @@ from collections import Counter
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, Later, run
 
-from actonce.lab.sim.feed import FeedSink
+from actonce.sim.feed import FeedSink
 from actonce_crdt import unpack_value
 
 TASK = "job/k"

@@ -6,7 +6,7 @@ import pytest
 from tests.runtime.features.steps.scripted import TASK, Script, Sealed
 
 from actonce import NonRetryable, Step
-from actonce.engine.status.reporting import _story_line
+from actonce.facade.status.reporting import _story_line
 
 
 class Unavailable(Exception):

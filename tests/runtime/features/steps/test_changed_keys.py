@@ -6,9 +6,9 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import Effect, FileSink, Step, TaskFailed
-from actonce.engine.commands import Commands
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import finish
+from actonce.facade.commands import Commands
+from actonce.facade.queries import Queries
+from actonce.facade.status.steps import finish
 from actonce.testing import Harness, explore
 
 STOPPED = "the same call under another key"

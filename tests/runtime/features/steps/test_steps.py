@@ -14,9 +14,9 @@ from actonce.core.errors import ActonceError
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context, SyncContext
 from actonce.features.replay.matching import CURE
-from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import OnChanged
+from actonce.sim.feed import FeedSink
+from actonce.sim.world import SimWorld
 from actonce_crdt import Json, unpack_value
 
 WAY_ON = "`actonce dead retry {}` goes on with this code, and stops before it could send anything twice"

@@ -13,7 +13,7 @@ from tests.runtime.harness import Lab, run
 from actonce.core.auth.tokens import token_digest, token_id
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.features.tokens import service
 from actonce.server.http.api import HttpApi
 from actonce_crdt import State, Token

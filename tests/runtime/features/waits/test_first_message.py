@@ -7,7 +7,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import FileSink, TaskFailed
-from actonce.engine.queries import Queries
+from actonce.facade.queries import Queries
 from actonce.testing import Harness, explore
 
 

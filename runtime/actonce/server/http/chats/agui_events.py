@@ -12,7 +12,7 @@ from ag_ui.encoder import EventEncoder
 
 from actonce.core.errors import ActonceError
 from actonce.core.json_text import digest, well_formed
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error
 from actonce.features.chats.passages import arguments_of
 from actonce.features.chats.usage import Usage

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from itertools import count
 from typing import Any, TypeAlias
 
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error
 from actonce.features.chats.passages import Passage, arguments_of, read_passages
 from actonce.features.waits.questions import Question

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from actonce.core.errors import KeyReused, WrongState
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.features.chats.calls import held_signals
 from actonce.features.waits.questions import Reason, bounded, notes_in
 from actonce.server.http.chats.ai_sdk_files import with_sent_files

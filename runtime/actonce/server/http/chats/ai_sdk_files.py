@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.server.http.chats.ai_sdk_ids import sent_as, shown_turns
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.files import SENT, base64_chars, data_chars

@@ -8,9 +8,9 @@ from contextlib import aclosing, suppress
 from itertools import chain, repeat
 
 from actonce.core.errors import ActonceError
-from actonce.engine.status.chats import ChatTurn
-from actonce.engine.status.selection import Cursor
-from actonce.engine.status.steps import paced
+from actonce.facade.status.chats import ChatTurn
+from actonce.facade.status.selection import Cursor
+from actonce.facade.status.steps import paced
 from actonce.features.waits.questions import Sent, bounded, notes_in
 from actonce.server.http.chats.conversation import Conversation
 

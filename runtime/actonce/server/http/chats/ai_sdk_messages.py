@@ -7,8 +7,8 @@ this one is a typed reply to an approval, or the turn has taken it.
 from contextlib import aclosing
 from typing import Any, NotRequired, TypedDict
 
-from actonce.engine.status.chats import ChatTurn
-from actonce.engine.status.selection import Cursor
+from actonce.facade.status.chats import ChatTurn
+from actonce.facade.status.selection import Cursor
 from actonce.features.chats.usage import Usage, usage_between
 from actonce.features.waits.questions import Sent, notes_in
 from actonce.server.http.chats.ai_sdk_ids import answer_id, place, place_before, reminders_kept_by, sent_as, shown_turns

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.features.chats.calls import ACTED, NOT_RUN, Fate
 from actonce.features.chats.events import PARAGRAPH, tool_error, with_answer
 from actonce.features.chats.passages import Passage, Reasoning, arguments_of, read_passages

@@ -14,9 +14,9 @@ import anyio
 from actonce.core.errors import ActonceError, PayloadInvalid
 from actonce.core.json_text import digest
 from actonce.core.streams import KEEP_ALIVE_S
-from actonce.engine.status.chats import ChatTurn
-from actonce.engine.status.selection import Cursor
-from actonce.engine.status.steps import paced
+from actonce.facade.status.chats import ChatTurn
+from actonce.facade.status.selection import Cursor
+from actonce.facade.status.steps import paced
 from actonce.features.chats.passages import passage_notes
 from actonce.features.chats.service import conversation_topic
 from actonce.features.waits.questions import Reason, Sent, notes_in

@@ -8,8 +8,8 @@ from dataclasses import replace
 from itertools import takewhile
 
 from actonce.core.errors import KeyReused, PayloadInvalid
-from actonce.engine.status.chats import ChatTurn
-from actonce.engine.status.steps import paced
+from actonce.facade.status.chats import ChatTurn
+from actonce.facade.status.steps import paced
 from actonce.features.chats.events import PARAGRAPH
 from actonce.features.waits.questions import Question, Reply
 from actonce.server.http.chats.conversation import Conversation, Message

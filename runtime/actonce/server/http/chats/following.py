@@ -22,7 +22,7 @@ from actonce.core.errors import ActonceError
 from actonce.core.json_text import digest
 from actonce.core.streams import KEEP_ALIVE_S
 from actonce.core.world import nothing
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.features.chats.events import ChatEvent, Draft, read_event, with_answer
 from actonce.features.chats.usage import Usage
 from actonce.features.streams.buffer import is_full_page

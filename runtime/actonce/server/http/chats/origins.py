@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from actonce.engine.status.steps import STEPS_PER_TURN
-from actonce.engine.status.turn_share import give_way
+from actonce.facade.status.steps import STEPS_PER_TURN
+from actonce.facade.status.turn_share import give_way
 from actonce.server.http.call import Call
 from actonce.server.http.chats.messages import Origin
 

@@ -6,7 +6,7 @@ import anyio
 
 from actonce.core.errors import ActonceError
 from actonce.core.streams import KEEP_ALIVE_S
-from actonce.engine.status.steps import paced
+from actonce.facade.status.steps import paced
 from actonce.features.schedules.occurrences import reminders_topic
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.following import KEEP_ALIVE, data_line

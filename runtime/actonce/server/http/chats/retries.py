@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import anyio
 
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.messages import ACTED_NOTICE, BUSY_NOTICE, Utterance
 from actonce.server.http.chats.rewrites import TWIN_WAIT_S, may_act_unasked, refusal_of_retry, until_asked_or_done

@@ -14,9 +14,9 @@ import anyio
 import anyio.lowlevel
 
 from actonce.core.errors import WrongState
-from actonce.engine.status.chats import ChatTurn
-from actonce.engine.status.selection import Selection
-from actonce.engine.status.steps import paced
+from actonce.facade.status.chats import ChatTurn
+from actonce.facade.status.selection import Selection
+from actonce.facade.status.steps import paced
 from actonce.features.chats.events import PARAGRAPH
 from actonce.features.chats.successors import CHAT_KEY
 from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation, Message, TurnRow

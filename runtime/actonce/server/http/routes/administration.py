@@ -14,9 +14,9 @@ from actonce.core.durations import read_seconds
 from actonce.core.errors import ActonceError, NoSuchTarget, NotSettled, PayloadInvalid
 from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
 from actonce.engine.retirement import DeathUnproved, Retired
-from actonce.engine.status.control import unconfirmed, undone
-from actonce.engine.status.results import ControlResult, ControlRow, RosterStatus, UpgradeStatus
-from actonce.engine.status.steps import paced
+from actonce.facade.status.control import unconfirmed, undone
+from actonce.facade.status.results import ControlResult, ControlRow, RosterStatus, UpgradeStatus
+from actonce.facade.status.steps import paced
 from actonce.server.http.all_cells import ask_all, spans_cells
 from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call

@@ -8,7 +8,7 @@ from typing import TypedDict
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import NoSuchTask, PayloadInvalid
 from actonce.core.http_protocol import JSON
-from actonce.engine.status.chats import ChatTurn
+from actonce.facade.status.chats import ChatTurn
 from actonce.server.http.call import Call
 from actonce.server.http.chats.ai_sdk_chunks import MessageWriter
 from actonce.server.http.chats.ai_sdk_dialogue import PageEnd, answer_approvals, send_last_message

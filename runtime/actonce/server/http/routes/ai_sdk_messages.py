@@ -3,7 +3,7 @@
 from functools import partial
 
 from actonce.core.errors import PayloadInvalid
-from actonce.engine.status.selection import Cursor
+from actonce.facade.status.selection import Cursor
 from actonce.server.http.call import Call
 from actonce.server.http.chats.ai_sdk_messages import Messages, read_messages, size_of
 from actonce.server.http.chats.changes import Version

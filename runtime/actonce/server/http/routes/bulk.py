@@ -20,12 +20,12 @@ from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid
 from actonce.core.filters import ANSWERS, BATCH_MAX, DONE, Filters, error_group, lacks_unit
 from actonce.core.sink import SINK_PREFIX
 from actonce.core.slices import one_slice
-from actonce.engine.bulk import BulkAction, Ref
-from actonce.engine.bulk_answers import BulkAnswer
-from actonce.engine.status.selection import Cursor, Selection
-from actonce.engine.status.states import DEAD, OPEN_STATES, TASK_STATES
-from actonce.engine.status.steps import STEPS_PER_TURN, paced, slices
-from actonce.engine.status.turn_share import give_way
+from actonce.facade.bulk import BulkAction, Ref
+from actonce.facade.bulk_answers import BulkAnswer
+from actonce.facade.status.selection import Cursor, Selection
+from actonce.facade.status.states import DEAD, OPEN_STATES, TASK_STATES
+from actonce.facade.status.steps import STEPS_PER_TURN, paced, slices
+from actonce.facade.status.turn_share import give_way
 from actonce.rows import BulkRow, Selected
 from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import one_of

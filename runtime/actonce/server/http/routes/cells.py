@@ -10,8 +10,8 @@ from actonce.client.session import RouteCall
 from actonce.core.auth.tokens import Scope
 from actonce.core.cells import Layout
 from actonce.core.errors import ActonceError, PayloadInvalid
-from actonce.engine.status.states import OPEN_STATES
-from actonce.engine.status.steps import paced
+from actonce.facade.status.states import OPEN_STATES
+from actonce.facade.status.steps import paced
 from actonce.features.cells.messages import Request
 from actonce.server.http.call import Call
 from actonce.server.http.msgpack_body import msgpack_response

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import WrongState
-from actonce.engine.status.selection import Cursor
+from actonce.facade.status.selection import Cursor
 from actonce.features.chats.events import ChatEvent
 from actonce.server.http.call import Call
 from actonce.server.http.chats.changes import versions

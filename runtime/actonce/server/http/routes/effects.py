@@ -10,9 +10,9 @@ from actonce.core.auth.tokens import Scope
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
 from actonce.core.values.payloads import pack_payload
-from actonce.engine.status.results import PostRow
-from actonce.engine.status.selection import Cursor, Selection
-from actonce.engine.status.states import EFFECT_STATES
+from actonce.facade.status.results import PostRow
+from actonce.facade.status.selection import Cursor, Selection
+from actonce.facade.status.states import EFFECT_STATES
 from actonce.rows import DoubtRow
 from actonce.server.http.all_cells import place_of
 from actonce.server.http.bodies import one_of

@@ -10,9 +10,9 @@ import anyio.lowlevel
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import WrongState
 from actonce.core.settings import MIB
-from actonce.engine.status.erasure import ConversationExport, ErasureStatus
-from actonce.engine.status.steps import paced
-from actonce.engine.status.turn_share import give_way
+from actonce.facade.status.erasure import ConversationExport, ErasureStatus
+from actonce.facade.status.steps import paced
+from actonce.facade.status.turn_share import give_way
 from actonce.model.conversations import conversation_id, split_conversation
 from actonce.server.http.call import Call
 from actonce.server.http.places import of_conversation

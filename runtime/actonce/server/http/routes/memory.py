@@ -8,7 +8,7 @@ from msgspec import Meta
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import MemoryInvalid
 from actonce.core.settings import INLINE_BYTES_LIMIT
-from actonce.engine.status.steps import paced
+from actonce.facade.status.steps import paced
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, pack_memory
 from actonce.model.conversations import conversation_id, split_conversation
 from actonce.rows import ConversationRow, ListedConversation, MemoryName

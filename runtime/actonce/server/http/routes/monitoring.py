@@ -4,9 +4,9 @@ from typing import Any, NotRequired, TypedDict
 
 from actonce.core.auth.tokens import Scope
 from actonce.core.http_protocol import JSON
-from actonce.engine.status.activity import Activity
-from actonce.engine.status.results import QuotaReport, Status
-from actonce.engine.status.steps import paced
+from actonce.facade.status.activity import Activity
+from actonce.facade.status.results import QuotaReport, Status
+from actonce.facade.status.steps import paced
 from actonce.server.http import metrics, openapi, ui
 from actonce.server.http.access import Caller
 from actonce.server.http.call import Call

@@ -7,7 +7,7 @@ from typing import Annotated, Any, TypedDict
 from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
-from actonce.engine.status.steps import paced
+from actonce.facade.status.steps import paced
 from actonce.features.schedules.definitions import PAYLOAD_BYTES_MAX, Arguments, read_conversation
 from actonce.model.schedule import Missed, Overlap
 from actonce.rows import ListedSchedule, Scheduled

@@ -16,7 +16,7 @@ from actonce.core.durations import advice_for, read_seconds
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import http_token
 from actonce.core.times import LATEST_S, read_time_s
-from actonce.engine.status.tokens import TokenRow, iso_time
+from actonce.facade.status.tokens import TokenRow, iso_time
 from actonce.features.tokens.grants import CATCH_UP_S
 from actonce.features.tokens.service import NewToken
 from actonce.server.http.all_cells import in_all

@@ -7,7 +7,7 @@ from typing import Annotated, TypedDict
 from msgspec import Meta, Struct
 
 from actonce.core.user_keys import chat_key, user_prefix
-from actonce.engine.status.steps import paced
+from actonce.facade.status.steps import paced
 from actonce.features.conversations.titles import TITLE_CHARS_MAX, parse_title
 from actonce.model.conversations import conversation_id
 from actonce.server.http.access import not_managed

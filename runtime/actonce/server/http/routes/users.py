@@ -8,10 +8,10 @@ from msgspec import Meta, Struct
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import PayloadInvalid
 from actonce.core.user_keys import USER_ERASURE_S, user_prefix
-from actonce.engine.status.erasure import ErasureStatus
-from actonce.engine.status.selection import Cursor
-from actonce.engine.status.steps import paced
-from actonce.engine.status.user_chats import UserChats
+from actonce.facade.status.erasure import ErasureStatus
+from actonce.facade.status.selection import Cursor
+from actonce.facade.status.steps import paced
+from actonce.facade.status.user_chats import UserChats
 from actonce.server.http.bodies import Duration
 from actonce.server.http.call import Call
 from actonce.server.http.chats.conversation import find_chat
