@@ -317,9 +317,13 @@ class Run:
         for name in self.rng.sample(self.names, copies):
             world = self.cluster.nodes[name].world
             if world is not None and not world.dead:
-                self.cluster.submit(name, work.kind, work.payload(number), f"m{number}")
+                self._deliver(name, work, number)
         if self.scenario.cancels and self.rng.random() < self.scenario.cancels:
             self._spawn(self._cancel(f"{work.kind}/m{number}"))
+
+    def _deliver(self, name: str, work: Work, number: int) -> None:
+        """Send one copy of a task to a replica. A frozen one reads it when it wakes."""
+        self.cluster.submit(name, work.kind, work.payload(number), f"m{number}")
 
     async def _cancel(self, task: str) -> None:
         await asyncio.sleep(self.rng.uniform(0.0, 1.0))

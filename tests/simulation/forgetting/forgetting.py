@@ -41,19 +41,30 @@ class Forgetful(Run):
         super()._submit(copies)
         self._spawn(self._submit_again(self.numbers - 1))
 
+    def _deliver(self, name: str, work: Work, number: int) -> None:
+        """Drop a copy that a frozen replica would read after the key's retention, since that is rightly a new task."""
+        deliver = super()._deliver
+
+        def read() -> None:
+            if not self._is_past_retention(work, number):
+                deliver(name, work, number)
+
+        self.cluster.nodes[name].world.guard(read)
+
+    def _is_past_retention(self, work: Work, number: int) -> bool:
+        known = self.cluster.history.outcomes.get(f"{work.kind}/m{number}")
+        return known is not None and self.cluster.loop.time() - known[0] > self.cluster.settings.retention_s * 0.9
+
     async def _submit_again(self, number: int) -> None:
-        retention_s = self.cluster.settings.retention_s
         work = self.scenario.work[number % len(self.scenario.work)]
-        key = f"{work.kind}/m{number}"
         for _ in range(4):
-            await asyncio.sleep(self.rng.uniform(0.2, retention_s))
-            known = self.cluster.history.outcomes.get(key)
-            if self.healing or (known is not None and self.cluster.loop.time() - known[0] > retention_s * 0.9):
+            await asyncio.sleep(self.rng.uniform(0.2, self.cluster.settings.retention_s))
+            if self.healing or self._is_past_retention(work, number):
                 return
             name = self.rng.choice(self.names)
             world = self.cluster.nodes[name].world
             if world is not None and not world.dead and not world.paused:
-                self.cluster.submit(name, work.kind, work.payload(number), f"m{number}")
+                self._deliver(name, work, number)
 
     async def outcome(self) -> SeedOutcome:
         found = await super().outcome()

@@ -40,7 +40,7 @@ Patch = pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-@pytest.mark.seeds(slow=[0])
+@pytest.mark.seeds(slow=[0], release=[551517954])
 def test_nothing_begins_again_whoever_was_away(seed, scenario):
     assert run(seed, scenario).violations == []
 
