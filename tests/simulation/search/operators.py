@@ -6,6 +6,7 @@ from tests.simulation.search.evidence import Retry
 from tests.simulation.search.setups import Quirk
 
 from actonce.features.effects.doubts import error_of
+from actonce.tasks.poison.deaths import DEATHS_MAX
 
 LOOK_S = 0.2
 
@@ -65,6 +66,18 @@ class Operator:
             await self.retry(key)
             await self.users.until_told(key)
         self.users.closed.add(key)
+
+    def review_quarantine(self, key, done):
+        """Retry a quarantined task, if the trial has killed enough processes to explain that.
+
+        A crash and a deploy may kill three holders of one task in a row, which no replica can tell from a poison task.
+        After fewer kills, the quarantine is told as the task's result, and so becomes a finding.
+        """
+        kills = list(self.mesh.history.of("killed"))
+        if len(kills) >= DEATHS_MAX:
+            self.users.retried[key].add(done.stamp)
+            self.mesh.note(f"the operator retries {key}, which was quarantined")
+            self.mesh.in_background(self.retry(key))
 
     async def retry(self, key):
         """Ask for a retry. It may count without an answer, so look whether it has before asking again."""

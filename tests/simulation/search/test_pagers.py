@@ -18,7 +18,7 @@ def test_many_faults_keep_the_rate(seed):
     assert search(seed, pager=True) == []
 
 
-@pytest.mark.seeds(release=range(1, 5), soak=range(5, 100))
+@pytest.mark.seeds(release=[*range(1, 5), 551518232], soak=range(5, 100))
 def test_far_members_and_slow_disks_keep_the_rate(seed):
     assert search(seed, 3, pager=True, uneven=True, slow_disks=True) == []
 

@@ -99,6 +99,8 @@ class Users:
 
     def ask_result(self, engine, key):
         def tell(done):
+            if done.how == "aside" and done.stamp not in self.retried[key]:
+                self.mesh.operator.review_quarantine(key, done)
             if done.stamp in self.retried[key]:
                 engine.world.call_later(RESEND_S / 2, ask)
             elif ref := parse_ref(done.result):
