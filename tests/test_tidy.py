@@ -123,6 +123,10 @@ IMPORT_NAMES = {
     "pydantic-ai-slim": "pydantic_ai",
 }
 
+# Benchmarks, and code as users write it. Elsewhere, each import of a clock or of threads needs an exemption.
+WITHOUT_WORLD = ("runtime/actonce/lab/bench/", "runtime/examples/")
+EXEMPTION = "# noqa: TID251 - "
+
 # Folders and files whose tests sleep in virtual time.
 VIRTUAL_TIME = (
     "tests/integrations/loop/test_mcp_outages.py",
@@ -335,15 +339,17 @@ def runtime_cycles(root: Path) -> Iterator[str]:
 
 
 def banned_imports(root: Path) -> Iterator[str]:
+    """Ruff would also accept an exemption without a reason, or one for a whole module."""
     lint = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["tool"]["ruff"]["lint"]
     banned = tuple(lint["flake8-tidy-imports"]["banned-api"])
-    edges = [pattern for pattern, rules in lint["per-file-ignores"].items() if "TID251" in rules]
     for name, source in modules(root, SOURCE_ROOTS):
-        if any(fnmatch(name, pattern) for pattern in edges):
+        if name.startswith(WITHOUT_WORLD):
             continue
+        lines = source.split("\n")
         for line, imported in imports(name, source):
-            if any(imported == api or imported.startswith(f"{api}.") for api in banned):
-                yield f"{name}:{line}: imports {imported}; only the edge modules of pyproject.toml may"
+            is_banned = any(imported == api or imported.startswith(f"{api}.") for api in banned)
+            if is_banned and EXEMPTION not in lines[line - 1]:
+                yield f"{name}:{line}: imports {imported}; use the World, or add `{EXEMPTION}reason`"
 
 
 def reaching_through_engine(root: Path) -> Iterator[str]:
@@ -587,6 +593,16 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
         {"runtime/actonce/core.py": "from .server import engine_thread", "runtime/actonce/server/engine_thread.py": ""},
         "actonce.core:1: imports actonce.server.engine_thread",
     ),
+    (
+        runtime_order,
+        {"runtime/actonce/engine/a.py": "from ..facade import queries", "runtime/actonce/facade/queries.py": ""},
+        "actonce.engine.a:1: imports actonce.facade.queries",
+    ),
+    (
+        runtime_order,
+        {"runtime/actonce/testing/a.py": "from ..lab import mesh", "runtime/actonce/lab/mesh.py": ""},
+        "actonce.testing.a:1: imports actonce.lab.mesh",
+    ),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `cli/` |\n| `core/` |"}, "lists ['cli', 'core']"),
     (architecture_table, TWO_PACKAGES | {ARCHITECTURE: "| `core/` |"}, "lists ['core']"),
     (
@@ -614,6 +630,8 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
         "actonce.server.a -> actonce.server.b -> actonce.server.a",
     ),
     (banned_imports, {"runtime/actonce/a.py": "import time"}, "imports time;"),
+    (banned_imports, {"runtime/actonce/a.py": "import time  # noqa: TID251"}, "imports time;"),
+    (banned_imports, {"runtime/actonce/a.py": f"import time  {EXEMPTION}why\nimport uuid"}, "imports uuid;"),
     (banned_imports, {"crdt/actonce_crdt/a.py": "from os import urandom"}, "imports os.urandom;"),
     (banned_imports, {"crdt/actonce_crdt/a.py": "import asyncio.events as e"}, "imports asyncio.events;"),
     (reaching_through_engine, {"runtime/actonce/cli/a.py": "engine.stop()\nengine.ledger.state"}, "a.py:2: reaches"),
@@ -665,7 +683,8 @@ def test_a_tidy_tree_passes(tmp_path: Path) -> None:
     tidy = {
         "runtime/actonce/__init__.py": "from .server import engine_thread",
         "runtime/actonce/server/__init__.py": "",
-        "runtime/actonce/server/engine_thread.py": "import threading\nfrom ..core import Row\nimport actonce_crdt",
+        "runtime/actonce/server/engine_thread.py": f"import threading  {EXEMPTION}why\nfrom ..core import Row",
+        "runtime/actonce/server/replica.py": "import actonce_crdt",
         "runtime/actonce/core.py": "def f():\n" + "    pass\n" * 500,
         "tests/test_a.py": "import asyncio\nasyncio.sleep(0)",
         ARCHITECTURE: "| `server/` | The replica |",

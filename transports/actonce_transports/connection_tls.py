@@ -4,7 +4,7 @@ asyncio's own TLS transport cannot start from bytes that were already read, half
 a socket after a reset. The listener and the links need all three.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - a real transport, on asyncio's sockets and timers
 import contextlib
 import ssl
 from typing import Any

@@ -5,7 +5,7 @@ before Linux 6.15. Once keepalive has ended the link, an ordinary dial waits as 
 connections have neither wait. They leave the stalled link up, so one that fails says nothing about the peer.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - a real transport, on asyncio's sockets and timers
 import socket
 from collections.abc import Callable
 

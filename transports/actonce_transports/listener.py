@@ -3,7 +3,7 @@
 websockets' own server parser refuses anything but GET and reads no bodies, hence the look before it.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - a real transport, on asyncio's sockets and timers
 import logging
 import os
 import re

@@ -1,6 +1,6 @@
 """The HTTP side of an accepted connection: h11 parses, a handler answers, one request after the other."""
 
-import asyncio
+import asyncio  # noqa: TID251 - a real transport, on asyncio's sockets and timers
 import logging
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing

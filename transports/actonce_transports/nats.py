@@ -5,7 +5,7 @@ The broker therefore sees who talks to whom, and with a secret nothing else. The
 websocket transport does, so HTTP and direct links work beside the broker, with one link to each peer in all.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - nats-py runs on asyncio alone
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

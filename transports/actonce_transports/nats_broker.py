@@ -1,6 +1,6 @@
 """Keeps one connection to a NATS broker, and knows whether the broker carries our messages."""
 
-import asyncio
+import asyncio  # noqa: TID251 - nats-py runs on asyncio alone
 import contextlib
 import logging
 from collections import deque

@@ -3,7 +3,7 @@
 A connection is never reestablished: its user makes a new one, and so knows that messages may have been lost.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - nats-py runs on asyncio alone
 import contextlib
 import os
 import ssl

@@ -11,7 +11,7 @@ Every segment names its sender's end as the reply subject, so the broker reports
 Nothing here is authenticated: the handshake of the link that runs on a stream does that.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - nats-py runs on asyncio alone
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -13,7 +13,7 @@ stream; nothing is sent again. An idle stream repeats its ACK, which reveals a l
 The window keeps a slow reader from becoming a slow consumer, whom the broker would disconnect.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - nats-py runs on asyncio alone
 import enum
 import errno
 import struct

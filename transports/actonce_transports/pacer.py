@@ -4,7 +4,7 @@ asyncio runs everything that is ready before it reads a socket again. With thous
 the failure detection of the peers that share the loop.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - counts the turns of the real loop
 import heapq
 import itertools
 

@@ -32,7 +32,8 @@ def load_self_signed(context: ssl.SSLContext) -> bytes:
         not_valid_before=VALID_FROM,
         not_valid_after=VALID_UNTIL,
     ).sign(key, hashes.SHA256())
-    password = os.urandom(32).hex().encode()  # the ssl module reads keys only from files
+    # The ssl module reads keys only from files.
+    password = os.urandom(32).hex().encode()  # noqa: TID251 - a real secret
     encrypted_key = key.private_bytes(
         encoding=serialization.Encoding.PEM,
         format=serialization.PrivateFormat.PKCS8,

@@ -8,7 +8,7 @@ No compression (a small frame can inflate without end, RFC 7692 section 7), no f
 and whoever does is no replica.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - a real transport, on asyncio's sockets and timers
 import contextlib
 import enum
 import logging

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - anyio warns of a task that is cancelled before it begins
 from collections.abc import Awaitable, Callable
 
 Verdict = Callable[[], Awaitable[bool]]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import time
+import time  # noqa: TID251 - an age counts back from the clock of the user
 from collections.abc import Callable, Sequence
 from functools import partial, wraps
 from typing import Any

@@ -68,7 +68,7 @@ def _ask(address: Address, token: str | None, tls: Tls) -> tuple[int, dict[str, 
 
 def _check_certificate(connection: socket.socket, certificate: bytes, token: str, headers: dict[str, str]) -> None:
     """Raise ValueError unless the other end proves that it knows the token, and that the certificate is its own."""
-    nonce = os.urandom(NONCE_BYTES)  # noqa: TID251 (a client has no World)
+    nonce = os.urandom(NONCE_BYTES)  # noqa: TID251 - a client has no World
     challenge = Challenge.make(token, nonce=nonce, fingerprint=fingerprint(certificate))
     _, answer = _get(connection, f"{PROOF_PATH}?{urlencode(challenge.query)}", headers)
     if not hmac.compare_digest(str(answer.get("proof")).encode(), challenge.proof(token_digest(token)).encode()):

@@ -7,7 +7,7 @@ socket anew for every read, which for a stream of tokens costs more than all the
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - a real connection, on the caller's loop
 import select
 import socket
 import ssl

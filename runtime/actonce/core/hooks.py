@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - asks whether the task of a call is cancelled
 import inspect
 import logging
-import threading
+import threading  # noqa: TID251 - asks in which thread a call is made
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field

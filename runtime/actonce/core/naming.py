@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from typing import TypeAlias, TypeGuard, overload
-from uuid import UUID
+from uuid import UUID  # noqa: TID251 - names the type UUID, and makes none
 
 from actonce.core.durations import Duration as Duration
 from actonce.core.durations import advice_for, read_seconds

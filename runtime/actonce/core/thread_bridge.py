@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - anyio's futures and time limits would cost a third of a submission
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial

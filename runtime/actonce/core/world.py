@@ -7,8 +7,8 @@ Everything here is called on the engine's thread unless it says otherwise.
 
 from __future__ import annotations
 
-import asyncio
-import random
+import asyncio  # noqa: TID251 - the World's interface names the type
+import random  # noqa: TID251 - the World's interface names the type
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

@@ -5,7 +5,7 @@ That may be the handler's event loop, a worker thread, or an event loop that a s
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - crosses between event loops
 from collections.abc import Awaitable, Callable
 
 import anyio.to_thread

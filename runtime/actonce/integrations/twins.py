@@ -20,7 +20,7 @@ from itertools import islice
 from pathlib import PurePath
 from types import ModuleType
 from typing import Any
-from uuid import UUID
+from uuid import UUID  # noqa: TID251 - names the type UUID, and makes none
 
 import anyio
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - waits for real processes
 import os
 import sys
-import time
+import time  # noqa: TID251 - gives real processes their time limits
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs real processes, and the proxies between them
 import ctypes
 import inspect
 import os
-import random
+import random  # noqa: TID251 - picks ports
 import signal
 import socket
 import string
 import subprocess
 import sys
-import time
+import time  # noqa: TID251 - gives real processes their time limits
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, suppress

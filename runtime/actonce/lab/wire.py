@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - opens real connections
 import json
 from collections.abc import Sequence
 from typing import Any

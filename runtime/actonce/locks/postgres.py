@@ -8,7 +8,7 @@ Not promised: anything after a failover to an asynchronous standby that lacks th
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - psycopg runs on asyncio alone
 import socket
 import ssl
 from contextlib import suppress

@@ -8,7 +8,7 @@ A `FallbackModel` goes on to its next member only if one raises before its first
 Either way the user's `fallback_on` decides, and the models that wrap the `FallbackModel` see each request.
 """
 
-import asyncio
+import asyncio  # noqa: TID251 - gives a silent stream up by cancelling its reader
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-import threading
+import threading  # noqa: TID251 - a network file system may block the thread that asks it
 from pathlib import Path
 
 SAMPLE_S = 0.25

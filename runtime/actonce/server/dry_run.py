@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - starts a real follower
 import math
-import secrets
+import secrets  # noqa: TID251 - makes the secret of a temporary mesh
 import tempfile
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace

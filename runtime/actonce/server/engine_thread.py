@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs the engine's loop
 import contextlib
 import logging
 import re
-import threading
+import threading  # noqa: TID251 - starts the engine's thread
 import traceback
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor

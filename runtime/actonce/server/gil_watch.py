@@ -11,12 +11,12 @@ that was inside a call throughout the stall remains a suspect.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - finds the task that holds the GIL
 import ctypes
 import os
 import sys
-import threading
-import time
+import threading  # noqa: TID251 - the watchdog is a thread
+import time  # noqa: TID251 - measures real stalls
 import types
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator

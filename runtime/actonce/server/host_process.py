@@ -6,7 +6,7 @@ import inspect
 import os
 import signal
 import sys
-import threading
+import threading  # noqa: TID251 - keeps state for each thread of the real process
 from contextlib import suppress
 from functools import cache
 from typing import Any, NoReturn

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-import threading
+import threading  # noqa: TID251 - limits the calls of user code that run at once
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
 from copy import copy

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import logging
-import time
+import time  # noqa: TID251 - spans are timed by the real clock
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any

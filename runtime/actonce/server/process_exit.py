@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - keeps the loop from waiting for threads that hang
 import contextlib
 import os
 import sys
-import threading
+import threading  # noqa: TID251 - a timer ends a process whose threads hang
 from concurrent.futures import ThreadPoolExecutor
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - this is the real World
 import os
-import random
-import threading
-import time
+import random  # noqa: TID251 - this is the real World
+import threading  # noqa: TID251 - this is the real World
+import time  # noqa: TID251 - this is the real World
 from collections.abc import Callable
 
 from actonce.core.blob_store import BlobStore
@@ -61,7 +61,7 @@ class RealWorld:
         self.archive = journal.archive
         self.blobs = blobs
         self.wall_base: float | None = None
-        self.rng = random.Random(os.urandom(32))
+        self.rng = random.Random(os.urandom(32))  # noqa: TID251 - this is the real World
         self.process = host.this_process()
         self._loop = asyncio.get_running_loop()
 
@@ -76,7 +76,7 @@ class RealWorld:
         return time.time()
 
     def new_id(self) -> str:
-        return make_ulid(time.time(), os.urandom(ENTROPY_BYTES))
+        return make_ulid(time.time(), os.urandom(ENTROPY_BYTES))  # noqa: TID251 - this is the real World
 
     def new_mutex(self) -> threading.RLock:
         return threading.RLock()

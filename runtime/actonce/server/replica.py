@@ -9,7 +9,7 @@ The engine runs in a thread of its own; handlers run in the event loop that ente
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - anyio's time limits would slow each submission down
 import logging
 import math
 import os

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - resolves real host names
 import ipaddress
 import socket
 from collections.abc import Callable, Sequence

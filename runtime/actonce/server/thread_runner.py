@@ -6,12 +6,12 @@ continue. Code that holds the GIL for that long stops everything: see `gil_watch
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs handlers on the users' loop
 import contextlib
 import logging
 import math
-import threading
-import time
+import threading  # noqa: TID251 - tells the engine's thread from the handlers'
+import time  # noqa: TID251 - the real runner measures real time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context

@@ -16,14 +16,14 @@ import signal
 import socket
 import subprocess
 import sys
-import time
+import time  # noqa: TID251 - times and paces real worker processes
 from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from queue import SimpleQueue
-from threading import Thread
+from threading import Thread  # noqa: TID251 - reads the output of real worker processes
 from typing import Any
 
 from actonce.core.errors import ConfigError

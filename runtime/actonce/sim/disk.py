@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import random
+import random  # noqa: TID251 - draws only from seeded generators
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 

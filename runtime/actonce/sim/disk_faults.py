@@ -9,7 +9,7 @@ gone     nothing is left but the mark
 
 from __future__ import annotations
 
-import random
+import random  # noqa: TID251 - draws only from seeded generators
 from collections.abc import Iterable
 from dataclasses import dataclass
 

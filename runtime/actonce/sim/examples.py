@@ -8,7 +8,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Literal, get_args, get_origin
-from uuid import UUID
+from uuid import UUID  # noqa: TID251 - names the type UUID, and makes none
 
 import msgspec
 

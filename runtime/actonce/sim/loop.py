@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - this is the loop in virtual time
 import selectors
 import socket
 import sys

@@ -6,9 +6,9 @@ but no network heals so fast. To measure a heal, use `Network.reconnect` or `Sim
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs on the simulator's loop, in virtual time
 import math
-import random
+import random  # noqa: TID251 - draws only from seeded generators
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

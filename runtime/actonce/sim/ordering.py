@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs on the simulator's loop, in virtual time
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -7,7 +7,7 @@ import traceback
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
 from queue import Empty, SimpleQueue
-from threading import Thread
+from threading import Thread  # noqa: TID251 - a sync handler needs a real thread
 from typing import Any
 
 from actonce.core.errors import GateClosed

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import math
-import random
+import random  # noqa: TID251 - draws only from seeded generators
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import get_args

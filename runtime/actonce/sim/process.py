@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-import threading
+import asyncio  # noqa: TID251 - runs on the simulator's loop, in virtual time
+import threading  # noqa: TID251 - a lock, for the threads of a plain handler
 from collections import deque
 from collections.abc import Callable
 from contextvars import copy_context

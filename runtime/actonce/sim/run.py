@@ -6,10 +6,10 @@ bounded time to finish everything it ever acknowledged and to agree on every byt
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs on the simulator's loop, in virtual time
 import logging
 import math
-import random
+import random  # noqa: TID251 - draws only from seeded generators
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress

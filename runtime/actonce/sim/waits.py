@@ -5,8 +5,8 @@ Simulating two idle days tick by tick would take hours. Nothing here runs before
 
 from __future__ import annotations
 
-import asyncio
-import random
+import asyncio  # noqa: TID251 - runs on the simulator's loop, in virtual time
+import random  # noqa: TID251 - draws only from seeded generators
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from fnmatch import fnmatchcase

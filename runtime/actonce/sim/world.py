@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-import random
+import asyncio  # noqa: TID251 - runs on the simulator's loop, in virtual time
+import random  # noqa: TID251 - draws only from seeded generators
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any

@@ -10,7 +10,7 @@ them.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the network edge of the HTTP sink
 import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import contextmanager

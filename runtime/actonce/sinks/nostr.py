@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import time
+import time  # noqa: TID251 - a relay compares the time of an authentication with its own clock
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

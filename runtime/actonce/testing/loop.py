@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - this is the harness's loop
 import gc
 import math
 import selectors
 import sys
-import threading
-import time
+import threading  # noqa: TID251 - the loop also serves real threads
+import time  # noqa: TID251 - measures how long it has waited for real threads and sockets
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType

@@ -7,7 +7,7 @@ fake, such as that of a search index, leads to a double.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs on the harness's loop, in virtual time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 

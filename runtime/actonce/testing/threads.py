@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import threading
-import time
+import threading  # noqa: TID251 - keeps track of a handler's real threads
+import time  # noqa: TID251 - limits the wait for those threads
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs on the harness's loop, in virtual time
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-import threading
+import threading  # noqa: TID251 - real handlers run in real threads
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar

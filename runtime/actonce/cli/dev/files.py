@@ -6,7 +6,7 @@ They are few, and are polled by path. That also sees a save by rename, and works
 from __future__ import annotations
 
 import os
-import time
+import time  # noqa: TID251 - waits until real files have stopped changing
 
 Stamp = tuple[int, ...] | None
 """Differs after every save. None if there is no such file."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import os
 import signal
-import time
+import time  # noqa: TID251 - gives real processes their time limits
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -11,7 +11,7 @@ import os
 import queue
 import signal
 import sys
-import threading
+import threading  # noqa: TID251 - reads the supervisor's commands in a thread
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from typing import Any

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-import secrets
+import secrets  # noqa: TID251 - a token needs the system's randomness, not the World's
 from collections.abc import Collection
 from enum import StrEnum
 

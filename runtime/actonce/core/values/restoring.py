@@ -18,7 +18,7 @@ from enum import Enum
 from functools import lru_cache
 from pathlib import PurePath
 from typing import Annotated, Any, Literal, Protocol, get_args, get_origin
-from uuid import UUID
+from uuid import UUID  # noqa: TID251 - names the type UUID, and makes none
 
 import msgspec
 

@@ -7,7 +7,7 @@ requests for a limited time, and only so many, since simulated time stands still
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - counts the turns of the engine's asyncio loop
 from collections.abc import Callable
 from itertools import islice
 from weakref import WeakKeyDictionary

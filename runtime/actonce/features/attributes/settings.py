@@ -11,7 +11,7 @@ is *abandoned*, as when a failed step runs again, no longer counts.
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - a lock, for the threads of a plain handler
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

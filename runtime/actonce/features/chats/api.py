@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - a lock, for the threads of a plain handler
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

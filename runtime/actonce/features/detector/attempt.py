@@ -6,11 +6,11 @@ a profile function sees those. That leaves the trace function to debuggers and c
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - follows the handler's tasks
 import inspect
 import logging
 import sys
-import threading
+import threading  # noqa: TID251 - follows the handler's threads
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import random
+import random  # noqa: TID251 - recognizes the global generator
 import re
 import zoneinfo
 from enum import Enum

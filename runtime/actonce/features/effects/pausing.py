@@ -18,7 +18,7 @@ the next through the effect's `Progress` (`core/sending.py`). `api.py` defines *
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - outlasts the cancellation of the handler's tasks
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

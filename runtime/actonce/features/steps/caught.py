@@ -14,7 +14,7 @@ handler, and a call's *label* is its id within the task. `errors.py` turns an er
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - records the cancellations of the handler's tasks
 import math
 from collections.abc import Callable
 from functools import partial

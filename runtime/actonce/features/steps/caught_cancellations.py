@@ -15,7 +15,7 @@ A cancellation that the function does not catch belongs to `caught.py`.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - catches the cancellations of the handler's tasks in a replay
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar

@@ -8,7 +8,7 @@ They answer two questions:
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - asks what the tasks of a handler wait for
 import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, TypeVar

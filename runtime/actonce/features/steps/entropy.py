@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
 from hashlib import blake2b
-from random import Random as Random
+from random import Random as Random  # noqa: TID251 - names the type, and the bits come from the World
 from typing import Any
-from uuid import UUID as UUID
+from uuid import UUID as UUID  # noqa: TID251 - names the type, and the bits come from the World
 
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.functions import inside

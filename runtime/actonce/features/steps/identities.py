@@ -6,7 +6,7 @@ digest of the call's plain objects (`fields.py`), and for a step the readings of
 
 from __future__ import annotations
 
-import time
+import time  # noqa: TID251 - a step's input may hold a reading of the real clock
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any

@@ -10,7 +10,7 @@ noted for all steps that are running. A replay that ends without a write to the 
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - asks in which thread a write is made
 
 from actonce.features.replay.operations import Divergence
 from actonce.features.steps.attempt import Replay

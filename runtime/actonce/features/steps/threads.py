@@ -8,7 +8,7 @@ they no longer count. The queue therefore moves until `THREADS_CAP` threads exis
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - sets a timer on the users' loop
 import inspect
 import logging
 from collections import Counter, OrderedDict

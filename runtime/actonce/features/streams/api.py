@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - a lock, for the threads of a plain handler
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import partial
 from typing import Any, Protocol

@@ -7,7 +7,7 @@ is the names of models, which nothing declares. Their number is limited.
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - a lock, because any thread may update a meter
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
-from uuid import UUID
+from uuid import UUID  # noqa: TID251 - names the type UUID, and makes none
 
 from langchain_core.callbacks import BaseCallbackHandler, CallbackManager, UsageMetadataCallbackHandler
 from langchain_core.outputs import ChatGeneration, LLMResult

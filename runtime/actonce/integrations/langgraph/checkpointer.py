@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import builtins
-import time
+import time  # noqa: TID251 - records when an interrupt was raised, by the real clock
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - LangGraph runs on asyncio alone
 import sys
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import aclosing, closing

@@ -20,7 +20,7 @@ is read, so the log alone decides what a thread is.
 from __future__ import annotations
 
 import functools
-import threading
+import threading  # noqa: TID251 - LangGraph runs nodes in threads of its own
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, replace

@@ -16,8 +16,8 @@ to the next `interrupt`. So some records are held back until resuming from them 
 
 from __future__ import annotations
 
-import asyncio
-import threading
+import asyncio  # noqa: TID251 - LangGraph runs on asyncio alone
+import threading  # noqa: TID251 - LangGraph runs nodes in threads of its own
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from typing import Any

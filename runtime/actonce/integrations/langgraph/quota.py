@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - LangGraph runs on asyncio alone
 from functools import partial
 from typing import Any
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - LangGraph runs nodes in threads of its own
 from collections import Counter, defaultdict
 from contextlib import suppress
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import pickle
 import re
-import time
+import time  # noqa: TID251 - an interrupt's value may hold a reading of the real clock
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any

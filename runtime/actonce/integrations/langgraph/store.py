@@ -98,7 +98,7 @@ def _put(op: PutOp) -> None:
     context = require_context()
     item = None
     if op.value is not None:
-        now = datetime.now(UTC)
+        now = datetime.now(UTC)  # noqa: TID251 - LangGraph's items carry real times
         earlier = read_item(context, op.namespace, op.key)
         created_at = now if earlier is None else _unpack(earlier)["created_at"]
         fields = {"namespace": op.namespace, "key": op.key, "created_at": created_at, "updated_at": now}

@@ -10,7 +10,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from typing import Any
-from uuid import uuid4
+from uuid import uuid4  # noqa: TID251 - LangChain's callbacks know a run by such an id
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.tracers.log_stream import LogStreamCallbackHandler

@@ -8,7 +8,7 @@ earliest call that asks is the one that is reported, and once there are answers 
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - LangGraph runs on asyncio alone
 import dataclasses
 import functools
 from collections.abc import Callable, Iterator

@@ -8,7 +8,7 @@ LangGraph has queued the awaited writes before those that wait for them, so a sm
 
 from __future__ import annotations
 
-import threading
+import threading  # noqa: TID251 - LangGraph runs nodes in threads of its own
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

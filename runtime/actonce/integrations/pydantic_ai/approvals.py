@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - waits for several approvals at once, on the users' loop
 from dataclasses import dataclass
 from functools import partial
 from typing import Any

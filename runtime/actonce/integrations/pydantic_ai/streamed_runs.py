@@ -6,7 +6,7 @@ in a replay. No hook is called in the task that starts it, so the public iterato
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - asks in which task a run is started
 import inspect
 from contextvars import ContextVar
 from functools import wraps

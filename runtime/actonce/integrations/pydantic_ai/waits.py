@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - sleeps on the loop of the agent's run
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager

@@ -6,10 +6,10 @@ operating system's scheduling.
 
 from __future__ import annotations
 
-import asyncio
-import random
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
+import random  # noqa: TID251 - makes the demo's random choices
 import signal
-import time
+import time  # noqa: TID251 - the demo runs in real time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -13,11 +13,11 @@ A duplicate request is recorded twice, which makes the feed an independent check
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
 import json
-import random
+import random  # noqa: TID251 - varies the delay of the feed's answers
 import re
-import time
+import time  # noqa: TID251 - the demo runs in real time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import json
-import random
+import random  # noqa: TID251 - makes the demo's random choices
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

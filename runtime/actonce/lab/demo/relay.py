@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
+import time  # noqa: TID251 - the demo runs in real time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

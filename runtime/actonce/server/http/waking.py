@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - a cancel scope for each event costs too much
 import math
 from collections.abc import Callable
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - waits for real worker processes
 import inspect
 import logging
 import math

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - waits for real worker processes
 import codecs
 import json
 import logging
@@ -13,8 +13,8 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
-import time
+import threading  # noqa: TID251 - a lock, because several threads reach a worker process
+import time  # noqa: TID251 - names the clock of a worker's deadlines
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from contextvars import Context

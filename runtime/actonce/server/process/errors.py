@@ -6,7 +6,7 @@ a step's function, is the original object with its traceback.
 
 from __future__ import annotations
 
-import time
+import time  # noqa: TID251 - a worker process has no World
 from dataclasses import dataclass
 from itertools import count
 

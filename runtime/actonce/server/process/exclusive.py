@@ -9,7 +9,7 @@ Not promised: anything while the supervisor does not run, as on a machine that h
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - sleeps between the renewals of a real worker's deadline
 import math
 
 from actonce.engine.handler.services import HandlerServices

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - serves the handler's tasks in a worker process
 import inspect
 import math
 import sys
-import threading
+import threading  # noqa: TID251 - serves the handler's threads in a worker process
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar

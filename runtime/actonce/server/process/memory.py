@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from threading import RLock
+from threading import RLock  # noqa: TID251 - a lock, for the threads of a plain handler
 from typing import Any, NamedTuple, cast
 
 from actonce.core.values.typed import Packed, unpack_typed

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - waits for real worker processes
 import os
-import threading
+import threading  # noqa: TID251 - a lock, because several threads use the pool
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import Context

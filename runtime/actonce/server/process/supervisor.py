@@ -17,7 +17,7 @@ import os
 import select
 import signal
 import sys
-import time
+import time  # noqa: TID251 - ends a real process at its deadline
 from contextlib import suppress
 from pathlib import Path
 

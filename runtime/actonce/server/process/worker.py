@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - runs the loop of a worker process
 import faulthandler
 import inspect
 import io
@@ -11,7 +11,7 @@ import os
 import pickle
 import socket
 import sys
-import threading
+import threading  # noqa: TID251 - a worker process has threads of its own
 import traceback
 from contextlib import suppress
 from contextvars import copy_context

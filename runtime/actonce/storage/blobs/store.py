@@ -6,8 +6,8 @@ different blobs overlap. Hashing and listing have a worker each, so that they ne
 
 from __future__ import annotations
 
-import threading
-import time
+import threading  # noqa: TID251 - threads read and write the real files
+import time  # noqa: TID251 - times the work on the real files
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -13,7 +13,7 @@ The journal's thread writes them. Readers use read-only connections of their own
 from __future__ import annotations
 
 import sqlite3
-import threading
+import threading  # noqa: TID251 - a lock, because several threads use the real archive
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import json
 import os
-import secrets
+import secrets  # noqa: TID251 - a new journal needs an id that no other has
 import shutil
 import sqlite3
-import time
+import time  # noqa: TID251 - dates a backup and an imported journal
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace

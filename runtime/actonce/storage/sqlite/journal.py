@@ -10,10 +10,10 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import secrets
+import secrets  # noqa: TID251 - a new journal needs an id that no other has
 import sqlite3
-import threading
-import time
+import threading  # noqa: TID251 - SQLite runs in a thread of its own
+import time  # noqa: TID251 - dates each opening, and paces the journal's thread
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace

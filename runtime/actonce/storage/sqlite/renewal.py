@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-import secrets
+import secrets  # noqa: TID251 - a new log needs an id that no other has
 from collections.abc import Iterable, Iterator, Sequence
 
 from actonce.core.archive import LIVE

@@ -8,8 +8,8 @@ so these are left out if they take too long. `actonce journal check` has no such
 from __future__ import annotations
 
 import sqlite3
-import threading
-import time
+import threading  # noqa: TID251 - verifies in a thread of its own
+import time  # noqa: TID251 - limits its share of the CPU
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass

@@ -14,7 +14,7 @@ entry. A branch also has a *legacy* digest, by which legacy records know it.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - keeps track of the handler's tasks
 import math
 from collections import defaultdict
 from collections.abc import Iterable

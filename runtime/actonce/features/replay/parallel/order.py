@@ -16,7 +16,7 @@ recorded ones. A *turn of the event loop* is one pass over its ready callbacks.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - counts the turns of the users' loop
 import heapq
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext

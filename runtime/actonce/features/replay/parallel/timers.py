@@ -13,7 +13,7 @@ timers in each coroutine that is not Actonce's own.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - finds the timers of asyncio
 import gc
 import math
 import sys

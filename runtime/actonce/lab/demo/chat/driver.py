@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
 import json
 from collections.abc import Sequence
 from contextlib import AsyncExitStack

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
 import ipaddress
 import json
-import random
+import random  # noqa: TID251 - makes the demo's random choices
 import re
 from typing import Any, Protocol
 

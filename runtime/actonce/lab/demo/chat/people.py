@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-import random
-import time
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
+import random  # noqa: TID251 - makes the demo's random choices
+import time  # noqa: TID251 - the demo runs in real time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 

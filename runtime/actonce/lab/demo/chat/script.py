@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import random
+import random  # noqa: TID251 - makes the demo's random choices
 from collections.abc import Sequence
 
 from actonce.lab.demo.messages import Message

@@ -10,9 +10,9 @@ The first three take {"caller": Caller, "request": {...}}.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
 import json
-import time
+import time  # noqa: TID251 - the demo runs in real time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
 import signal
 from enum import StrEnum
 from pathlib import Path

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the demo runs in real time, on a loop of its own
 import itertools
 import math
-import random
+import random  # noqa: TID251 - makes the demo's random choices
 from contextlib import suppress
 from typing import Any
 
