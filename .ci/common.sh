@@ -39,7 +39,7 @@ take_copy() {
 
 integration_libraries() {
     "$bin/pip" install --quiet --constraint constraints.txt --upgrade pip
-    "$bin/pip" install --quiet --constraint constraints.txt --editable '.[dev,docs,integration-tests]'
+    "$bin/pip" install --quiet --constraint constraints.txt --editable '.[dev]' --group docs --group integration-tests
     "$bin/pip" check
 }
 

@@ -41,7 +41,7 @@ def main(
 ) -> None:
     """Measure everything on this machine, and write the tables of benchmarks/README.md.
 
-    A rival that is not installed is named in its row: pip install '.[rivals]'; apt-get install redis-server
+    A rival that is not installed is named in its row: pip install -e . --group rivals; apt-get install redis-server
     postgresql etcd-server. What a part says depends on whatever else the machine does: leave it alone meanwhile.
     """
     keys = _parse_keys(rivals, [rival.key for rival in RIVALS], "rival")

@@ -1,4 +1,4 @@
-# The manual as a site. With the extra `docs`: mkdocs serve -f runtime/mkdocs.yml
+# The manual as a site. With the dependency group `docs`: mkdocs serve -f runtime/mkdocs.yml
 site_name: Actonce
 site_dir: ../build/manual
 strict: true

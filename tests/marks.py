@@ -7,7 +7,7 @@ import pytest
 
 
 def require(module):
-    """Import and return a module of the extra `integration-tests`. Without it the test is skipped, or fails in CI.
+    """Import and return a module of the group `integration-tests`. Without it the test is skipped, or fails in CI.
 
     Call it inside a fixture or a test, so that collection stays fast.
     """
@@ -16,7 +16,7 @@ def require(module):
     except ModuleNotFoundError as error:
         if os.environ.get("CI"):
             raise
-        pytest.skip(f"{error.name} is not installed: pip install -e '.[dev,integration-tests]'")
+        pytest.skip(f"{error.name} is not installed: pip install -e '.[dev]' --group integration-tests")
 
 
 def first_is_quick(values):

@@ -421,8 +421,9 @@ def resident_tasks(root: Path) -> Iterator[str]:
 
 def undeclared(root: Path) -> Iterator[str]:
     """What is there only because another package needs it may be another version any day."""
-    project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    needed = [*project["dependencies"], *(one for extra in project["optional-dependencies"].values() for one in extra)]
+    pyproject = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+    optional = [*pyproject["project"]["optional-dependencies"].values(), *pyproject["dependency-groups"].values()]
+    needed = [*pyproject["project"]["dependencies"], *(one for requirements in optional for one in requirements)]
     declared = {re.split(r"[^\w-]", one)[0].removesuffix("-py") for one in needed}
     declared = {IMPORT_NAMES.get(one, one.replace("-", "_")) for one in declared}
     known = {*PACKAGES, *sys.stdlib_module_names, *declared}

@@ -37,7 +37,7 @@ jobs:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
       - if: startsWith(matrix.command, 'search')
-        run: pip install --constraint constraints.txt --editable '.[dev,integration-tests]'
+        run: pip install --constraint constraints.txt --editable '.[dev]' --group integration-tests
       - run: .ci/${{ matrix.command }}
 
   weekly:

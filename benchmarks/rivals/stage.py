@@ -169,7 +169,7 @@ def check_packages(rival: Rival) -> None:
         try:
             version(package)
         except PackageNotFoundError:
-            raise Missing(f"{package} is not installed: pip install '.[rivals]'") from None
+            raise Missing(f"{package} is not installed: pip install -e . --group rivals") from None
     if rival.server is not None:
         rival.server.find()
         require_loopback(rival.name)

@@ -43,7 +43,7 @@ class System:
         try:
             found = [f"{package} {version(package)}" for package in self.packages]
         except PackageNotFoundError as error:
-            raise Missing(f"{error.name} is not installed: pip install '.[rivals]'") from None
+            raise Missing(f"{error.name} is not installed: pip install -e . --group rivals") from None
         if self.server is not None:
             require_loopback(self.name)
             found.append(f"{self.server.program} {self.server.version()}")

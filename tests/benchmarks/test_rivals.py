@@ -43,7 +43,7 @@ def test_what_is_not_installed_is_named_with_what_to_do(monkeypatch: pytest.Monk
     monkeypatch.setattr(Redis, "program", "no-such-server")
     with pytest.raises(Missing, match="no-such-server is not installed: apt-get install redis-server"):
         Redis.find()
-    with pytest.raises(Missing, match=r"no-such-package is not installed: pip install '\.\[rivals\]'"):
+    with pytest.raises(Missing, match=r"no-such-package is not installed: pip install -e \. --group rivals"):
         check_packages(replace(FAKE, packages=("no-such-package",), server=Redis))
 
 

@@ -78,7 +78,7 @@ def missing_programs():
     needs = {
         "Caddy": shutil.which("caddy"),
         "Chromium with Playwright": find_chromium() and find_spec("playwright"),
-        "the extra integration-tests": find_spec("openai"),
+        "the group integration-tests": find_spec("openai"),
         "Node.js with the packages of node_clients/ on NODE_PATH": (
             shutil.which("node") and Path(os.environ.get("NODE_PATH", ""), ".bin", "vite").exists()
         ),
