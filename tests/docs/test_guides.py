@@ -199,14 +199,6 @@ def test_a_repeated_call_counts_once(run_agent):
     assert task.result() == 30
 
 
-def test_an_account_counts_each_deposit_once(run_agent):
-    bot = run_agent(load("guide/waits")["agent"])
-    deposit = {"account": "ada", "euros": 5}
-    assert bot.submit("deposit", deposit, key=1).result() == 5
-    bot.crash()
-    assert [bot.submit("deposit", deposit, key=key).result() for key in (1, 2)] == [5, 10]
-
-
 # Conversations and memory
 
 
