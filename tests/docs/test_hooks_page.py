@@ -1,4 +1,4 @@
-"""The examples of "Hooks and tracing". `tests/integrations` runs its recipes for SQLAlchemy, Django and Sentry."""
+"""The examples of "Middleware and tracing". `tests/integrations` runs its recipes for databases and Sentry."""
 
 import json
 
