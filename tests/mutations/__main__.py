@@ -1,7 +1,7 @@
 """Measures how many one-line mutations of the protocol the tests catch. Exits with 1 if any survives.
 
     python -m tests.mutations [--seed 1]                                # about six minutes of CPU time
-    python -m tests.mutations 91cbad4 --tests tests/simulation/history  # one mutation, by its printed name
+    python -m tests.mutations f87ef99 --tests tests/simulation/history  # one mutation, by its printed name
 
 The command draws 12 mutations from each area of `areas.py`, and adds four chosen ones. A mutation makes a condition
 constant, drops a statement, or swaps an operator, such as `<` for `<=` or `all` for `any`. It exists only in a forked

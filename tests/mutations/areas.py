@@ -6,16 +6,16 @@ from tests.mutations.source import Mutation, mutations_of
 
 AREAS = {
     "voting": ["actonce.guards.voting", "actonce.guards.majority"],
-    "sealing": ["actonce.tasks.sealing", "actonce_crdt.history.seals"],
-    "commits": ["actonce.tasks.commits", "actonce.storage.proposals"],
-    "barriers": ["actonce.tasks.barrier"],
+    "sealing": ["actonce.tasks.replication.sealing", "actonce_crdt.history.seals"],
+    "commits": ["actonce.tasks.replication.commits", "actonce.storage.proposals"],
+    "barriers": ["actonce.tasks.replication.barrier", "actonce.tasks.replication.progress"],
     "pausing": ["actonce.features.effects.pauses", "actonce.features.effects.pausing"],
 }
 DRAWS_PER_AREA = 12
 
 CHOSEN = {
-    "91cbad4": "`base < over` in `Sealing.is_due`",
-    "ac006c0": "no lease check at a commit",
+    "f87ef99": "`base < over` in `Sealing.is_due`",
+    "5e293aa": "no lease check at a commit",
     "d6a3c82": "`any` in `Majority._has_read`",
     "19a0bed": "`<=` in `is_open` of proposals",
 }
@@ -23,9 +23,8 @@ CHOSEN = {
 
 EQUIVALENT = {
     "ad32f5b": "`Majority.claimants` skips a shortcut, and its general path finds the same claimant",
-    "d328492": "`ReplicationBarrier.pump` scans an empty list",
-    "60badbd": "`_pump_few` leaves the 100th waiter to the engine's next pump, like the 101st",
-    "e4ac9f9": "`_have_answered` never meets an unknown peer, since `_safe_clock` is then 0; the check narrows a type",
+    "91efec3": "`ReplicationBarrier.pump` scans an empty list",
+    "05b1ad6": "`_pump_few` leaves the 100th waiter to the engine's next pump, like the 101st",
 }
 """Mutations that change no behaviour, each with the reason. They are run only if they are named."""
 

@@ -43,9 +43,9 @@ from actonce.sim.plan import Mix
 from actonce.sim.run import Scenario, Work, run_seed
 from actonce.sim.world import SimWorld
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Readiness
+from actonce.tasks.replication.acknowledgements import Acknowledgements
+from actonce.tasks.replication.progress import Progress
 from actonce_crdt import Change, Claim, Document, Intent, Json, UpdateGap, task
 from actonce_crdt.updates import Delta, Limits, _read_chains, parse_update
 from actonce_crdt.wire import Cursor
@@ -169,7 +169,7 @@ def leaving_told_before_claims(patch: Patch) -> None:
 
 def submit_not_on_disk(patch: Patch) -> None:
     """A submission is acknowledged at once."""
-    patch.setattr(Inbox, "when_kept", lambda self, clock, reply: reply())
+    patch.setattr(Acknowledgements, "when_kept", lambda self, clock, reply: reply())
 
 
 # Who may act
@@ -322,7 +322,7 @@ def gate_open(patch: Patch) -> None:
 
 def intent_not_acknowledged(patch: Patch) -> None:
     """An effect leaves as soon as its intent is on the disk here."""
-    patch.setattr(ReplicationBarrier, "_safe_clock", lambda self, members: self._ledger.durable_clock)
+    patch.setattr(Progress, "read_by_all", lambda self, members: self._ledger.durable_clock)
 
 
 def absent_counts_at_once(patch: Patch) -> None:

@@ -171,7 +171,7 @@ async def store_typed_answer(services: CellServices, typed: _Typed) -> _Reaction
         is_unchanged = find() == found
         _store_finished(services, typed.task, typed.kind, message, typed.conversation)
         if post is None or not is_unchanged:  # the poll may submit it to another replica
-            services.inbox.when_kept(services.ledger.next_clock, lambda: reply(False))
+            services.acknowledgements.when_kept(services.ledger.next_clock, lambda: reply(False))
             return
         value = pack_answer(choice, message.sender)
         name = signal_name(opened.id)

@@ -62,7 +62,7 @@ class Idleness:
             len(parts.dissemination.lines),
         )
         is_overdue = parts.gate.until - now < self._margin_s
-        has_work = parts.claims.sleepers.awake or parts.quotas.waiting or parts.intake.unconfirmed
+        has_work = parts.claims.sleepers.awake or parts.quotas.waiting or parts.acknowledgements.unconfirmed
         has_news = self.was_active or inputs != self._inputs
         if has_news or is_overdue or has_work or parts.admission.has_disk_news():
             self.was_active = False

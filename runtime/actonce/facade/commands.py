@@ -78,11 +78,11 @@ class Commands:
         if self._engine.membership.settled is not None:
             reply(None)
         else:
-            self._engine.inbox.when_kept(0, lambda: reply(None))
+            self._engine.acknowledgements.when_kept(0, lambda: reply(None))
 
     def when_stored(self, reply: Callable[[None], None]) -> None:
         """Reply once all that was written here so far is on disk, and read by one live peer if there is one."""
-        self._engine.inbox.when_kept(self._engine.ledger.next_clock, lambda: reply(None))
+        self._engine.acknowledgements.when_kept(self._engine.ledger.next_clock, lambda: reply(None))
 
     def when_all_known(self, reply: Callable[[None], None], *, round_trip: bool = False) -> Callable[[], object]:
         """Reply once every member has read all that this replica knows. Returns a function that cancels the wait.
@@ -261,7 +261,7 @@ class Commands:
     def _write_memory(self, writes: Sequence[Write], reply: Callable[[str], None]) -> None:
         clock = self._engine.memory.write(writes, "")
         stores_a_value = any(map(shape_of, writes))
-        self._engine.inbox.when_kept(clock, lambda: reply("remembered" if stores_a_value else "forgotten"))
+        self._engine.acknowledgements.when_kept(clock, lambda: reply("remembered" if stores_a_value else "forgotten"))
 
     def delete_conversation(
         self, conversation: str, reply: Callable[[Deleted | ActonceError], None], *, keeps_memory: bool = False
@@ -358,7 +358,7 @@ class Commands:
         if lacks_actions:  # in the same update as the roster, so no task starts without it
             engine.restores.mark(0.0)
         engine.note(f"an operator recovered the roster without {', '.join(lost) or 'a predecessor'}")
-        engine.inbox.when_kept(engine.ledger.next_clock, lambda: reply(None))
+        engine.acknowledgements.when_kept(engine.ledger.next_clock, lambda: reply(None))
 
     def retire_replica(
         self, name: str, reply: Callable[[Retired | ActonceError], None], *, stopped: bool, lose_data: bool = False
@@ -369,7 +369,7 @@ class Commands:
     def retire(self, names: Sequence[str], reply: Callable[[None], None]) -> None:
         """Let the mesh version rise without these replicas."""
         clock = self._engine.versions.retire(names)
-        self._engine.inbox.when_kept(clock, lambda: reply(None))
+        self._engine.acknowledgements.when_kept(clock, lambda: reply(None))
 
     def found_quotas(self) -> str | None:
         """Make this replica create quota permits in place of a lost founder. Returns None, or why it does not."""

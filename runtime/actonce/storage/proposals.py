@@ -1,6 +1,7 @@
 """Packs staged entries into `Proposal` entries, and finds the proposals that may still be published.
 
-`tasks/commits.py` decides when they are. A replica unpacks the proposal of another only if it needs the contents.
+`tasks/replication/commits.py` decides when they are. A replica unpacks the proposal of another only if it needs the
+contents.
 """
 
 from __future__ import annotations

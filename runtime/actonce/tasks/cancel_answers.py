@@ -24,8 +24,8 @@ from actonce.guards.voting import holder, released, void_epoch
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import due_proposals
-from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.intake.inbox import Inbox
+from actonce.tasks.replication.confirmed import Confirmations
 from actonce_crdt import Done
 
 CancelReply = Callable[[str | ActonceError], None]

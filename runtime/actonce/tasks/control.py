@@ -37,7 +37,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.control_state import ActiveControls, Target, describe
 from actonce.tasks.executor import Executor
-from actonce.tasks.intake.inbox import Inbox
+from actonce.tasks.replication.acknowledgements import Acknowledgements
 from actonce_crdt import AGENT, MODES, REASON_CHARS_MAX, ControlState, Shut, Switch, kind_target, replica_target
 
 Reply = Callable[[Ordered], None]
@@ -68,7 +68,7 @@ class Control:
         gate: Gate,
         executor: Executor,
         claims: Claims,
-        inbox: Inbox,
+        acknowledgements: Acknowledgements,
         controls: ActiveControls,
         note: Callable[[str], None],
     ) -> None:
@@ -80,7 +80,7 @@ class Control:
         self._gate = gate
         self._executor = executor
         self._claims = claims
-        self._inbox = inbox
+        self._acknowledgements = acknowledgements
         self._note = note
         self.standing = controls
         """The commands in force."""
@@ -124,7 +124,7 @@ class Control:
         switch = Switch(target.key, stamp, self._me, state.next_number, mode, state.known, reason)
         awaited = _Awaited(target, switch, self._ledger.write(switch), reply)
         self._awaited.append(awaited)
-        self._inbox.when_kept(awaited.clock, lambda: self._kept(awaited))
+        self._acknowledgements.when_kept(awaited.clock, lambda: self._kept(awaited))
         return switch
 
     def _check(self, target: Target) -> None:

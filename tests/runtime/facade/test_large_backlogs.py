@@ -11,9 +11,9 @@ from actonce.core import slices
 from actonce.core.ownership import Member
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.messages import MEMBERS_MAX
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.control_state import Target
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce_crdt import TaskState
 
 POSTS = 500

@@ -330,7 +330,7 @@ async def test_who_blocks_the_loop_for_long_is_told_what_was_accepted(
         await one.settled()
         submitting = asyncio.create_task(one.submit("echo", 1))
         await asyncio.sleep(0)
-        one._runner.engine(lambda: one._engine.inbox.when_kept(one._engine.ledger.next_clock, kept.set))
+        one._runner.engine(lambda: one._engine.acknowledgements.when_kept(one._engine.ledger.next_clock, kept.set))
         assert kept.wait(WAIT_S)  # nothing else runs here meanwhile; its answer comes before this one
         monkeypatch.setattr(loop, "time", lambda: clock() + 2 * LAN.submit_timeout_s)
         assert await (await submitting).result(WAIT_S) == 1

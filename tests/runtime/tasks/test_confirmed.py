@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from actonce.core.errors import NotSettled
-from actonce.tasks.confirmed import CommandQueue
+from actonce.tasks.replication.confirmed import CommandQueue
 
 
 def new_queue():

@@ -14,7 +14,8 @@ from actonce.core.settings import INLINE_BYTES_LIMIT, KEY_BYTES_MAX, LAN, PAYLOA
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
-from actonce.tasks.intake.inbox import CROWD, Inbox, Submitted, task_id
+from actonce.tasks.intake.inbox import Submitted, task_id
+from actonce.tasks.replication.acknowledgements import CROWD, Acknowledgements
 from actonce_crdt import Done, unpack_value
 
 
@@ -247,16 +248,16 @@ def test_an_outcome_is_told_once_it_is_on_disk_also_to_who_asks_late() -> None:
 
 def test_submissions_that_wait_are_not_looked_through_for_each_one_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ten thousand at once would take seconds, in which the replica says nothing, and looks dead."""
-    looks, pump = list[None](), Inbox.pump
+    looks, pump = list[None](), Acknowledgements.pump
 
-    def counted(self: Inbox) -> None:
+    def counted(self: Acknowledgements) -> None:
         looks.append(None)
         pump(self)
 
     async def scenario() -> None:
         lab = Lab(make_agent(), "ab")
         await lab.form()
-        monkeypatch.setattr(Inbox, "pump", counted)
+        monkeypatch.setattr(Acknowledgements, "pump", counted)
         answers = [lab.put("echo", key=f"k{number}") for number in range(5 * CROWD)]
         assert not looks, "none of them is on disk yet"
         await lab.sure(lambda: all(answers))

@@ -23,7 +23,7 @@ from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.cells import calls
 from actonce.features.waits.signals import Signals
 from actonce.sim.cluster import simulate
-from actonce.tasks.confirmed import Confirmations
+from actonce.tasks.replication.confirmed import Confirmations
 from actonce_crdt import OLDEST_VERSION
 
 

@@ -22,7 +22,7 @@ from actonce.core.http_protocol import http_token
 from actonce.sim.cluster import Node
 from actonce.sim.disk import Disk
 from actonce.sim.feed import FeedSink
-from actonce.tasks.intake.minority import Minority
+from actonce.tasks.replication.minority import Minority
 from actonce_transports.address import parse_address
 
 ADA = MOVING[0]

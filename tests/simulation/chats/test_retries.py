@@ -150,9 +150,9 @@ def test_a_request_that_got_503_after_it_was_stored_is_known_again():
     async def scenario():
         script = Script()
         user = await start(script.reply, "ab")
-        inbox = user.lab.engine("b").inbox
+        acknowledgements = user.lab.engine("b").acknowledgements
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(inbox, "when_kept", lambda *args, **options: None)
+            patch.setattr(acknowledgements, "when_kept", lambda *args, **options: None)
             assert (await post(user, "buy")).status == 503
         await asyncio.sleep(1)
         assert (await content(await post(user, "buy")), script.bought) == ("Done.", 1)

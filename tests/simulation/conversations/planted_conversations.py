@@ -8,10 +8,10 @@ from actonce.core.ownership import Member
 from actonce.features.conversations.messages import Messages
 from actonce.guards.guard import Guards
 from actonce.guards.turn_grants import TurnGrants
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.claims import Claims
-from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.intake.submissions import Intake
+from actonce.tasks.replication.barrier import ReplicationBarrier
+from actonce.tasks.replication.confirmed import Confirmations
 from actonce.tasks.turns.queues import Stage, TurnQueues
 
 

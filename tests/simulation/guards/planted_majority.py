@@ -26,8 +26,8 @@ from actonce.sim.feed import Feed
 from actonce.sim.run import Scenario, Work
 from actonce.sim.world import SimWorld
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.claims import Claims
+from actonce.tasks.replication.progress import Progress
 from actonce_crdt import Grant, Json, TaskState, decode
 
 Patch = pytest.MonkeyPatch
@@ -87,8 +87,8 @@ def ownership_off(patch: Patch) -> None:
 
     patch.setattr(Claims, "pump", restless)
     patch.setattr(Membership, "act_until", lambda self: math.inf if self.settled else -math.inf)
-    patch.setattr(ReplicationBarrier, "_safe_clock", lambda self, members: self._ledger.durable_clock)
-    patch.setattr(ReplicationBarrier, "_have_read", lambda self, members, clocks: True)
+    patch.setattr(Progress, "read_by_all", lambda self, members: self._ledger.durable_clock)
+    patch.setattr(Progress, "have_read", lambda self, members, clocks: True)
 
 
 # The voter

@@ -147,7 +147,7 @@ def test_a_wait_for_any_peer_does_not_last_until_a_heartbeat():
         shop.owner.steps.write_note(order, Note.PATCHED, "a note that nobody waits for", pack_value(True))
         await asyncio.sleep(LATENCY_S)
         replies = []
-        shop.owner.inbox.when_kept(shop.owner.ledger.next_clock, lambda: replies.append(True))
+        shop.owner.acknowledgements.when_kept(shop.owner.ledger.next_clock, lambda: replies.append(True))
         assert not replies
         await asyncio.sleep(LATENCY_S)
         assert replies

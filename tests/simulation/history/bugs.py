@@ -14,6 +14,6 @@ def answer_before_the_cancellation_is_stored(patch):
         if self.ledger.task(task).done is not None:
             return answer
         clock = self.ledger.next_clock
-        return lambda reply: self.inbox.when_kept(clock, partial(self.answers.answer, task, reply))
+        return lambda reply: self.acknowledgements.when_kept(clock, partial(self.answers.answer, task, reply))
 
     patch.setattr(TaskCommands, "write_cancellation", hasty)

@@ -13,8 +13,8 @@ from actonce.features.memory.service import Memory
 from actonce.features.memory.store import MemoryStore
 from actonce.mesh.late_edits import LateEdits
 from actonce.mesh.wire.messages import Push
-from actonce.tasks import commits
-from actonce.tasks.commits import Commits
+from actonce.tasks.replication import commits
+from actonce.tasks.replication.commits import Commits
 from actonce_crdt import Done, Proposal, Receipt, unpack_value
 
 

@@ -24,7 +24,7 @@ from actonce.sim.disk import SimJournal
 from actonce.sim.feed import FeedSink
 from actonce.sim.process import Process
 from actonce.sim.world import SimWorld
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.replication.progress import Progress
 from actonce_crdt import Json
 
 # These rules keep an unguarded mesh from acting twice. The guard would hide that one of them is missing.
@@ -198,7 +198,7 @@ def no_flush(patch: pytest.MonkeyPatch) -> None:
 
 
 def no_acknowledgement_of_intents(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ReplicationBarrier, "_safe_clock", lambda self, members: self._ledger.durable_clock)
+    patch.setattr(Progress, "read_by_all", lambda self, members: self._ledger.durable_clock)
 
 
 def gossip_before_journal(patch: pytest.MonkeyPatch) -> None:

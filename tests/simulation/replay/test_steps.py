@@ -21,7 +21,7 @@ from actonce.sim.feed import Feed, FeedSink
 from actonce.sim.plan import Mix
 from actonce.sim.run import Scenario, Work, run_seed
 from actonce.sim.world import SimWorld
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce_crdt import Json
 
 STEPS = ["read", "plan", "draft", "check", "send"]

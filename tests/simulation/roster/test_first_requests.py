@@ -5,10 +5,10 @@ from tests.runtime.harness import run
 from tests.simulation.roster.shops import Shop
 
 from actonce.core.errors import NotSettled
-from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.intake.inbox import Submitted
-from actonce.tasks.intake.minority import Minority
 from actonce.tasks.readiness import Terms
+from actonce.tasks.replication.confirmed import Confirmations
+from actonce.tasks.replication.minority import Minority
 from actonce_crdt import pack_value
 
 CONVERSATIONS = pytest.mark.parametrize("conversation", ["", "ada"], ids=["task", "turn"])

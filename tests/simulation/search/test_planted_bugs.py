@@ -12,8 +12,8 @@ from actonce.features.replay.memory.reads import Reads
 from actonce.guards.majority import Majority
 from actonce.guards.quorums import Quorums
 from actonce.tasks import commits
-from actonce.tasks.commits import Commits
-from actonce.tasks.sealing import Sealing
+from actonce.tasks.replication.commits import Commits
+from actonce.tasks.replication.sealing import Sealing
 from actonce_crdt.entries import reencode
 
 TRIALS_MAX = 40

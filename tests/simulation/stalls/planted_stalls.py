@@ -11,10 +11,10 @@ from actonce.mesh.catch_up import may_have_acted_alone
 from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.claims import Claims
 from actonce.tasks.intake.submissions import Intake
 from actonce.tasks.poison.watchdog import Watchdog
+from actonce.tasks.replication.barrier import ReplicationBarrier
 
 
 def journal_not_watched(patch):

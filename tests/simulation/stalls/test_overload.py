@@ -8,7 +8,7 @@ from tests.runtime.harness import Lab, run
 from actonce.facade.queries import Queries
 from actonce.facade.status.reporting import degraded
 from actonce.mesh import suspicion
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 
 OVERLOADED = "replica b is overloaded"
 

@@ -11,7 +11,7 @@ from actonce.engine.wiring import Parts
 from actonce.sim.world import SimRunner
 from actonce.storage import batching
 from actonce.storage.batching import HOLD_S_MAX
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.replication.barrier import ReplicationBarrier
 
 STEPS = 5
 FAR_S = 0.2

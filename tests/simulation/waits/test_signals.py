@@ -17,8 +17,8 @@ from actonce.facade.status.reporting import explain
 from actonce.features.waits import signals
 from actonce.server.http.api import HttpApi, HttpRequest
 from actonce.sim.cluster import simulate
-from actonce.tasks.barrier import ReplicationBarrier
-from actonce.tasks.confirmed import Confirmations
+from actonce.tasks.replication.barrier import ReplicationBarrier
+from actonce.tasks.replication.confirmed import Confirmations
 from actonce.testing import Harness
 
 SECRET = b"a secret that all three replicas share"

@@ -28,9 +28,9 @@ from actonce.features.waits.service import OpenWait, Waits
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
 from actonce.storage.step_log import StepLog, StepRecords
-from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.readiness import Terms
+from actonce.tasks.replication.barrier import Barrier
 from actonce.tasks.values import Hold, Values, check_reads
 from actonce_crdt import BlobRef, EffectState, Step
 

@@ -36,11 +36,11 @@ from actonce.features.waits.service import OpenWait
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
-from actonce.tasks.commits import Commits
 from actonce.tasks.executor import Executor
 from actonce.tasks.readiness import Terms
+from actonce.tasks.replication.barrier import ReplicationBarrier
+from actonce.tasks.replication.commits import Commits
 from actonce.tasks.values import Values
 
 

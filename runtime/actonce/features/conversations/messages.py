@@ -17,7 +17,7 @@ from actonce.features.waits.beginnings import NOT_RECORDED
 from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.commits import Commits
+from actonce.tasks.replication.commits import Commits
 from actonce.tasks.turns.passing import AWAITS_MESSAGE
 from actonce.tasks.turns.queues import Place, Stage, TurnQueues, is_message
 from actonce_crdt import Condition, Done, Json, Turn, pack_value, stamp_wall_s

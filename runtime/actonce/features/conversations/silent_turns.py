@@ -17,8 +17,8 @@ from actonce.features.waits.service import Waits
 from actonce.model.outages import AWAITS_OUTAGE, SILENT_MODEL
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.executor import Executor
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce.tasks.turns.queues import TurnQueues
 
 SILENCE_S = 3.0

@@ -26,8 +26,8 @@ from actonce.features.effects.rounds import fenced_round
 from actonce.features.effects.supplied import is_confirmed, rejection_of
 from actonce.storage.ledger import Ledger
 from actonce.tasks.commands import TaskCommands
-from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.intake.inbox import Inbox
+from actonce.tasks.replication.confirmed import Confirmations
 from actonce_crdt import Done, Doubt, EffectState, Note, is_skipped
 
 Reply = Callable[[str | ActonceError], None]

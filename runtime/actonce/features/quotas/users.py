@@ -17,7 +17,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.quotas import QuotaSpec
 from actonce.model.writes import Put
 from actonce.storage.ledger import Ledger
-from actonce.tasks.confirmed import Confirmations
+from actonce.tasks.replication.confirmed import Confirmations
 from actonce_crdt import pack_value, place, unpack_value
 
 USES = "\x02quota-uses:"

@@ -23,9 +23,9 @@ from actonce.features.waits.holds import Holds
 from actonce.model.concurrency import Groups
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.rates import RATES_VERSION, RateLines, has_started, rate_key_in
 from actonce.tasks.finished import Finished
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce_crdt import LOOSE_EPOCH, Claim, Done, Note, Policy, TaskState
 
 AWAITS_RATE = "rate"

@@ -37,13 +37,13 @@ from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.model.sources import Poll
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
 from actonce.tasks.intake.admission import Admission
 from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Terms
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce_crdt import Cursor, pack_value, same_value
 
 NOTHING = pack_value(None)

@@ -15,9 +15,9 @@ from actonce.mesh.membership import Membership
 from actonce.model.outages import AWAITS_OUTAGE, SILENT_MODEL
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claiming.sleepers import DEPLOY, Sleepers, is_held
 from actonce.tasks.executor import Executor
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce.tasks.turns.passing import OTHER_TURNS
 from actonce_crdt import AFTER_MAX, Condition, Waiting
 

@@ -37,7 +37,7 @@ from actonce.server.http.origins import Origins, is_cross_origin
 from actonce.server.http.responses import error_response, response_to, uncached
 from actonce.server.http.route import ErrorShape, RouteTable
 from actonce.server.http.webhooks import may_be_ssl_check
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 from actonce_crdt import Token
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 from actonce_transports.address import Address

@@ -40,7 +40,7 @@ from actonce.server.http.uploads import Upload, Uploads
 from actonce.server.http.visit import Visit
 from actonce.server.http.webhooks import may_be_ssl_check
 from actonce.server.large_values import LargeValues
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 from actonce_crdt import BlobRef
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 

@@ -24,7 +24,7 @@ from actonce.server.http.streams import EventStreams
 from actonce.server.http.visit import POLL_S, Visit
 from actonce.server.http.waking import Wakeup
 from actonce.server.large_values import LargeValues, blob_bytes
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
 
 Send = Callable[[Callable[[Any], None]], object]

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from actonce.server.http.responses import response_to
 from actonce.server.http.route import ErrorShape
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 from actonce_transports import HttpResponse
 
 _BROKEN_OFF = "this replica is cut off from the others, and the turn goes on: read its answer from another one"

@@ -21,7 +21,7 @@ from actonce.facade.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.waking import Pauses, Wakeup
 from actonce.server.large_values import LargeValues
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
 from actonce_transports.http import Shortcut
 from actonce_transports.pacer import Pacer

@@ -25,7 +25,7 @@ from actonce.server.http.chats.ai_sdk_requests import ASKED_AGAIN, UiPart
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line, tool_call_id
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION, RESTART_NOTICE
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 
 Chunk: TypeAlias = dict[str, Any]
 FAILED_NOTICE = "*This answer has failed.*"

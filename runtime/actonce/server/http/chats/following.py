@@ -30,7 +30,7 @@ from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row
 from actonce.server.http.responses import Refused
 from actonce.server.http.waking import Wakeup
-from actonce.tasks.intake.minority import CutOff
+from actonce.tasks.replication.minority import CutOff
 from actonce_crdt import unpack_value
 
 STREAM_LAG_S = 0.5

@@ -19,7 +19,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from operator import attrgetter
 from typing import Protocol
 
 from actonce.core.events import Event
@@ -29,7 +28,8 @@ from actonce.guards.quorums import Quorums
 from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.intake.inbox import CROWD
+from actonce.tasks.replication.acknowledgements import CROWD
+from actonce.tasks.replication.progress import Progress
 
 
 class Barrier(Protocol):
@@ -65,9 +65,19 @@ class _Pending:
 class ReplicationBarrier:
     """The runs of one replica that wait for replication or for the gate."""
 
-    def __init__(self, *, ledger: Ledger, membership: Membership, gate: Gate, guards: Guards, quorums: Quorums) -> None:
+    def __init__(
+        self,
+        *,
+        ledger: Ledger,
+        membership: Membership,
+        progress: Progress,
+        gate: Gate,
+        guards: Guards,
+        quorums: Quorums,
+    ) -> None:
         self._ledger = ledger
         self._membership = membership
+        self._progress = progress
         self._gate = gate
         self._guards = guards
         self._quorums = quorums
@@ -167,12 +177,11 @@ class ReplicationBarrier:
         if self._pending:
             # Lingering members too: one that comes back within its grace may take over from us at once if we die.
             members = self._membership.others_in_play()
-            safe = self._safe_clock(members)
+            safe = self._progress.read_by_all(members)
             nearby = self._membership.others_nearby()
-            safe_nearby = safe if nearby is members else self._safe_clock(nearby)
+            safe_nearby = safe if nearby is members else self._progress.read_by_all(nearby)
             # A majority can end a wait sooner only if some voter has more on disk than all members have read.
-            highest_on_a_voter = max(map(attrgetter("kept"), self._membership.peers.values()), default=0)
-            on_majority = self._quorums.kept_clock() if highest_on_a_voter > safe else 0
+            on_majority = self._quorums.kept_clock() if self._progress.highest_kept() > safe else 0
             ready = []
             for pending in self._pending:
                 read = safe_nearby if pending.skips_distant else safe
@@ -202,36 +211,14 @@ class ReplicationBarrier:
         if is_full_exchange or not self._quorums.apply_to(pending.run.spec):
             return False
         members = frozenset() if pending.needs_only_quorum else self._membership.others_awaited()
-        return pending.clock <= self._safe_clock(members) and self._is_safe(pending, members)
+        return pending.clock <= self._progress.read_by_all(members) and self._is_safe(pending, members)
 
     def _is_safe(self, pending: _Pending, members: frozenset[Member]) -> bool:
         """Whether the further conditions of a wait hold. The caller has checked that our own entries were read."""
-        if not self._have_read(members, pending.also):
+        if pending.also and not self._progress.have_read(members, pending.also):
             return False
-        if pending.heard_after > -math.inf and not self._have_answered(members, pending.heard_after):
+        if pending.heard_after > -math.inf and not self._progress.have_answered(members, pending.heard_after):
             return False
         if pending.needs_lease and not self._gate.has_lease(pending.run):
             return False
         return self._guards.of(pending.run.spec.kind).kept(pending.run, pending.clock, pending.also)
-
-    def _safe_clock(self, members: frozenset[Member]) -> int:
-        """Return the clock below which our entries are on disk here, and read by all of these members."""
-        safe = self._ledger.durable_clock
-        for member in members:
-            peer = self._membership.peers.get(member.name)
-            if peer is None or peer.member.incarnation != member.incarnation:
-                return 0
-            safe = min(safe, peer.read.get(self._ledger.client_id, 0))
-        return safe
-
-    def _have_answered(self, members: frozenset[Member], since: float) -> bool:
-        """Whether each of these members has answered since this time, and we have read all that it had then."""
-        peers = [self._membership.peers.get(member.name) for member in members]
-        return all(peer is not None and peer.contact > since for peer in peers)
-
-    def _have_read(self, members: frozenset[Member], clocks: Mapping[int, int]) -> bool:
-        """Whether every one of these members has read these clocks."""
-        if not clocks:
-            return True
-        peers = [self._membership.peers.get(member.name) for member in members]
-        return all(peer is not None and peer.covers(clocks) for peer in peers)

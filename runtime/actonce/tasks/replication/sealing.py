@@ -17,7 +17,7 @@ from collections.abc import Callable
 from actonce.guards.majority import Majority
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce_crdt import Seal
 from actonce_crdt.history.seals import Position, position_in_run
 

@@ -30,6 +30,7 @@ from actonce.core.events import Event
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
+from actonce.tasks.replication.progress import Progress
 
 Command = Iterator[list[Callable[[], None]] | None]
 """A generator that does one step of a command each time that it is advanced.
@@ -48,6 +49,7 @@ class Confirmations:
         now: Callable[[], float],
         ledger: Ledger,
         membership: Membership,
+        progress: Progress,
         guards: Guards,
         is_starting: Callable[[], bool],
     ) -> None:
@@ -60,6 +62,7 @@ class Confirmations:
         self._is_starting = is_starting
         self._ledger = ledger
         self._membership = membership
+        self._progress = progress
         self._guards = guards
         self._unread: dict[int, list[tuple[int, int, Callable[[], None]]]] = {}
         """Client id -> a heap of (clock that all must have read, number, reply)."""
@@ -149,25 +152,12 @@ class Confirmations:
         return waits.close
 
     def _yet_to_keep(self, clock: int) -> list[str]:
-        """Name the members in play that confirm on request, and have not said that this clock is on their disk."""
-        names = []
-        for member in sorted(self._membership.others_in_play()):
-            peer = self._membership.peers.get(member.name)
-            if peer is None or peer.metadata is None:
-                continue
-            if peer.metadata.keeps_on_request and peer.kept < clock:
-                names.append(member.name)
-        return names
+        return self._progress.yet_to_keep(self._membership.others_in_play(), clock)
 
     def _is_known_to_all(self, clocks: Mapping[int, int], since: float) -> bool:
         """Whether every other member in play has read these clocks, and has answered since this time."""
-        for member in self._membership.others_in_play():
-            peer = self._membership.peers.get(member.name)
-            if peer is None or peer.member != member:  # we know nothing of this process
-                return False
-            if peer.contact <= since or not peer.covers(clocks):
-                return False
-        return True
+        others = self._membership.others_in_play()
+        return self._progress.have_answered(others, since) and self._progress.have_read(others, clocks)
 
     def pump(self) -> None:
         """Send the replies whose wait is over. The engine calls this when the disk or a peer has made progress."""
@@ -188,14 +178,9 @@ class Confirmations:
 
     def _read_by_all(self, client: int) -> int:
         """Return the clock below which all in play have read this client's entries. 0 while we catch up or start."""
-        membership = self._membership
-        if membership.settled is None or self._is_starting():
+        if self._membership.settled is None or self._is_starting():
             return 0
-        read = self._ledger.clock_of(client)
-        for member in membership.in_play() - {membership.me}:
-            peer = membership.peers.get(member.name)
-            read = min(read, peer.read.get(client, 0) if peer is not None and peer.member == member else 0)
-        return read
+        return self._progress.log_read_by_all(self._membership.others_in_play(), client)
 
 
 class _Queued(NamedTuple):

@@ -96,11 +96,6 @@ class Minority:
         """
         return not self._has_started and self._guards["majority"].is_cut_off()
 
-    def has_majority_read(self, client: int, clock: int) -> bool:
-        """Whether a majority of the voters has read this client's entries below a clock. We count as a reader."""
-        readers = {peer.member for peer in self._membership.peers.values() if peer.read.get(client, 0) >= clock}
-        return self._electorate.is_majority(readers | {self._membership.me})
-
     def watch(self, guard: str, cut_off: Callable[[], None]) -> Callable[[], object]:
         """Call `cut_off` in each tick in which the replica is cut off. Returns a function that ends the watch."""
         watchers = self._watchers.setdefault(guard, {})

@@ -33,7 +33,7 @@ from actonce.model.run import Run
 from actonce.model.writes import Count, Revision, Write
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import Body, Staged, due_proposals, is_open
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.replication.barrier import ReplicationBarrier
 from actonce_crdt import Cell, Done, Tally, Written
 from actonce_crdt.entries import reencode
 from actonce_crdt.history.proposals import as_published
