@@ -15,9 +15,9 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from tests.checkout import ROOT, headings
 from tests.dependencies.private_uses import INVENTORY, defined_in, read_inventory, uses_in
 
-ROOT = Path(__file__).resolve().parent.parent
 SOURCE_ROOTS = ("crdt", "transports", "runtime")
 SKIPPED_FOLDERS = {"__pycache__", "build", "dist"}
 TEMPLATES = "runtime/actonce/cli/starter/"  # a project of its own, which nothing imports
@@ -129,6 +129,7 @@ EXEMPTION = "# noqa: TID251 - "
 
 # Folders and files whose tests sleep in virtual time.
 VIRTUAL_TIME = (
+    "tests/integrations/loop/failing_models.py",
     "tests/integrations/loop/test_mcp_outages.py",
     "tests/integrations/loop/test_spares.py",
     "tests/integrations/test_explore.py",
@@ -472,13 +473,12 @@ def sleeping_tests(root: Path) -> Iterator[str]:
 
 
 def imported_tests(root: Path) -> Iterator[str]:
-    """What several simulation tests share belongs in a module without tests."""
+    """What several test files share belongs in a module without tests."""
     for name, source in modules(root, ("tests",)):
         if "test_" not in source.replace("def test_", ""):
             continue
         for line, imported in imports(name, source):
-            is_simulation = name.startswith("tests/simulation/") or imported.startswith("tests.simulation.")
-            if is_simulation and any(part.startswith("test_") for part in imported.split(".")):
+            if any(part.startswith("test_") for part in imported.split(".")):
                 yield f"{name}:{line}: imports {imported}; move it out of the test module"
 
 
@@ -532,14 +532,6 @@ def dead_links(root: Path) -> Iterator[str]:
                 if not there.exists() or (heading and heading not in headings(there)):
                     name = path.relative_to(root).as_posix()
                     yield f"{name}:{number}: links to {target}{heading and '#' + heading}, which is not there"
-
-
-@cache
-def headings(page: Path) -> set[str]:
-    """As they are named in links."""
-    text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE | re.DOTALL)
-    titles = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
 RULES: tuple[Rule, ...] = (
@@ -659,6 +651,7 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (sleeping_tests, {"tests/crdt/test_a.py": "import time\ntime.sleep(0.1)"}, "test_a.py:2: sleeps"),
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),
     (imported_tests, {"tests/simulation/a/test_a.py": "from .test_b import x"}, "test_a.py:1: imports"),
+    (imported_tests, {"tests/runtime/a/helper.py": "def f():\n    import tests.test_b"}, "helper.py:2: imports"),
     (imported_tests, {"tests/test_a.py": "from tests.simulation.a import test_b"}, "tests.simulation.a.test_b;"),
     (agents_without_the_factory, {"tests/test_a.py": "from actonce import Agent\nAgent('a')"}, "test_a.py:2: "),
     (agents_without_the_factory, {"tests/simulation/a.py": "import actonce\nactonce.Agent('a')"}, "new_agent"),

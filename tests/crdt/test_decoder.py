@@ -8,13 +8,13 @@ from typing import Any
 
 import msgpack
 import pytest
+from tests.crdt.example_entries import EXAMPLES
 
 from actonce_crdt import EntryInvalid, Record, Unknown, decode, encode, entries
 from actonce_crdt.packing import pack, unpack_tuple
 
 from .fuzz import mutate
 from .plain_rules import FIELDS, accepted
-from .test_entries import EXAMPLES
 
 INPUTS = 20_000
 

@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.crdt.fuzz_counts import counted
 from tests.marks import first_is_quick
 
 from actonce_crdt import EMPTY_UPDATE, DocumentPoisoned, TextDocument, UpdateGap, UpdateInvalid, merge_text_updates
@@ -16,7 +17,6 @@ from actonce_crdt.text_updates import canonical_text_update
 
 from .editors import NAMES, Editors
 from .raw import chain, deletes, text, update
-from .test_fuzz import counted
 from .text_fuzz import check, rebuild
 
 

@@ -10,14 +10,14 @@ from dataclasses import replace
 
 import pytest
 import yaml
+from tests.deploy.forming import form, needs_loopback_addresses
+from tests.deploy.tools import call, program
 from tests.release.program import ROOT
 
 from actonce.cli.run import run as run_command
 
 from .deployments import DEPLOY, Host, Site, assignments
 from .origins import run
-from .test_deployments import form, needs_loopback_addresses
-from .test_tools import call, kubernetes, program  # noqa: F401
 
 DOCKERFILE = DEPLOY / "Dockerfile"
 
@@ -116,7 +116,7 @@ def test_compose_runs_one_replica_of_a_pair_with_the_url_from_its_secret_file(tm
 
 
 @pytest.mark.slow
-def test_kubernetes_accepts_the_manifest_under_the_restricted_security_standard(kubernetes):  # noqa: F811
+def test_kubernetes_accepts_the_manifest_under_the_restricted_security_standard(kubernetes):
     namespace = {"metadata": {"name": "bots", "labels": {"pod-security.kubernetes.io/warn": "restricted"}}}
     assert kubernetes.post("/api/v1/namespaces", json=namespace).status_code == 201
     for one in manifest():

@@ -3,40 +3,16 @@
 import json
 import shutil
 import signal
-import sys
 
 import pytest
 import yaml
-from click.testing import CliRunner
+from tests.deploy.forming import ask, form, manifest, needs_loopback_addresses
 from tests.runtime.locks.postgres_servers import Postgres
 from tests.runtime.locks.servers import running
 
-from actonce.cli.main import commands
 from actonce.cli.run import run
 
-from .deployments import DEPLOY, STARTER, Site, compose, compose_replicas, kubernetes, kubernetes_objects, systemd
-
-FOUNDS = "first replica of a new mesh"
-needs_loopback_addresses = pytest.mark.skipif(sys.platform != "linux", reason="listens on 127.0.0.2 to 127.0.0.4")
-
-
-def ask(site, index, *arguments):
-    options = ["--at", site.address(index), "--secret-file", str(site.secret)]
-    result = CliRunner().invoke(commands, [*arguments, *options])
-    assert result.exit_code == 0, result.output
-    return result.stdout
-
-
-def form(site, order):
-    """Start the hosts, the last one only after the others have met, and run a task that needs the whole mesh."""
-    for index in order[:2]:
-        site.start(index)
-    site.processes[order[0]].line("found 2 of 3 expected replicas")
-    site.start(order[2])
-    settled = [site.processes[index].line(": settled: ") for index in range(3)]
-    assert [line.partition(":")[0] for line in settled] == [host.name for host in site.hosts]
-    assert sum(FOUNDS in line for line in settled) == 1
-    assert "Hello, you" in ask(site, 2, "submit", "greet", '{"name": "you"}', "--key", "k", "--wait", "120")
+from .deployments import DEPLOY, STARTER, Site, compose, compose_replicas, kubernetes, systemd
 
 
 @pytest.mark.parametrize("deployment", [systemd, compose, kubernetes])
@@ -60,11 +36,6 @@ def test_the_secret_is_read_by_its_group_since_docker_27_cannot_give_it_an_owner
     readers = [(service["secrets"], service["group_add"]) for service in services if "secrets" in service]
     assert len(readers) >= 3
     assert readers == [([{"source": "agent", "mode": 0o440}], ["0"])] * len(readers)
-
-
-def manifest(kind, name):
-    objects = kubernetes_objects()
-    return next(one["spec"] for one in objects if (one["kind"], one["metadata"]["name"]) == (kind, name))
 
 
 def test_pods_start_together_and_find_each_other_before_they_are_ready():

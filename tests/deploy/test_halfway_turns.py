@@ -5,6 +5,8 @@ import json
 import re
 
 import pytest
+from tests.deploy.project_chat import last_answer, say
+from tests.deploy.tools import program
 from tests.docs.web_app import replace_once
 from tests.lab.project.hosting import Engine
 from tests.ui.conftest import context_options, expect, page  # noqa: F401
@@ -15,8 +17,6 @@ from .image import Image
 from .model import Model
 from .script import run_deploy
 from .stack import REPLICAS
-from .test_project import last_answer, say
-from .test_tools import program
 
 pytestmark = pytest.mark.soak
 

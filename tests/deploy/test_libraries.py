@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+from tests.deploy.tools import program
 from tests.release.program import ROOT
 
 from actonce.cli.distribution import own_distribution
@@ -17,7 +18,6 @@ from actonce.cli.main import commands
 
 from .deployments import STARTER
 from .origins import bare_environment, copy_source, new_environment, run
-from .test_tools import program
 
 
 def pins(file):

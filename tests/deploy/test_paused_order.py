@@ -5,6 +5,7 @@ import json
 import re
 
 import pytest
+from tests.deploy.project_chat import NEW_PROMPT, OLD_PROMPT, last_answer, programs, say  # noqa: F401
 from tests.docs.web_app import replace_once
 from tests.lab.project.hosting import Engine
 from tests.ui.conftest import context_options, expect, page  # noqa: F401
@@ -13,7 +14,6 @@ from . import origins
 from .image import Image
 from .script import run_deploy
 from .stack import REPLICAS, Stack
-from .test_project import NEW_PROMPT, OLD_PROMPT, last_answer, programs, say  # noqa: F401
 
 pytestmark = pytest.mark.soak
 

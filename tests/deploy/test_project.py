@@ -6,12 +6,18 @@ import faulthandler
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 
 import httpx
 import pytest
+from tests.deploy.project_chat import (
+    NEW_PROMPT,
+    OLD_PROMPT,
+    last_answer,
+    programs,  # noqa: F401
+    say,
+)
 from tests.processes import WAIT_S
 from tests.ui.conftest import context_options, expect, page  # noqa: F401
 
@@ -21,17 +27,8 @@ from .model import Model
 from .origins import run, write_project
 from .stack import REPLICAS, Stack
 
-OLD_PROMPT, NEW_PROMPT = "of a small cafe", "of a grand hotel"
 OLD_PRICE, NEW_PRICE = "3.50", "4.20"
 PRIVATE = ("/status", "/metrics", "/ui/", "/tasks", "/readyz", "/v1/models", "/chat/%2e%2e/status", "/order")
-
-
-@pytest.fixture(autouse=True)
-def programs():
-    for name, variable in (("caddy", "ACTONCE_WITHOUT_CADDY"), ("npm", "ACTONCE_WITHOUT_NODE")):
-        if shutil.which(name) is None or os.environ.get(variable):
-            assert not os.environ.get("CI") or os.environ.get(variable), f"CI has no {name}"
-            pytest.skip(f"{name} is not installed: see tests/README.md")
 
 
 def contents(project, origin):
@@ -64,15 +61,6 @@ class PlainClient(httpx.Client):
 
 def text_of(events):
     return "".join(json.loads(event).get("delta", "") for event in events if event != "[DONE]")
-
-
-def say(tab, text):
-    tab.get_by_role("textbox", name="Message").fill(text)
-    tab.get_by_role("button", name="Send").click()
-
-
-def last_answer(tab):
-    return tab.locator("article.assistant").last
 
 
 def whole_answer(prompt):

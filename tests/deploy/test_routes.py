@@ -10,6 +10,8 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.deploy.forming import manifest
+from tests.deploy.tools import program
 from tests.integrations.node_pages import find_node
 from tests.processes import WAIT_S
 from tests.release.program import ROOT
@@ -17,8 +19,6 @@ from tests.release.program import ROOT
 from actonce.lab.processes import Child, free_port
 
 from .deployments import STARTER
-from .test_deployments import manifest
-from .test_tools import program
 
 MODULE = ROOT / "runtime" / "actonce" / "server" / "browser" / "actonce-chat.js"
 METHODS = ("GET", "POST", "PUT", "DELETE")

@@ -15,6 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.deploy.tools import program
 from tests.docs.pages import blocks, commands
 from tests.docs.web_app import add_tool
 from tests.marks import require
@@ -25,7 +26,6 @@ from actonce.lab.processes import Child, free_port
 
 from .deployments import STARTER
 from .origins import bare_environment, run
-from .test_tools import program
 
 GUIDE = STARTER / "README.md"
 SECTION = GUIDE.read_text(encoding="utf-8").partition("\n## Deploy without containers\n")[2]

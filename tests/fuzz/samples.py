@@ -1,7 +1,7 @@
 """One valid instance of every wire message and entry type. `test_fuzz.py` fails if a type has none."""
 
-from tests.crdt.test_entries import EXAMPLES
-from tests.release import test_wire_formats as recorded
+from tests.crdt.example_entries import EXAMPLES
+from tests.release import wire_samples as recorded
 
 from actonce.mesh.wire import archive_messages, blob_messages, messages
 from actonce.mesh.wire.bootstrap_messages import Candidacy, Proposal

@@ -1,6 +1,7 @@
 """Runs the scripts of `node_clients/`, which read and write lines of JSON."""
 
 import asyncio
+import json
 import os
 import shutil
 import subprocess
@@ -8,6 +9,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+
+WAIT_S = 60
 
 
 def find_node(*modules):
@@ -29,3 +32,8 @@ async def run_script(node, name, *arguments):
         if process.returncode is None:
             process.kill()
         await process.communicate(b"")
+
+
+async def act(process, tab, action, **options):
+    process.stdin.write(json.dumps({"tab": tab, "action": action, **options}).encode() + b"\n")
+    return json.loads(await asyncio.wait_for(process.stdout.readline(), WAIT_S))

@@ -5,7 +5,7 @@ import asyncio
 import httpx
 import pytest
 from tests.agents import new_agent
-from tests.integrations.test_channel_approvals import openai_agents, pydantic_ai
+from tests.integrations.approving_agents import openai_agents, pydantic_ai
 from tests.marks import require
 
 from actonce import Replica

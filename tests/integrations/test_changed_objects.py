@@ -7,6 +7,7 @@ from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
+from tests.integrations.completions import COMPLETION
 from tests.marks import require
 from tests.release.program import CURRENT
 from tests.simulation.replay.deploying import release
@@ -16,24 +17,6 @@ from actonce.features.steps.errors import pack_error
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
-
-COMPLETION = {
-    "id": "1",
-    "object": "chat.completion",
-    "created": 1,
-    "model": "small",
-    "choices": [
-        {
-            "index": 0,
-            "finish_reason": "tool_calls",
-            "message": {
-                "role": "assistant",
-                "reasoning": "unknown to the SDK",
-                "tool_calls": [{"id": "a", "type": "function", "function": {"name": "look", "arguments": "{}"}}],
-            },
-        }
-    ],
-}
 
 
 def seen_by_each_run(work):

@@ -5,8 +5,7 @@ from functools import partial
 
 import pytest
 from tests.agents import new_agent
-from tests.integrations.node_pages import find_node, run_script
-from tests.integrations.test_reopened_chats import act
+from tests.integrations.node_pages import act, find_node, run_script
 from tests.simulation.chats.cafe import OPTIONS
 from tests.simulation.chats.ui_pages import screen
 

@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 import httpx
 import pytest
 from tests.agents import new_agent
+from tests.integrations.approving_agents import langgraph, openai_agents, pydantic_ai
 from tests.integrations.model_server import INPUT_TOKENS, ModelServer
 from tests.integrations.model_server import say as model_says
-from tests.integrations.test_channel_approvals import langgraph, openai_agents, pydantic_ai
 from tests.marks import require
 
 from actonce import Replica

@@ -9,7 +9,7 @@ from functools import cached_property, lru_cache
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from tests.integrations.test_changed_objects import COMPLETION
+from tests.integrations.completions import COMPLETION
 from tests.marks import require
 from tests.simulation.replay.deploying import release
 

@@ -7,7 +7,7 @@ from tests.agents import new_agent
 from tests.integrations import model_server
 from tests.integrations.model_server import ModelServer, say
 from tests.marks import require
-from tests.runtime.features.steps.test_diagnostics import WAIT_S, started
+from tests.runtime.features.steps.diagnosing import WAIT_S, started
 
 from actonce.features.quotas.pool import Pool
 from actonce.features.steps.token_counts import TokenCounts

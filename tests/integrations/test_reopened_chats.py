@@ -1,7 +1,6 @@
 """The real chat of Vercel's AI SDK is reloaded, opened twice, and taken down each unhappy path."""
 
 import asyncio
-import json
 from collections import Counter
 from contextlib import asynccontextmanager
 from functools import partial
@@ -9,14 +8,13 @@ from functools import partial
 import httpx
 import pytest
 from tests.agents import new_agent
-from tests.integrations.node_pages import find_node, run_script
+from tests.integrations.node_pages import WAIT_S, act, find_node, run_script
 from tests.simulation.chats.ui_pages import screen, without_metadata
 
 from actonce import Replica
 from actonce.server.http.chats.ai_sdk_parts import ENDED_AFTER_ACTION
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio, pytest.mark.parametrize("history", ["agent", "client"])]
-WAIT_S = 60
 PHOTO = {"type": "file", "mediaType": "image/png", "filename": "tea.png", "url": "data:image/png;base64,AA=="}
 
 
@@ -63,11 +61,6 @@ async def open_shop(folder, history):
         shop.api = f"http://{shop.replica.address}/ai-sdk/reply"
         async with run_script(find_node(), "tabs.cjs", "ai", shop.api) as process:
             yield shop, partial(act, process)
-
-
-async def act(process, tab, action, **options):
-    process.stdin.write(json.dumps({"tab": tab, "action": action, **options}).encode() + b"\n")
-    return json.loads(await asyncio.wait_for(process.stdout.readline(), WAIT_S))
 
 
 async def test_a_reload_shows_the_same_chat_and_two_tabs_agree(history, tmp_path):

@@ -4,9 +4,9 @@ import pytest
 from tests.agents import new_agent
 from tests.integrations import model_server
 from tests.integrations.model_server import INPUT_TOKENS, OUTPUT_TOKENS, ModelServer, call_tools, place_in_turn, refuse
-from tests.integrations.test_recorded_inputs import langgraph, openai_agents, pydantic_ai
+from tests.integrations.weather_agents import langgraph, openai_agents, pydantic_ai
 from tests.marks import require
-from tests.runtime.features.steps.test_diagnostics import fail, started
+from tests.runtime.features.steps.diagnosing import fail, started
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 

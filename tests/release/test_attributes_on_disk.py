@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from tests.release.markers import files_with_marker
 from tests.release.rig import HERE, LARGE_VALUE, WAIT_S, Rig
-from tests.release.test_erasure_on_disk import files_with_marker
 
 from actonce import CallRefused, SyncClient
 from actonce.core.attributes import search_terms

@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 import pytest
 from tests.marks import require
+from tests.release.markers import MARKER, files_with_marker
 from tests.release.old_release import old_release
 from tests.release.program import CURRENT
 from tests.release.rig import HERE, NAMES, Rig
@@ -14,7 +15,6 @@ from actonce import SyncClient
 from actonce_crdt import VERSION
 
 pytestmark = pytest.mark.slow
-MARKER = "passport-X7741"
 
 
 def start(rig, names=NAMES, program=CURRENT):
@@ -27,11 +27,6 @@ def talk(rig, key, chat, text, at="a"):
     rig.submit(f"chat/{key}", {"chat": chat, "text": text}, at)
     rig.post(at, "/signal", {"task": f"chat/{key}", "name": "go", "value": text})
     return rig.outcome(f"chat/{key}")["result"]
-
-
-def files_with_marker(rig, names=NAMES, marker=MARKER):
-    files = [path for name in names for path in (rig.folder / name).rglob("*") if path.is_file()]
-    return [path for path in files if marker.encode("latin-1") in path.read_bytes()]
 
 
 def routes_with_marker(rig, name):

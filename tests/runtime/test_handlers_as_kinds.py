@@ -7,7 +7,7 @@ from functools import partial, wraps
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.client.test_client import WAIT_S, InThread
+from tests.runtime.client.serving import WAIT_S, InThread
 
 from actonce import CallRefused, Child, Client, ConfigError, Item, Replica, SyncClient, TaskFailed
 from actonce.core import kinds

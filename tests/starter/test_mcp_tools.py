@@ -9,7 +9,7 @@ import pytest
 from tests.docs import examples
 from tests.marks import require
 from tests.starter.provider import call
-from tests.starter.test_tool_checks import agent_of, turn_of
+from tests.starter.tool_turns import agent_of, turn_of
 
 from actonce import Effect, NonRetryable, Replica, TaskFailed
 from actonce.integrations.effects import CONFIRMED

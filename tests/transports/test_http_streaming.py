@@ -5,11 +5,10 @@ import asyncio
 import anyio
 import httpx
 import pytest
+from tests.transports.http_talk import WAIT_S, serving, talk
 
 from actonce_transports import HttpResponse
 from actonce_transports.http import Shortcut
-
-from .test_http import WAIT_S, serving, talk
 
 pytestmark = pytest.mark.anyio
 REQUEST = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n"

@@ -5,9 +5,9 @@ from urllib.parse import quote
 
 import httpx
 import pytest
+from tests.ui.bulk import bulk_buttons
+from tests.ui.dashboard import FITS, HTML, button
 from tests.ui.processes import WAIT_S, DashboardReplicas
-from tests.ui.test_bulk_actions import bulk_buttons
-from tests.ui.test_dashboard import FITS, HTML, button
 
 pytestmark = pytest.mark.slow
 

@@ -5,10 +5,9 @@ import re
 import httpx
 import pytest
 from tests.processes import await_voters
+from tests.ui.bulk import bulk_buttons, start_with_secret
+from tests.ui.dashboard import FITS, HTML, assert_only_text, button, open_section, sign_in
 from tests.ui.processes import WAIT_S, DashboardReplicas
-from tests.ui.test_dashboard import FITS, HTML, SECRET, assert_only_text, button, open_section, sign_in
-
-from actonce.core.http_protocol import http_token
 
 pytestmark = pytest.mark.slow
 
@@ -34,10 +33,6 @@ def replicas(tmp_path):
         yield replicas
 
 
-def bulk_buttons(page):
-    return page.get_by_role("button", name=re.compile("^(Retry|Drop|Cancel).*…$"))
-
-
 def group(page, error):
     return page.locator("tr", has=page.locator(".error-group", has_text=error))
 
@@ -54,15 +49,6 @@ def say(replicas, user, chat, texts, trigger="submit-message"):
         trust_env=False,
     )
     assert response.is_success, response.text
-
-
-def start_with_secret(replicas, folder):
-    (folder / "secret").write_text(SECRET)
-    (folder / "secret").chmod(0o600)
-    replicas.start("a", "--secret-file=secret")
-    admin = http_token(SECRET.encode())
-    replicas.use_token(admin)
-    return admin
 
 
 def test_an_operator_retries_the_group_of_an_outage_and_repeats_nothing(page, expect, replicas, tmp_path):

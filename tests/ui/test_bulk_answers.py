@@ -3,9 +3,9 @@
 from collections import Counter
 
 import pytest
+from tests.ui.bulk import start_with_secret
+from tests.ui.dashboard import FITS, HTML, assert_only_text, button, sign_in
 from tests.ui.processes import DashboardReplicas
-from tests.ui.test_bulk_actions import start_with_secret
-from tests.ui.test_dashboard import FITS, HTML, assert_only_text, button, sign_in
 
 pytestmark = pytest.mark.slow
 

@@ -4,8 +4,8 @@ import pytest
 from tests.nats_cluster import NatsCluster
 from tests.processes import Process, Replicas
 from tests.real_cells import moving
-from tests.runtime.cli.test_cell_commands import actonce
-from tests.ui.test_dashboard import FITS
+from tests.runtime.cli.cell_commands import actonce
+from tests.ui.dashboard import FITS
 
 from actonce.core.cells import slot_of
 from actonce.lab.processes import free_port

@@ -4,7 +4,8 @@ import fcntl
 import re
 
 import pytest
-from tests.ui.test_dashboard import FITS, HTML, SECRET, assert_only_text, button, open_section, sign_in
+from tests.ui.chat_box import say, task_of
+from tests.ui.dashboard import FITS, HTML, SECRET, assert_only_text, button, open_section, sign_in
 
 from actonce.core.http_protocol import http_token
 
@@ -17,19 +18,6 @@ def hold(tmp_path):
     with (tmp_path / "model.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield lock
-
-
-def say(page, expect, text):
-    """Returns the bubble of the answer."""
-    number = page.locator(".chat .other").count()
-    page.get_by_role("textbox", name="Message").fill(text)
-    page.keyboard.press("Enter")
-    expect(page.locator(".chat .user").nth(number)).to_have_text(text)
-    return page.locator(".chat .other").nth(number)
-
-
-def task_of(answer):
-    return answer.get_by_role("link", name="Open turn").get_attribute("href").removeprefix("#/tasks/")
 
 
 def check_page(page, expect):

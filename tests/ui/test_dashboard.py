@@ -5,51 +5,14 @@ import re
 from urllib.parse import quote
 
 import pytest
+from tests.ui.dashboard import FITS, HTML, KEY, SECRET, SECTIONS, assert_only_text, button, open_section, sign_in
 from tests.ui.other_origin import post_from_another_origin
 
 from actonce.core.http_protocol import http_token
 
 pytestmark = pytest.mark.slow
 
-SECRET = "the secret of the browser tests, long enough"
-HTML = '<img src=x onerror="window.ran=1"><b>&amp;</b>'
-KEY = f"{HTML}/../?#%"
 SNOWFLAKE = 2**62 + 1
-FITS = (
-    """[document.documentElement, document.querySelector("nav")].every((one) => one.scrollWidth <= one.clientWidth)"""
-)
-SECTIONS = (
-    "Chat",
-    "Needs you",
-    "Dead letters",
-    "Tasks",
-    "Conversations",
-    "Memory",
-    "Schedules",
-    "Quotas",
-    "Partition report",
-    "Overview",
-)
-
-
-def button(scope, name):
-    return scope.get_by_role("button", name=name, exact=True)
-
-
-def open_section(page, title):
-    page.get_by_role("navigation", name="Sections").get_by_role("link", name=title).click()
-    page.get_by_role("heading", name=title, level=1).wait_for()
-
-
-def sign_in(page, token):
-    page.get_by_label("Token").fill(token)
-    button(page, "Sign in").click()
-
-
-def assert_only_text(page, expect):
-    expect(page.locator("main")).to_contain_text(HTML)
-    assert page.locator("main img, main b").count() == 0
-    assert page.evaluate("window.ran") is None
 
 
 def test_an_operator_finds_a_task_decides_and_watches_a_takeover(page, expect, replicas, tmp_path):

@@ -1,8 +1,8 @@
 """What the dashboard says about an in-doubt effect, and which send an answer is about, in Chromium."""
 
 import pytest
+from tests.ui.dashboard import button, open_section
 from tests.ui.processes import DashboardReplicas
-from tests.ui.test_dashboard import button, open_section
 
 pytestmark = pytest.mark.slow
 

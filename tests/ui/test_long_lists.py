@@ -2,8 +2,8 @@
 
 import httpx
 import pytest
+from tests.ui.dashboard import FITS, button
 from tests.ui.processes import WAIT_S, DashboardReplicas
-from tests.ui.test_dashboard import FITS, button
 
 pytestmark = pytest.mark.slow
 

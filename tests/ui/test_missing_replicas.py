@@ -3,8 +3,8 @@
 import httpx
 import pytest
 from tests.processes import Process, await_voters
+from tests.ui.dashboard import FITS, SECTIONS
 from tests.ui.processes import WAIT_S
-from tests.ui.test_dashboard import FITS, SECTIONS
 
 pytestmark = pytest.mark.slow
 

@@ -1,7 +1,7 @@
 """A click acts on the row at which the operator has aimed, or on nothing, in Chromium against a real replica."""
 
 import pytest
-from tests.ui.test_dashboard import button
+from tests.ui.dashboard import button
 
 pytestmark = pytest.mark.slow
 

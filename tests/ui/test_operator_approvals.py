@@ -2,9 +2,9 @@
 
 import pytest
 from tests.marks import require
+from tests.ui.chat_box import say, task_of
+from tests.ui.dashboard import HTML, assert_only_text, button, open_section
 from tests.ui.processes import DashboardReplicas
-from tests.ui.test_chat_box import say, task_of
-from tests.ui.test_dashboard import HTML, assert_only_text, button, open_section
 
 pytestmark = pytest.mark.slow
 

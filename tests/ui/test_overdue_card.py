@@ -1,7 +1,7 @@
 """The overview names why tasks wait to start."""
 
 import pytest
-from tests.ui.test_dashboard import FITS, HTML, KEY, assert_only_text
+from tests.ui.dashboard import FITS, HTML, KEY, assert_only_text
 
 pytestmark = pytest.mark.slow
 

@@ -3,8 +3,8 @@
 import json
 
 import pytest
+from tests.ui.dashboard import HTML, button
 from tests.ui.processes import DashboardReplicas
-from tests.ui.test_dashboard import HTML, button
 
 pytestmark = pytest.mark.slow
 

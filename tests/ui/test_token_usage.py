@@ -1,8 +1,8 @@
 """Token usage in the dashboard, in Chromium against a real replica."""
 
 import pytest
+from tests.ui.dashboard import HTML
 from tests.ui.processes import DashboardReplicas
-from tests.ui.test_dashboard import HTML
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from tests.fuzz.mesh import start_mesh
 from tests.fuzz.mutation import mutate_msgpack, one_of_each, sequence_of, until_valid
 from tests.fuzz.registry import target
 from tests.fuzz.samples import MESSAGES
-from tests.release.test_wire_formats import METADATA
+from tests.release.wire_samples import METADATA
 
 from actonce.core.errors import MessageInvalid
 from actonce.mesh.session import PeerSession

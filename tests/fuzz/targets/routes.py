@@ -9,7 +9,7 @@ import h11
 from tests.fuzz.mesh import SIGNING_SECRET, make_agent, start_mesh
 from tests.fuzz.mutation import mutate_body, mutate_headers, mutate_text, one_of_each
 from tests.fuzz.registry import Refused, target
-from tests.runtime.core.test_signatures import VECTORS
+from tests.runtime.core.signature_vectors import VECTORS
 
 from actonce.core.auth.certificate_proof import Challenge
 from actonce.core.auth.signatures import SignatureInvalid, Verifier

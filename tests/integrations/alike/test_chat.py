@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, chat_agent, langgraph, openai_agents, pydantic_ai
+from tests.integrations.alike.threads import without_threads  # noqa: F401
 from tests.marks import require
 from tests.runtime.harness import Lab, run
 from tests.simulation.chats.chatting import SETTINGS, User
@@ -11,7 +12,6 @@ from tests.simulation.chats.ui_pages import Page, reopen
 
 from actonce.core.app import VERSION_VARIABLE
 from actonce.integrations.effects import effect
-from actonce.sim.loop import VirtualLoop
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -24,16 +24,6 @@ REPLIES = [
     Reply("Settled."),
 ]
 FAILED = "the tool has failed"
-
-
-@pytest.fixture(autouse=True)
-def without_threads(monkeypatch):
-    """LangChain's agent hands short functions to threads, which a simulated mesh does not have."""
-
-    async def call_here(loop, executor, function, *args):
-        return function(*args)
-
-    monkeypatch.setattr(VirtualLoop, "run_in_executor", call_here)
 
 
 class Desk:

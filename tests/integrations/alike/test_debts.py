@@ -7,8 +7,9 @@ from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
+from tests.integrations.alike.assistants import assistant, each_framework
 from tests.integrations.alike.bank import PEOPLE, RECEIPTS, Bank, assert_stopped, result_of, running
-from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, pydantic_ai
+from tests.integrations.alike.frameworks import pydantic_ai
 from tests.marks import require
 from tests.simulation.repairs.commands import commands_in, error_of
 
@@ -16,21 +17,11 @@ from actonce import TaskFailed, current_context
 from actonce.features.replay.debts import Debts
 
 pytestmark = pytest.mark.slow
-each_framework = pytest.mark.parametrize("framework", FRAMEWORKS)
 
 
 @pytest.fixture
 def bank():
     return Bank()
-
-
-def assistant(framework, work):
-    """Return an agent whose one tool call does this work."""
-
-    async def serve() -> str:
-        return str(await work())
-
-    return framework(lambda answers: Reply(answers[0]) if answers else Reply(calls=[("serve", {})]), [serve])
 
 
 @each_framework

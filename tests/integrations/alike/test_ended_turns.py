@@ -19,7 +19,7 @@ from tests.integrations.alike.refunds import (
     own_loop,
     pydantic_ai,
 )
-from tests.integrations.alike.test_chat import without_threads  # noqa: F401
+from tests.integrations.alike.threads import without_threads  # noqa: F401
 from tests.marks import others_soak, require
 from tests.runtime.harness import run
 from tests.simulation.chats.ui_pages import reopen

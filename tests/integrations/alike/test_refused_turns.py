@@ -5,7 +5,7 @@ import json
 import pytest
 from tests.agents import new_agent
 from tests.integrations.alike.refunds import answer_of_graph, chat_model
-from tests.integrations.alike.test_chat import without_threads  # noqa: F401
+from tests.integrations.alike.threads import without_threads  # noqa: F401
 from tests.marks import others_soak, require
 
 from actonce.features.chats import recall

@@ -3,8 +3,8 @@
 from uuid import uuid4
 
 import pytest
+from tests.integrations.alike.assistants import assistant, each_framework
 from tests.integrations.alike.bank import Bank, assert_stopped, running
-from tests.integrations.alike.test_debts import assistant, each_framework
 
 from actonce import Effect, current_context
 from actonce.integrations.effects import effect

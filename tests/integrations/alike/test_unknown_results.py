@@ -6,7 +6,7 @@ import pytest
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, chat_agent, run_turn
 from tests.integrations.loop.mcp_servers import SEND, Server, agent_with, offering
 from tests.marks import require
-from tests.starter.test_tool_checks import agent_of, turn_of
+from tests.starter.tool_turns import agent_of, turn_of
 
 from actonce import TaskFailed
 from actonce.integrations.effects import CONFIRMED, effect

@@ -1,11 +1,9 @@
 """The recipes of `howto/services.md`, as they are printed, against services that act and then fail."""
 
-import contextlib
-import runpy
-
 import pytest
 from tests.agents import new_agent
-from tests.docs.pages import DOCS, blocks
+from tests.docs.pages import DOCS
+from tests.integrations.doubts.recipes import ORDER, recipe, running
 from tests.integrations.doubts.services import FAULTS
 from tests.marks import others_soak
 
@@ -14,26 +12,9 @@ from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
 
-ORDER = {"cents": 4000, "customer": "cus_1", "card": "pm_1"}
-
 
 def using(name):
     return pytest.mark.parametrize("client", [name], indirect=True)
-
-
-def recipe(library, folder):
-    """Write the page's opening example and its recipe for this library into one file, and return that."""
-    opening, *others = [code for language, code in blocks(DOCS / "howto" / "services.md") if language == "python"]
-    (code,) = [code for code in others if f"import {library}\n" in code]
-    (folder / "bot.py").write_text(opening + code)
-    return folder / "bot.py"
-
-
-@contextlib.contextmanager
-def running(file, service):
-    with Harness(runpy.run_path(str(file))["agent"]) as bot:
-        service.clock = lambda: bot.now.timestamp()
-        yield bot
 
 
 @using("stripe")

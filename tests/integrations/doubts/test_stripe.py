@@ -8,8 +8,8 @@ import math
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
+from tests.integrations.doubts.recipes import ORDER, recipe, running
 from tests.integrations.doubts.services import Api, Service
-from tests.integrations.doubts.test_recipes import ORDER, recipe, running
 from tests.marks import require
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ import json
 from contextlib import AsyncExitStack
 
 from tests.marks import require
-from tests.starter.test_tool_checks import agent_of, turn_of
+from tests.starter.tool_turns import agent_of, turn_of
 
 URL = "http://127.0.0.1:9/mcp"
 SEARCH = ("search", {})

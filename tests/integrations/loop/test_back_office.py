@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 from tests.agents import new_agent
+from tests.integrations.loop.failing_models import OVERLOADED, breaking, failing, fallback, silent
 from tests.integrations.loop.providers import Anthropic, Responses
-from tests.integrations.loop.test_spares import OVERLOADED, breaking, failing, fallback, silent
 from tests.marks import require
 
 from actonce.testing import explore

@@ -9,7 +9,7 @@ import pytest
 from tests.agents import new_agent
 from tests.integrations.loop.mcp_servers import SEARCH, SEND, Server, agent_with, offering, wait
 from tests.marks import require
-from tests.starter.test_tool_checks import agent_of, turn_of
+from tests.starter.tool_turns import agent_of, turn_of
 
 from actonce import Effect, TaskFailed
 from actonce.channels import Message

@@ -4,8 +4,8 @@ from contextlib import suppress
 
 import pytest
 from tests.marks import require
-from tests.runtime.sinks.test_http_sink import http, serving
-from tests.runtime.sinks.test_routes import proxying
+from tests.runtime.sinks.endpoints import http, serving
+from tests.runtime.sinks.proxy import proxying
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 

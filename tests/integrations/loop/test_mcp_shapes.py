@@ -7,7 +7,7 @@ import pytest
 from tests.integrations.loop import providers
 from tests.integrations.loop.mcp_servers import SEARCH, SEND, Server, agent_with, offering, text
 from tests.marks import require
-from tests.starter.test_tool_checks import turn_of
+from tests.starter.tool_turns import turn_of
 
 from actonce import Effect, TaskFailed
 from actonce.testing import Harness

@@ -2,8 +2,8 @@
 
 import pytest
 from tests.integrations.loop.bots import agent_of, say
+from tests.integrations.loop.failing_models import breaking, fallback
 from tests.integrations.loop.providers import PROVIDERS, Anthropic, Client, Refusal, need
-from tests.integrations.loop.test_spares import breaking, fallback
 
 from actonce import Settings, TaskFailed
 from actonce.facade.queries import Queries

@@ -4,23 +4,15 @@ import pytest
 from tests.integrations.loop.providers import Client, Refusal
 from tests.runtime.channels.bots import only, running
 from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
+from tests.runtime.channels.talking import say, texts
 
 from actonce import NonRetryable
-from actonce.channels import Message
 from actonce.engine.handler.messengers import FAILED, Messenger
 from actonce.testing import Harness, explore
 
 pytestmark = pytest.mark.slow
 
 TYPED = "Refund 40?\n\nPlease answer yes or no."
-
-
-def say(bot, text, *, kind="telegram", sender="8", **fields):
-    return bot.submit(kind, Message(id=text, chat="7", sender=sender, text=text, **fields))
-
-
-def texts(bot, kind="telegram"):
-    return [post["text"] for post in bot.posts(kind) if str(post["chat"]) == "7"]
 
 
 def click(bot, turn, option):

@@ -4,20 +4,12 @@ import random
 import re
 
 import pytest
-from tests.runtime.channels.markup_readers import read_discord, read_matrix, read_slack, read_telegram
+from tests.runtime.channels.dialects import each_dialect, noise, shown_parts
+from tests.runtime.channels.markup_readers import read_discord
 
 from actonce.channels.markdown import DISCORD, MATRIX, SLACK, TELEGRAM, escape_markdown, markdown_parts, render_markdown
 
-READERS = {TELEGRAM: read_telegram, SLACK: read_slack, DISCORD: read_discord, MATRIX: read_matrix}
-each_dialect = pytest.mark.parametrize("dialect", READERS, ids=lambda dialect: type(dialect).__name__)
-
 SEEDS = range(60)
-NOISE = [
-    *"*_~`[]()<>|\\&#!\"' \n\t😀",
-    *["**", "~~", "```", "\n\n", "\n```\n", "\n> ", "\n- ", "\n  - ", "\n1. ", "\n# ", "\n    ", "\n---\n", "&lt;"],
-    *["<b>", "<!channel>", "<@123>", "@everyone", "](https://a.example/x_(y))", "](javascript:x)", "![", "a_b"],
-    *[" https://a.example/~b_c ", "\n\na|b\n-|-\n", "<https://a.example>", "[a b](mailto:c@d.example)"],
-]
 ANSWER = """\
 # Plan
 **Bold `code`** and *[a link](https://a.example/?b&c)*
@@ -35,23 +27,8 @@ a < b
 ```"""
 
 
-def noise(generator, length):
-    """Broken Markdown around letters that each occur once."""
-    return "".join(generator.choice([generator.choice(NOISE), chr(0x4E00 + index)]) for index in range(length))
-
-
 def letters(text):
     return re.findall("[\u4e00-\u9fff]", text)
-
-
-def shown_parts(text, dialect, limit):
-    parts = markdown_parts(text, dialect, limit=limit)
-    shown = [READERS[dialect](part) for part in parts]
-    for part, one in zip(parts, shown, strict=True):
-        counted = one.text if dialect is TELEGRAM else part
-        assert len(counted.encode("utf-16-le")) // 2 <= dialect.size(part) <= limit
-        assert one.text.strip(), part
-    return shown
 
 
 def test_an_answer_in_each_markup():

@@ -1,7 +1,7 @@
 """Numbers, sources, paths, indentation and cells arrive as a model wrote them."""
 
 import pytest
-from tests.runtime.channels.test_markdown import each_dialect, shown_parts
+from tests.runtime.channels.dialects import each_dialect, shown_parts
 
 from actonce.channels.markdown import TELEGRAM, render_markdown
 

@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from tests.runtime.channels.test_markdown import READERS, each_dialect, noise, shown_parts
+from tests.runtime.channels.dialects import READERS, each_dialect, noise, shown_parts
 
 from actonce.channels.markdown import TELEGRAM, escape_markdown, render_markdown
 

@@ -2,12 +2,13 @@
 
 import asyncio
 import json
-from contextlib import aclosing, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 from tests.agents import new_agent
 from tests.runtime.channels.bots import Operator
+from tests.runtime.channels.matrix_server import ALICE, FILE_POST, ME, ROOM, STRANGER, TOKEN, Server, sink_at
 from tests.runtime.channels.scripted import http, scripted
 
 from actonce import ConfigError, Replica
@@ -17,12 +18,7 @@ from actonce.matrix import Matrix
 from actonce.sinks.sink import no_gate
 
 pytestmark = pytest.mark.anyio
-ROOM, ME, ALICE, STRANGER = "!room:here", "@bot:here", "@alice:here", "@stranger:there"
-TOKEN = "syt_secret"
-DATE = "Date: Sat, 21 Nov 2026 10:00:00 GMT"
 NOW_MS = 1_795_255_200_000
-PHOTO = "/_matrix/client/v1/media/download/here/photo"
-FILE_POST = {"chat": ROOM, "file": {"name": "a.png", "content": b"png"}}
 
 
 @pytest.fixture(autouse=True)
@@ -38,51 +34,6 @@ def said(body, content=None, **changes):
 
 def invite(*senders):
     return {"invite_state": {"events": [{"type": "m.room.member", "state_key": ME, "sender": one} for one in senders]}}
-
-
-class Server:
-    """Reports the invitations in a sync without a position, and the events in the next."""
-
-    def __init__(self, *events, invites=None):
-        self.syncs = {
-            None: {"next_batch": "s0", "rooms": {"invite": invites}},
-            "s0": {"next_batch": "s1", "rooms": {"join": {ROOM: {"timeline": {"events": events}}}}},
-        }
-        self.sent = asyncio.Queue()
-        self.typing = asyncio.Queue()
-        self.joined = []
-        self.uploads = []
-        self.state = {}
-
-    def __call__(self, asked):
-        if asked.headers.get("authorization") != f"Bearer {TOKEN}":
-            return http(401, {})
-        match asked.path.split("/")[1:]:
-            case ["account", "whoami"]:
-                return http(200, {"user_id": ME})
-            case ["sync"]:
-                batch = self.syncs.get(asked.query.get("since"))
-                return batch and http(200, batch, DATE)
-            case ["rooms", room, "state", kind] if (room, kind) in self.state:
-                return http(200, self.state[room, kind])
-            case ["rooms", room, "send", *_] if (room, "m.room.tombstone") in self.state:
-                return http(403, {"errcode": "M_FORBIDDEN"})
-            case ["rooms", _, "send", *_]:
-                self.sent.put_nowait(asked.body)
-                return http(200, {"event_id": "$sent"})
-            case ["_matrix", "media", "v3", "upload"]:
-                self.uploads.append(asked.body)
-                return http(200, {"content_uri": "mxc://here/new"})
-            case ["rooms", _, "typing", user] if user == ME:
-                self.typing.put_nowait(asked.body["typing"])
-            case ["rooms", room, "join"] | ["join", room]:
-                self.joined.append(room)
-            case _:
-                return http(200, b"pixels") if asked.path == PHOTO else http(404, {})
-        return http(200, {})
-
-    async def texts(self, count):
-        return [(await self.sent.get())["body"] for _ in range(count)]
 
 
 async def echo(matrix, ctx, message):
@@ -103,15 +54,6 @@ async def running(server, handle=echo, **options):
         async with replica, asyncio.timeout(90):
             with Operator(replica.address) as client:
                 yield client
-
-
-@asynccontextmanager
-async def sink_at(answer, **options):
-    async with (
-        scripted(answer) as at,
-        aclosing(Matrix(new_agent("bot"), at.url, TOKEN, **options).sink) as sink,
-    ):
-        yield sink
 
 
 @pytest.mark.slow

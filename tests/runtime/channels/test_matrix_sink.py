@@ -8,7 +8,7 @@ import anyio
 import httpx
 import pytest
 from tests.runtime.channels.scripted import WAIT_S, Answer, Asked, http, scripted, using_sink
-from tests.runtime.sinks.test_http_sink import closed, opened
+from tests.runtime.sinks.endpoints import closed, opened
 
 from actonce.channels.matrix.homeserver import SENT_BYTES_MAX
 from actonce.channels.matrix.sink import CONCURRENCY_MAX, KEY_FIELD, SHARED_WINDOW_S, transaction_id

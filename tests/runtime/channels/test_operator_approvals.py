@@ -2,7 +2,7 @@
 
 import pytest
 from tests.runtime.channels.loop_bot import make_bot, matrix, telegram
-from tests.runtime.channels.test_agent_loop import say, texts
+from tests.runtime.channels.talking import say, texts
 
 from actonce import PayloadInvalid, WrongState
 from actonce.testing import Harness, explore

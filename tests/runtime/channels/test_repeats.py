@@ -7,7 +7,7 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.channels.bots import only
 from tests.runtime.channels.loop_bot import make_bot
-from tests.runtime.channels.test_matrix_channel import FILE_POST, ROOM, Server, sink_at
+from tests.runtime.channels.matrix_server import FILE_POST, ROOM, Server, sink_at
 
 from actonce import EffectFailed, TaskFailed
 from actonce.channels import File, Message, repeats

@@ -4,7 +4,7 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.channels.bots import only, running
 from tests.runtime.channels.loop_bot import make_bot
-from tests.runtime.channels.test_agent_loop import say, texts
+from tests.runtime.channels.talking import say, texts
 
 from actonce import ConfigError
 from actonce.engine.handler import adapter_api

@@ -8,7 +8,7 @@ import shlex
 import pytest
 from click.testing import CliRunner
 from tests.runtime.client.scripted import Scripted, reply
-from tests.runtime.server.test_calls_and_attributes import PAST_A_LIMIT, UNRULY, WAIT_S, make_agent, until_one_waits
+from tests.runtime.server.calling import PAST_A_LIMIT, UNRULY, WAIT_S, make_agent, until_one_waits
 
 from actonce import Replica, TaskFailed
 from actonce.cli import show

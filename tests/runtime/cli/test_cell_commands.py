@@ -6,16 +6,15 @@ from functools import partial
 
 import anyio
 import pytest
-from click.testing import CliRunner
 from msgspec import msgpack
 from tests.agents import new_agent
 from tests.processes import Process
 from tests.real_cells import SECRET, RealCells, moving
+from tests.runtime.cli.cell_commands import actonce
 
 from actonce import Effect, NonRetryable, SinkUnknown
 from actonce.cli import splitting
 from actonce.cli.client import Client, Refused
-from actonce.cli.main import commands
 from actonce.client.exchange import Exchange, Request
 from actonce.client.network import AsyncNetwork
 from actonce.core.cells import slot_of
@@ -59,12 +58,6 @@ def cells(tmp_path, monkeypatch):
         monkeypatch.setenv("ACTONCE_SECRET_FILE", str(tmp_path / "secret"))
         monkeypatch.setenv("ACTONCE_AT", cells.home.address)
         yield cells
-
-
-def actonce(line, status=0):
-    result = CliRunner().invoke(commands, line.split(), catch_exceptions=False)
-    assert result.exit_code == status, result.output
-    return result.output
 
 
 def listed(line):

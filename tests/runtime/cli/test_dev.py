@@ -1,6 +1,5 @@
 """`actonce dev`: three local replicas, their output, and how they end."""
 
-import fcntl
 import os
 import signal
 import socket
@@ -8,6 +7,7 @@ import socket
 import pytest
 from click.testing import CliRunner
 from tests.processes import Process
+from tests.runtime.cli.journal_lock import wait_until_released
 
 from actonce.cli.dev.processes import StartWarnings
 from actonce.cli.main import commands
@@ -48,12 +48,6 @@ def submit(port):
     )
     assert result.exit_code == 0, result.output
     return result.output
-
-
-def wait_until_released(data):
-    """A replica holds the lock of its journal until it ends. The timeout of the whole test is the limit."""
-    with (data / "lock").open() as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
 
 
 def assert_gone(pids):

@@ -7,8 +7,8 @@ import signal
 import pytest
 from tests.processes import Process, Terminal
 from tests.real_cells import moving
-from tests.runtime.cli.test_cell_commands import actonce
-from tests.runtime.cli.test_dev import wait_until_released
+from tests.runtime.cli.cell_commands import actonce
+from tests.runtime.cli.journal_lock import wait_until_released
 
 from actonce.cli.dev.cells import LocalCells
 from actonce.core.errors import ConfigError

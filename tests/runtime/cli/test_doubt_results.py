@@ -4,7 +4,7 @@ import anyio
 import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
-from tests.runtime.cli.test_cli import WAIT_S, Asked
+from tests.runtime.cli.asking import WAIT_S, Asked
 
 from actonce import Replica
 from actonce.cli.main import commands

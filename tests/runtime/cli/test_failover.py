@@ -6,11 +6,8 @@ import socket
 
 import pytest
 from click.testing import CliRunner
-from tests.runtime.cli.test_cli import asked
 
 from actonce.cli.main import commands
-
-__all__ = ["asked"]
 
 
 @pytest.fixture

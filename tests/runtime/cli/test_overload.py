@@ -8,10 +8,9 @@ import httpx
 import pytest
 from click.testing import CliRunner
 from tests.processes import WAIT_S, replica_of
+from tests.runtime.cli.agent_source import AGENT
 
 from actonce.cli.main import commands
-
-from .test_processes import AGENT
 
 pytestmark = [pytest.mark.slow, pytest.mark.system_python]
 

@@ -7,7 +7,7 @@ import sys
 from unittest import mock
 
 import pytest
-from tests.runtime.server.test_encryption import ADMIN, SECRET, cli, replica, scoped_token
+from tests.runtime.server.secured import ADMIN, SECRET, cli, replica, scoped_token
 from tests.transports.certificates import Authority
 from tests.transports.middle import Middle, Mode
 

@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 from tests.processes import SOURCES, STRICT, Process, replica_of
 from tests.release.program import CURRENT
+from tests.runtime.cli.agent_source import AGENT
 
 from actonce.cli.main import commands
 from actonce.lab.processes import Child, free_port
@@ -23,17 +24,6 @@ pytestmark = pytest.mark.slow
 
 WAIT_S = 30.0
 
-AGENT = """
-import asyncio, os
-from actonce import Agent, Context
-agent = Agent("kevin")
-
-@agent.task("wait")
-async def wait(ctx: Context, path: str) -> str:
-    while not os.path.exists(path):
-        await asyncio.sleep(0.01)
-    return "it is there"
-"""
 
 HANGS = """
 import asyncio, time

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.runtime.client import generate_blocking
 from tests.runtime.client.scripted import Scripted, always, reply
-from tests.runtime.client.test_client import WAIT_S, InThread, make_agent
+from tests.runtime.client.serving import WAIT_S, InThread, make_agent
 
 import actonce
 from actonce import Client, Replica, SyncClient

@@ -5,7 +5,7 @@ from typing import get_args, get_type_hints
 import anyio
 import msgspec
 import pytest
-from tests.runtime.client.test_client import WAIT_S, InThread, make_agent
+from tests.runtime.client.serving import WAIT_S, InThread, make_agent
 
 from actonce import Client, Context, Replica, SyncClient
 from actonce.rows import MemoryName

@@ -9,7 +9,7 @@ import anyio
 import httpx
 import pytest
 from click.testing import CliRunner
-from tests.runtime.client.test_client import WAIT_S, InThread, make_agent
+from tests.runtime.client.serving import WAIT_S, InThread, make_agent
 
 from actonce import LAN, Client, PayloadInvalid, Replica, SyncClient
 from actonce.cli.main import commands

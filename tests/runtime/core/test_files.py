@@ -8,7 +8,7 @@ import sys
 from contextlib import closing
 
 import pytest
-from tests.test_tidy import ROOT
+from tests.checkout import ROOT
 
 from actonce.core.files import sync_file
 from actonce.storage.sqlite.store import connect

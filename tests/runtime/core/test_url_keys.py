@@ -6,7 +6,7 @@ from dataclasses import replace
 import httpx
 import pytest
 from tests.agents import new_agent
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
 
 from actonce import LAN, CallableSink, Effect, Replica, SinkRefused, TaskFailed
 from actonce.core.url_keys import mask_path_keys, mask_url_keys

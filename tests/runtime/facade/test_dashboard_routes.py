@@ -6,7 +6,7 @@ import re
 from posixpath import dirname, normpath
 
 import pytest
-from tests.runtime.facade.test_listings import (
+from tests.runtime.facade.histories import (
     SETTINGS,
     archived,
     ask,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.guards.test_majority import change, lab_of
+from tests.runtime.guards.paying import change, lab_of
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.placement import Traits

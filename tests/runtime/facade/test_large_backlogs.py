@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from tests.runtime.echo_agent import make_agent
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run
-from tests.runtime.tasks.test_inbox import make_agent
 
 from actonce.core import slices
 from actonce.core.ownership import Member

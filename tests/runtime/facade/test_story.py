@@ -6,7 +6,7 @@ import json
 import pytest
 from tests.agents import new_agent
 from tests.docs.pages import DOCS
-from tests.runtime.facade.test_listings import SETTINGS, ask, get
+from tests.runtime.facade.histories import SETTINGS, ask, get
 from tests.runtime.harness import Lab, run
 
 from actonce import LAN, CallableSink, NonRetryable, SinkRefused, SinkUnknown, WaitTimeout

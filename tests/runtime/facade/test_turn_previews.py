@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.facade.test_listings import ask, get
+from tests.runtime.facade.histories import ask, get
 from tests.runtime.harness import Lab, run
 from tests.simulation.waits.waiting import ARCHIVING, put_to_disk
 

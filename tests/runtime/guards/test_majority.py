@@ -2,65 +2,30 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
-import anyio
 import pytest
 from tests.agents import new_agent
 from tests.runtime.facade import listed
+from tests.runtime.guards.paying import FIRST_OF_A, MANUAL, change, lab_of, payer
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import ConfigError, RosterRefused
 from actonce.core.journal import VIEW
 from actonce.core.settings import LAN
-from actonce.engine.context import Context
 from actonce.facade.status import elections, reporting
 from actonce.mesh.catch_up import Settled
-from actonce.model.agent import Agent
 from actonce.server.replica import Replica
 from actonce_crdt import Claim
 
 pytestmark = pytest.mark.modes(guard="available")
 
-FIRST_OF_A = "k0"
-"""Key of a task that a owns."""
-MANUAL = replace(LAN, autopilot=False)
 LEASE_S = LAN.suspicion_s + LAN.grace_s
-
-
-def payer() -> Agent:
-    agent = new_agent("kevin")
-
-    @agent.task("pay", guard="majority")
-    async def pay(ctx: Context, work_s: float) -> str:
-        with anyio.move_on_after(work_s):
-            await anyio.Event().wait()
-        return "paid"
-
-    return agent
 
 
 def never() -> bool:
     """For waiting in virtual time."""
     return False
-
-
-async def lab_of(names: str, voters: str) -> Lab:
-    lab = Lab(payer(), names, MANUAL)
-    lab.roster = tuple(voters)
-    await lab.form()
-    await lab.sure(lambda: all(lab.engine(name).electorate.votes for name in voters or names[0]))
-    return lab
-
-
-async def change(lab: Lab, how: str, name: str, at: str = "a") -> str | None:
-    """None when it was done, or the reason why not."""
-    replies: list[str | None] = []
-    electorate = lab.engine(at).electorate
-    (electorate.add if how == "add" else electorate.remove)(name, replies.append)
-    await lab.sure(lambda: bool(replies))
-    return replies[0]
 
 
 def names(lab: Lab, at: str = "a") -> str:

@@ -8,7 +8,7 @@ import pytest
 from tests.agents import new_agent
 from tests.nats_cluster import WAIT_S, NatsCluster
 from tests.runtime.jetstream.streams import connected, stored
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
 
 from actonce import ConfigError, Failover, Replica, SinkRefused, SinkUnknown
 from actonce.jetstream import JetStreamSink

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 from tests.processes import SOURCES
 from tests.release.program import ROOT
-from tests.runtime.lab.test_demo import demo, report
+from tests.runtime.lab.demo_runs import demo, report
 
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError

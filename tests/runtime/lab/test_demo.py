@@ -14,8 +14,7 @@ import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
 from tests.lab.support import wait_until
-from tests.processes import Process
-from tests.release.program import CURRENT
+from tests.runtime.lab.demo_runs import demo, report
 
 from actonce import Context, Replica
 from actonce.cli import demo as cli_demo
@@ -117,13 +116,6 @@ async def test_the_story_of_a_real_replica_can_be_read(tmp_path: Path) -> None:
     assert [claim.by for claim in claims_in(story["story"])] == ["a"]
 
 
-def report(lost: int = 0, doubled: int = 0, convergence_s: float | None = 0.1) -> Report:
-    counts = {"messages": 1, "posts": 1, "doubts": 0, "found": 0, "resent": 0, "skipped": 0, "taken_over": 0}
-    rest = {"refused": 0, "failed": 0, "replicas": 3, "seed": 0}
-    times: dict[str, Any] = {"takeover_s": None, "pause_takeover_s": 1.60049, "seconds": 1.0}
-    return Report(**counts, **rest, **times, lost=lost, doubled=doubled, convergence_s=convergence_s)
-
-
 def test_a_report_is_ok_only_if_nothing_is_wrong() -> None:
     assert report().ok
     assert [wrong.ok for wrong in (report(lost=1), report(doubled=1), report(convergence_s=None))] == [False] * 3
@@ -180,11 +172,6 @@ async def test_the_wire_gives_up_in_time() -> None:
 
 
 # All of it
-
-
-def demo(folder: Path, *arguments: str) -> Process:
-    """What it leaves when it is killed or interrupted, its journals and logs, is in `folder`."""
-    return Process(folder, "demo", *arguments, environment=CURRENT.environment(TMPDIR=str(folder)))
 
 
 def descendants(pid: int) -> set[int]:

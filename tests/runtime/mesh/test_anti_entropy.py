@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from tests.runtime.echo_agent import make_agent
 from tests.runtime.harness import Lab, run
-from tests.runtime.mesh.test_gossip import make_agent
 
 import actonce.mesh.anti_entropy
 from actonce.core.settings import LAN, LAPTOP

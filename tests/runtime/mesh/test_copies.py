@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import anyio
 import pytest
-from tests.runtime.mesh.test_follower_replicas import WAIT_S, http, replica
+from tests.runtime.mesh.real_replicas import WAIT_S, http, replica
 
 from actonce.core.settings import LAN
 

@@ -1,6 +1,6 @@
 """What proves to a replica that another has ended, and what does not."""
 
-from tests.runtime.mesh.test_membership import A, B, C, D, mesh
+from tests.runtime.mesh.members import A, B, C, D, mesh
 
 from actonce.core.ownership import Member, View
 from actonce.core.settings import LAN

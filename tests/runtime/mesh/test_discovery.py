@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.runtime.server.test_replica import SOON, WAIT_S, Work, replica, sees
+from tests.runtime.server.embedded import SOON, WAIT_S, Work, replica, sees
 
 from actonce.engine.engine import Engine
 from actonce.lab.processes import free_port

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import msgpack
 import pytest
 from tests.agents import new_agent
-from tests.release.test_wire_formats import MESSAGES, METADATA, name_of
+from tests.release.wire_samples import MESSAGES, METADATA, name_of
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import MessageInvalid

@@ -1,21 +1,16 @@
 """Followers over real threads, sockets and disks: what they show and refuse, and what `status` says on both sides."""
 
 import dataclasses
-import json
-import urllib.error
-import urllib.request
 from pathlib import Path
-from typing import Any
 
 import anyio
 import anyio.to_thread
 import pytest
-from tests.agents import new_agent
+from tests.runtime.mesh.real_replicas import WAIT_S, http, replica
 
-from actonce import Agent, Context, Replica
+from actonce import Replica
 from actonce.core.errors import ConfigError, NotAMember, ReplicaFailed
 from actonce.core.ownership import Member
-from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
 from actonce.facade.status import followers, reporting
 from actonce.facade.status.followers import MESH_MAX
@@ -23,41 +18,6 @@ from actonce.mesh.wire.overlay_messages import Contact, Swap
 from actonce.storage.sqlite import maintenance
 
 pytestmark = pytest.mark.anyio
-WAIT_S = 30
-QUICK = dataclasses.replace(LAN, pulse_s=0.2)
-
-
-def make_agent() -> Agent:
-    agent = new_agent("kevin")
-    agent.quota("llm", 60, "1m")
-
-    @agent.task("reply")
-    async def reply(ctx: Context, payload: Any) -> Any:
-        ctx.memory["last"] = payload
-        return payload
-
-    return agent
-
-
-def replica(folder: Path, name: str, **options: Any) -> Replica:
-    options = {"listen": "127.0.0.1:0", "settings": QUICK, **options}
-    return Replica(make_agent(), name=name, data=folder / name, **options)
-
-
-async def http(address: str, path: str, body: Any = None) -> tuple[int, Any]:
-    """Status and JSON of an answer."""
-    data = json.dumps(body).encode() if body is not None else None
-    request = urllib.request.Request(f"http://{address}{path}", data, {"Content-Type": "application/json"})
-
-    def ask() -> tuple[int, Any]:
-        try:
-            with urllib.request.urlopen(request, timeout=WAIT_S) as answer:
-                return answer.status, json.load(answer)
-        except urllib.error.HTTPError as error:
-            with error:
-                return error.code, json.load(error)
-
-    return await anyio.to_thread.run_sync(ask)
 
 
 async def digest(one: Replica) -> bytes:

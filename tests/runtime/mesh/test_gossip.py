@@ -4,12 +4,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
-from tests.agents import new_agent
+from tests.runtime.echo_agent import make_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.ownership import View
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN
-from actonce.engine.context import Context
 from actonce.facade.status.reporting import degraded
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.discovery import PEERS_MAX
@@ -18,19 +17,8 @@ from actonce.mesh.gossip import Gossip
 from actonce.mesh.session import CHUNK_BYTES
 from actonce.mesh.wire.envelopes import Envelope, Kind, seal
 from actonce.mesh.wire.messages import Ask, Chunk, Push, encode
-from actonce.model.agent import Agent
 from actonce_crdt import Document
 from actonce_transports import ABOUT_BYTES_MAX, FRAME_BYTES_MAX, NAME_BYTES_MAX, End, Identity
-
-
-def make_agent(name: str = "kevin") -> Agent:
-    agent = new_agent(name)
-
-    @agent.task("echo")
-    async def echo(ctx: Context, payload: Any) -> Any:
-        return payload
-
-    return agent
 
 
 @dataclass

@@ -1,6 +1,6 @@
 """Members that are lost while nobody who is left need know what they did last: to be waited for, and not for ever."""
 
-from tests.runtime.mesh.test_membership import B, C, Replica
+from tests.runtime.mesh.members import B, C, Replica
 
 from actonce.core.settings import LAN
 from actonce.mesh.catch_up import Settled

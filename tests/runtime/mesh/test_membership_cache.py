@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 from tests.marks import first_is_quick
-from tests.runtime.mesh.test_membership import A, B, C, D, Replica
+from tests.runtime.mesh.members import A, B, C, D, Replica
 
 from actonce.core.ownership import Member
 from actonce.core.settings import LAN

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from tests.runtime.mesh.test_membership import DIGEST, A, B, C, Replica, mesh
+from tests.runtime.mesh.members import DIGEST, A, B, C, Replica, mesh
 
 from actonce.core.ownership import View
 from actonce.mesh.catch_up import Settled

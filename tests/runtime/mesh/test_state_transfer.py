@@ -11,10 +11,10 @@ from typing import Any
 
 import msgpack
 import pytest
-from tests.runtime.features.memory.test_texts import edit
+from tests.runtime.echo_agent import make_agent
+from tests.runtime.features.memory.editing import edit
 from tests.runtime.harness import Lab, run
-from tests.runtime.mesh.test_gossip import make_agent
-from tests.runtime.server.test_replica import WAIT_S, Work, replica
+from tests.runtime.server.embedded import WAIT_S, Work, replica
 
 import actonce.mesh.state_transfer
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN, WAN, Settings

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.checkout import ROOT, headings
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.scraping import scrape
 from tests.simulation.cells.chatting import Chats
 from tests.simulation.telemetry.metered import make_agent
-from tests.test_tidy import ROOT, headings
 
 from actonce import Replica
 

@@ -8,63 +8,29 @@ from dataclasses import replace
 
 import httpx
 import pytest
-from click.testing import CliRunner
-from tests.agents import new_agent
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
+from tests.runtime.server.secured import (
+    ADMIN,
+    SECRET,
+    TEXT,
+    WAIT_S,
+    cli,
+    echo_with_both_clients,
+    http,
+    replica,
+    scoped_token,
+)
 from tests.transports.certificates import Authority
 from tests.transports.middle import Middle, Mode, claim_old_release, trusting_context
 
 import actonce
-from actonce import Client, Replica, SyncClient, Tls
-from actonce.cli.main import commands
+from actonce import Client, SyncClient, Tls
 from actonce.core.auth import certificate_proof
 from actonce.core.auth.tls_options import checked_tls
-from actonce.core.http_protocol import http_token
 from actonce.server import credentials
 from actonce_transports import listener
 
 pytestmark = pytest.mark.anyio
-
-SECRET = b"a secret of thirty-two bytes ..."
-ADMIN = http_token(SECRET)
-TEXT = "the minutes of the board meeting"
-WAIT_S = 60
-
-
-def replica(folder, name="a", **options):
-    agent = new_agent("pond")
-
-    @agent.task("echo")
-    async def echo(ctx, payload):
-        return payload
-
-    agent.webhook("in", kind="echo", id_header="X-Id")
-    options = {"secret": SECRET, "listen": "127.0.0.1:0", "new": "join" not in options, **options}
-    return Replica(agent, name=name, data=folder / name, **options)
-
-
-async def http(url, *, token=ADMIN, verify=False, method="GET", **request):
-    headers = {"authorization": f"Bearer {token}"} if token else {}
-    async with httpx.AsyncClient(headers=headers, verify=verify, trust_env=False, timeout=WAIT_S) as client:
-        return await client.request(method, url, **request)
-
-
-async def scoped_token(at):
-    return (await http(f"https://{at}/tokens", method="POST", json={"scopes": ["submit", "read"]})).json()["token"]
-
-
-async def cli(*arguments, **variables):
-    return await asyncio.to_thread(CliRunner().invoke, commands, list(map(str, arguments)), env=variables)
-
-
-async def echo_with_both_clients(at, **options):
-    def blocking():
-        with SyncClient(at, **options) as client:
-            return client.submit("echo", TEXT).result(WAIT_S)
-
-    async with Client(at, **options) as client:
-        assert await (await client.submit("echo", TEXT)).result(WAIT_S) == TEXT
-    assert await asyncio.to_thread(blocking) == TEXT
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from tests.agents import new_agent
 from tests.marks import require
 from tests.plugins.loops import LOOPS
-from tests.runtime.sinks.test_http_sink import http, serving
+from tests.runtime.sinks.endpoints import http, serving
 
 from actonce import Client, HttpSink, Replica
 from actonce.core.asyncio_stream import AsyncioStream

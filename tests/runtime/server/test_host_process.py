@@ -20,7 +20,7 @@ from tests.agents import new_agent
 from tests.marks import require
 from tests.processes import Process
 from tests.runtime.server import hosted_agent
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
 
 from actonce import (
     ConfigError,

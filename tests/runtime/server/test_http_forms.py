@@ -5,7 +5,7 @@ from datetime import timedelta
 import httpx
 import pytest
 from tests.agents import new_agent
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
 
 from actonce import Client, Replica
 from actonce.core.http_protocol import http_token

@@ -10,7 +10,7 @@ from typing import Any
 import anyio.to_thread
 import pytest
 from tests.agents import new_agent
-from tests.runtime.server.test_replica import SOON, WAIT_S, Work, replica, sees
+from tests.runtime.server.embedded import SOON, WAIT_S, Work, replica, sees
 
 from actonce import LAN, CallableSink, Context, Handle, Replica
 from actonce.core.errors import JournalFailed, ReplicaFailed

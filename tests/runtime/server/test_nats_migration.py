@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 from tests.nats_cluster import NatsCluster
-from tests.runtime.server.test_encryption import WAIT_S, replica
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
+from tests.runtime.server.secured import WAIT_S, replica
 
 from actonce import WAN
 from actonce.lab.processes import free_port

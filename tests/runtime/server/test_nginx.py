@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.runtime.server.test_encryption import SECRET, TEXT, WAIT_S, cli, echo_with_both_clients, replica
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
+from tests.runtime.server.secured import SECRET, TEXT, WAIT_S, cli, echo_with_both_clients, replica
 from tests.transports.certificates import Authority
 
 from actonce import Client, Tls

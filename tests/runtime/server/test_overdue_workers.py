@@ -2,7 +2,7 @@
 
 import anyio
 import pytest
-from tests.runtime.server.test_process_executor import WAIT_S, hanging, start
+from tests.runtime.server.workers import WAIT_S, hanging, start
 
 from actonce.facade.status import overdue
 

@@ -6,7 +6,6 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
@@ -18,16 +17,16 @@ from tests.release.program import CURRENT
 from tests.release.rig import Rig
 from tests.runtime.harness import Lab, run
 from tests.runtime.server import process_agent
+from tests.runtime.server.embedded import sees
 from tests.runtime.server.process_agent import Price, agent, posts
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.workers import WAIT_S, hanging, start
 
-from actonce import LAN, CallRefused, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
+from actonce import CallRefused, ConfigError, Context, SinkRefused, Spend, SyncContext, TaskFailed
 from actonce.server.process import attempt
 from actonce.server.process.link import Callback
 from actonce.server.process.messages import Function, Invoke
 from actonce.server.process.quota import WorkerSpend
 
-WAIT_S = 90
 PRICE = Price(Decimal("1.50"))
 SCRIPT = """
 import asyncio, dataclasses
@@ -52,28 +51,8 @@ if GUARD:
 """
 
 
-def start(tmp_path, declared=agent, **settings):
-    settings = replace(LAN, retry_wait_s=0.001, **settings)
-    return Replica(declared, name="a", data=tmp_path / "data", listen="127.0.0.1:0", new=True, settings=settings)
-
-
 async def result(replica, kind, payload=None, **terms):
     return await (await replica.submit(kind, payload, **terms)).result(WAIT_S)
-
-
-@asynccontextmanager
-async def hanging(replica, kind):
-    """Yields the handle of a task that hangs. On exit, its worker and that worker's child must be gone."""
-    connections = asyncio.Queue()
-    server = await asyncio.start_server(lambda *streams: connections.put_nowait(streams), "127.0.0.1", 0)
-    async with server, asyncio.timeout(WAIT_S):
-        handle = await replica.submit(kind, server.sockets[0].getsockname()[1])
-        reader, writer = await connections.get()
-        if kind == "hang":
-            assert await reader.read(1) == b"!"
-        yield handle
-        await reader.read()
-        writer.close()
 
 
 @pytest.mark.slow

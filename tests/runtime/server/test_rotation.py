@@ -7,8 +7,8 @@ import os
 from contextlib import AsyncExitStack
 
 import pytest
-from tests.runtime.server.test_encryption import SECRET, WAIT_S, cli, http, replica, scoped_token
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
+from tests.runtime.server.secured import SECRET, WAIT_S, cli, http, replica, scoped_token
 
 from actonce import WAN, Client, ConfigError
 from actonce.core.auth.secret_list import parse_secrets

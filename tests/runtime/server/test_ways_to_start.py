@@ -10,7 +10,7 @@ import pytest
 from tests.agents import new_agent
 from tests.nats_cluster import NatsCluster
 from tests.processes import SOURCES, WAIT_S, Process, Replicas
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
 
 from actonce import CallableSink, ConfigError, NotSettled, Replica
 from actonce.core.http_protocol import http_token

@@ -10,10 +10,10 @@ import httpx
 import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
-from tests.runtime.core.test_signatures import VECTORS
+from tests.runtime.core.signature_vectors import VECTORS
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_http_api import JSON, LOCAL, SECRET
-from tests.runtime.server.test_webhooks import EVENT, STRUCTURED
+from tests.runtime.server.cloud_events import EVENT, STRUCTURED
+from tests.runtime.server.http_api import JSON, LOCAL, SECRET
 
 from actonce import ConfigError, Replica
 from actonce.cli.main import commands

@@ -10,7 +10,8 @@ import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_http_api import JSON, SECRET, Api
+from tests.runtime.server.cloud_events import EVENT, STRUCTURED
+from tests.runtime.server.http_api import JSON, SECRET, Api
 
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
@@ -22,8 +23,6 @@ from actonce.model.webhooks import Webhook
 from actonce.server.http.api import HttpApi
 from actonce.server.http.webhooks import EventRefused, read_event
 
-STRUCTURED = {"content-type": "application/cloudevents+json; charset=UTF-8"}
-EVENT: dict[str, Any] = {"specversion": "1.0", "id": "A-1", "source": "/shop", "type": "order.placed", "data": {"n": 1}}
 BINARY = {
     "content-type": "application/json",
     "ce-specversion": "1.0",

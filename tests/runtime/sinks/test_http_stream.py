@@ -7,7 +7,8 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from tests.runtime.sinks.test_http_sink import SHORT_S, WAIT_S, http, opened, serving, using
+from tests.runtime.sinks.endpoints import SHORT_S, WAIT_S, http, opened, serving, using
+from tests.runtime.sinks.silent_address import begin_with_a_silent_address
 
 from actonce.core.errors import SinkUnknown
 
@@ -50,25 +51,6 @@ async def test_an_address_that_does_not_answer_does_not_hide_the_next(monkeypatc
     begin_with_a_silent_address(monkeypatch)
     async with serving(http(200, b"1")) as server, using(f"http://localhost:{server.port}") as sink:
         assert await sink.publish("x", "k", 1, opened) == 1
-
-
-def begin_with_a_silent_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Any name has two addresses: one of this kind, as that of IPv6 where it leads nowhere, and this host's."""
-    loop = asyncio.get_running_loop()
-    silent, connect, create = "127.0.0.2", loop.sock_connect, loop.create_connection
-
-    async def resolve(host: str, port: int, **_: Any) -> list[Any]:
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port)) for address in (silent, "127.0.0.1")]
-
-    async def reach(sock: socket.socket, address: tuple[str, int]) -> None:
-        await (asyncio.Event().wait() if address[0] == silent else connect(sock, address))
-
-    async def create_connection(protocol: Any, host: str, port: int, **options: Any) -> Any:
-        return await (asyncio.Event().wait() if host == silent else create(protocol, host, port, **options))
-
-    monkeypatch.setattr(loop, "create_connection", create_connection)  # uvloop's does not use `sock_connect`
-    monkeypatch.setattr(loop, "getaddrinfo", resolve)
-    monkeypatch.setattr(loop, "sock_connect", reach)
 
 
 async def test_a_program_that_logs_everything_logs_no_secret_of_a_url(caplog: pytest.LogCaptureFixture) -> None:

@@ -6,17 +6,16 @@ import json
 from typing import Any
 
 import pytest
+from tests.runtime.sinks.endpoints import closed, opened
+from tests.runtime.sinks.nostr_samples import AT, SECRET
 from tests.runtime.sinks.relay import Relay, relaying
-from tests.runtime.sinks.test_http_sink import closed, opened
-from tests.runtime.sinks.test_http_stream import begin_with_a_silent_address
+from tests.runtime.sinks.silent_address import begin_with_a_silent_address
 
 from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
 from actonce.sinks.nostr import NostrSink
 from actonce_crdt import Json
 
 pytestmark = pytest.mark.anyio
-SECRET = "1" * 64
-AT = 1_700_000_000.0
 SHORT_S = 0.3
 
 

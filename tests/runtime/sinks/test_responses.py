@@ -6,18 +6,14 @@ import anyio
 import pytest
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import run
-from tests.runtime.sinks.test_http_sink import BODY, failing, http, opened, published, serving, using
+from tests.runtime.sinks.endpoints import BODY, failing, http, opened, published, serving, using
+from tests.runtime.sinks.error_pages import NGINX_503
 
 from actonce import ConfigError, HttpSink, SinkRefused, SinkUnknown
 from actonce.core.sink import StoredRefusal
 
 pytestmark = pytest.mark.anyio
 
-NGINX_503 = (
-    b"<html>\r\n<head><title>503 Service Temporarily Unavailable</title></head>\r\n<body>\r\n"
-    b"<center><h1>503 Service Temporarily Unavailable</h1></center>\r\n<hr><center>nginx/1.22.1</center>\r\n"
-    b"</body>\r\n</html>\r\n"
-)
 SECONDARY = b'{"message": "You have exceeded a secondary rate limit. Please wait a few minutes before you try again."}'
 REPLAYED = "Idempotent-Replayed: true"
 NO_ROUTE = http(404, b"404 page not found\n")

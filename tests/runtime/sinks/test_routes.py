@@ -1,18 +1,16 @@
 """TLS and proxies, with servers and a small proxy on the loopback interface."""
 
-import asyncio
 import os
 import ssl
 import subprocess
 import sys
-from contextlib import asynccontextmanager, suppress
-from urllib.parse import urlsplit
 
 import httpcore
 import pytest
+from tests.runtime.sinks.endpoints import BODY, closed, http, opened, serving, using
+from tests.runtime.sinks.nostr_samples import AT, SECRET
+from tests.runtime.sinks.proxy import proxying
 from tests.runtime.sinks.relay import Relay, relaying
-from tests.runtime.sinks.test_http_sink import BODY, WAIT_S, closed, http, opened, serving, using
-from tests.runtime.sinks.test_nostr_sink import AT, SECRET
 
 from actonce import ConfigError, GateClosed, HttpSink, SinkRefused
 from actonce.channels.matrix import MatrixSink
@@ -42,40 +40,6 @@ def tls(tmp_path, monkeypatch):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     return context
-
-
-@asynccontextmanager
-async def proxying(*, refusal=b""):
-    """Yields its URL and the heads that it got. It connects to ports of this host only."""
-    heads = []
-    tasks = []
-
-    async def copy(reader, writer):
-        with suppress(ConnectionError):
-            while data := await reader.read(65_536):
-                writer.write(data)
-        writer.close()
-
-    async def serve(reader, writer):
-        tasks.append(asyncio.current_task())
-        head = await reader.readuntil(b"\r\n\r\n")
-        heads.append(head.decode())
-        if refusal:
-            writer.write(refusal)
-            writer.close()
-            return
-        method, target, _ = heads[-1].split(maxsplit=2)
-        port = urlsplit(f"//{target}" if method == "CONNECT" else target).port
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
-        if method == "CONNECT":
-            writer.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
-        else:
-            far_writer.write(head)
-        await asyncio.gather(copy(reader, far_writer), copy(far_reader, writer))
-
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        yield f"http://bot:p%40ss@127.0.0.1:{server.sockets[0].getsockname()[1]}", heads
-        await asyncio.wait_for(asyncio.gather(*tasks), WAIT_S)
 
 
 async def test_all_connections_share_one_tls_context(tls, monkeypatch):

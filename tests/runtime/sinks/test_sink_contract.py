@@ -11,14 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import anyio
-import h11
 import pytest
+from tests.runtime.sinks.http_service import HttpService
 from tests.runtime.sinks.relay import Relay, relaying
 
 from actonce.core.errors import SinkError, SinkRefused, SinkUnknown
 from actonce.core.sink import Gate, Sink
 from actonce.features.effects.endpoints import Failover
-from actonce.lab.demo.feed import Feed, bare
 from actonce.sinks.contract_suite import SinkBench, SinkContract
 from actonce.sinks.http import HttpSink
 from actonce.sinks.nostr import NostrSink
@@ -155,21 +154,6 @@ class NostrBench:
     def stop(self) -> None:
         assert self.relay.server is not None
         self.relay.server.close()
-
-
-class HttpService(Feed):
-    """A feed that may hang, and may refuse repeated keys, as draft-07 of the Idempotency-Key header says."""
-
-    hangs = False
-    once = False
-
-    async def _answer(self, request: h11.Request, content: bytes) -> tuple[int, Any]:
-        if self.hangs:
-            await asyncio.Event().wait()
-        key = next((value.decode() for name, value in request.headers if name == b"idempotency-key"), None)
-        if self.once and key is not None and (known := self._first.get(bare(key))) is not None:
-            return 200, {"id": known.id}
-        return await super()._answer(request, content)
 
 
 class HttpBench:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.runtime.sinks.test_http_sink import closed, opened
+from tests.runtime.sinks.endpoints import closed, opened
 
 from actonce.core.errors import GateClosed, SinkRefused, SinkUnknown
 from actonce.core.sink import lookup_lag_s

@@ -4,7 +4,7 @@ import threading
 import tracemalloc
 
 import pytest
-from tests.runtime.cli.test_journal import facts, journal, refused, tree
+from tests.runtime.cli.journals import facts, journal, refused, tree
 from tests.runtime.storage.archives import (
     DOCUMENT_BLOB,
     ROW_BLOB,

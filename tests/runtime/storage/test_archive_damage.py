@@ -6,7 +6,7 @@ from contextlib import closing
 from queue import SimpleQueue
 
 import pytest
-from tests.runtime.cli.test_journal import journal as run_command
+from tests.runtime.cli.journals import journal as run_command
 from tests.runtime.storage.archives import (
     PAGE_BYTES,
     archived,

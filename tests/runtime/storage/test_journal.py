@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests.marks import others_soak
+from tests.runtime.storage.damage import flip
 
 from actonce.core.errors import (
     JournalDamaged,
@@ -168,14 +169,6 @@ def test_a_process_that_ends_without_closing_leaves_no_damage(engine: Engine, tm
         process.communicate(timeout=WAIT_S)
     assert process.returncode == 0
     assert len(engine.open(tmp_path)[1].updates) == 5
-
-
-def flip(path: Path, bit: int) -> None:
-    with path.open("r+b") as file:
-        file.seek(bit // 8)
-        byte = file.read(1)[0]
-        file.seek(bit // 8)
-        file.write(bytes([byte ^ 1 << bit % 8]))
 
 
 def reopened(engine: Engine, folder: Path) -> Recovered | None:

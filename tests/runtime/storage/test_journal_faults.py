@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.runtime.storage.damage import flip as flip_bit
 from tests.runtime.storage.documents import STRACE, MemoryText, fail, run_writer, written
-from tests.runtime.storage.test_journal import flip as flip_bit
 
 from actonce.core.journal import Recovered
 from actonce.storage.sqlite import quarantine

@@ -5,7 +5,7 @@ from dataclasses import astuple
 
 import pytest
 from tests.marks import first_is_quick
-from tests.runtime.storage.test_ledger import Made
+from tests.runtime.storage.ledgers import Made
 
 from actonce.storage.archive_rows import NO_CLIENT, Contents, make_row, read_contents, task_key
 from actonce_crdt import (

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.runtime.features.memory.test_memory import agent_of
-from tests.runtime.features.memory.test_texts import edit, text_of
+from tests.runtime.features.memory.editing import edit, text_of
+from tests.runtime.features.memory.running import agent_of
 from tests.runtime.harness import Lab, run
 
 from actonce.core.journal import TEXT, UPDATE, Row

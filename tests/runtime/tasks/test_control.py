@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.server.http_api import JSON, Api
 
 from actonce.engine.context import Context
 from actonce.model.agent import Agent

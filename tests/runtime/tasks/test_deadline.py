@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
+from tests.runtime.features.effects.attempts import taken_over
 from tests.runtime.features.effects.room import Room, make_lab
-from tests.runtime.features.effects.test_api import taken_over
-from tests.runtime.guards.test_majority import FIRST_OF_A
+from tests.runtime.guards.paying import FIRST_OF_A
 from tests.runtime.harness import Lab, run
 
 from actonce.core.breaker import FAILURES_MAX

@@ -6,27 +6,16 @@ from functools import partial
 from typing import Any
 
 import pytest
-from tests.agents import new_agent
+from tests.runtime.echo_agent import make_agent
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.errors import KeyReused, PayloadInvalid, PayloadTooLarge, UnknownKind
 from actonce.core.settings import INLINE_BYTES_LIMIT, KEY_BYTES_MAX, LAN, PAYLOAD_BYTES_MAX
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
-from actonce.model.agent import Agent
 from actonce.tasks.intake.inbox import Submitted, task_id
 from actonce.tasks.replication.acknowledgements import CROWD, Acknowledgements
 from actonce_crdt import Done, unpack_value
-
-
-def make_agent() -> Agent:
-    agent = new_agent("kevin")
-
-    @agent.task("echo")
-    async def echo(ctx: Context, payload: Any) -> Any:
-        return payload
-
-    return agent
 
 
 def test_alone_the_disk_is_enough() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.runtime.harness import Lab, run
-from tests.runtime.tasks.test_commands import Flaky
+from tests.runtime.tasks.flaky import Flaky
 
 from actonce.tasks.readiness import SCAN_S_MAX, STALE_MAX, Readiness, Wait
 

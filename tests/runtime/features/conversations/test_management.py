@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 from tests.agents import new_agent
 from tests.runtime.harness import run
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.server.http_api import JSON, Api
 from tests.simulation.conversations.conversing import HOUR_S, Chat
 
 from actonce import LAN, PayloadInvalid, Replica

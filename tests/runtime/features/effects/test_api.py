@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from tests.agents import new_agent
+from tests.runtime.features.effects.attempts import EFFECT, attempt, taken_over
 from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run, turns
 
@@ -18,16 +19,7 @@ from actonce.core.ownership import owner
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.facade.status.states import was_doubt
-from actonce_crdt import Claim, Intent, Json, Receipt, State, pack_value
-
-EFFECT = "post/k/#1"
-
-
-async def attempt(room: Room, parts: Json, **options: Any) -> tuple[bool, Any, Lab]:
-    lab = make_lab(room, **options)
-    await lab.form()
-    ok, result = await lab.outcome("post", parts)
-    return ok, result, lab
+from actonce_crdt import Json, State
 
 
 def test_receipts_come_back_in_order_with_keys_by_position() -> None:
@@ -204,18 +196,6 @@ def test_the_next_attempt_replays_what_was_done() -> None:
     ok, result, _ = run(lambda: attempt(room, ["x", "y"], retries=1))
     assert (ok, result) == (True, ["first", "ok"])
     assert [body for _, body, _ in room.sent] == ["x", "y", "y"]
-
-
-async def taken_over(room: Room, body: str, *, receipt: bool) -> Lab:
-    """The task was claimed by a replica that is gone, and that left an intent, and perhaps a receipt."""
-    lab = make_lab(room)
-    engine = await lab.form()
-    ledger = engine.ledger
-    ledger.write(Claim("post/k", ledger.stamp(), "gone", 3000, 1))
-    ledger.write(Intent(EFFECT, ledger.stamp(), "gone", "post/k", 3, "room", pack_value(body)))
-    if receipt:
-        ledger.write(Receipt(EFFECT, ledger.stamp(), "gone", 3, pack_value("theirs")))
-    return lab
 
 
 def test_a_survivor_sends_the_recorded_body() -> None:

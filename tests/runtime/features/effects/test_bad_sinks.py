@@ -14,8 +14,8 @@ from tests.docs.pages import DOCS
 from tests.runtime.facade.listed import dead, posts
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab, run
-from tests.runtime.sinks.test_http_sink import http, serving
-from tests.runtime.sinks.test_responses import NGINX_503
+from tests.runtime.sinks.endpoints import http, serving
+from tests.runtime.sinks.error_pages import NGINX_503
 from tests.simulation.effects.outbox_table import cells
 
 from actonce import Context, GateClosed, HttpSink, Replica, SinkUnknown

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from tests.agents import new_agent
 from tests.runtime.facade.listed import posts, tasks
+from tests.runtime.features.effects.answers import TASK, answer, over
+from tests.runtime.features.effects.attempts import EFFECT, taken_over
 from tests.runtime.features.effects.room import Room, make_lab
-from tests.runtime.features.effects.test_api import EFFECT, taken_over
 from tests.runtime.harness import Lab, run
 
 from actonce.core.breaker import FAILURES_MAX
@@ -19,7 +20,6 @@ from actonce.features.effects.doubts import Open
 from actonce.features.effects.supplied import RESULT_HINT
 from actonce_crdt import Claim, Doubt, Intent, pack_value
 
-TASK = "post/k"
 TIMEOUT_S = 5.0
 
 WAITS_FOR_A_PERSON = (
@@ -42,21 +42,6 @@ def doubt(lab: Lab, name: str = "a") -> Doubt:
     found = lab.engine(name).ledger.state.effects[EFFECT].doubt
     assert found is not None
     return found
-
-
-def answer(lab: Lab, name: str, what: str, key: str = EFFECT) -> list[str]:
-    words: list[str] = []
-    is_awaited = lab.engine(name).doubts.of(key.rpartition("/")[0])
-    result = pack_value("by hand") if what == "posted" and is_awaited else None
-    lab.engine(name).doubts.resolve(key, what, words.append, result)
-    return words
-
-
-async def over(lab: Lab, task: str = TASK) -> Any:
-    await lab.sure(lambda: all(lab.state(task, engine.me.name).done is not None for engine in lab.live()))
-    done = lab.state(task).done
-    assert done is not None
-    return done.ok
 
 
 @pytest.mark.parametrize("name", ["a", "b"])

@@ -9,10 +9,10 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.runtime.features.effects.attempts import EFFECT
 from tests.runtime.features.effects.room import Room, effect_of, make_lab
-from tests.runtime.features.effects.test_api import EFFECT
 from tests.runtime.harness import run
-from tests.runtime.sinks.test_http_sink import opened
+from tests.runtime.sinks.endpoints import opened
 
 from actonce.core.breaker import BACKOFF_S, BACKOFF_S_MAX, FAILURES_MAX, SHY_S, Breaker
 from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import anyio
 import pytest
 from tests.agents import new_agent
-from tests.runtime.cli.test_cli import Asked
+from tests.runtime.cli.asking import Asked
 
 from actonce import ConfigError, Effect, Replica, SinkRefused, idempotency_key
 from actonce.facade.status.reporting import explain

@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 from tests.processes import Process, replica_of
 from tests.runtime.features.effects.room import effect_of
+from tests.runtime.sinks.http_service import HttpService
 from tests.runtime.sinks.relay import Relay, relaying
-from tests.runtime.sinks.test_sink_contract import HttpService
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
 from actonce.lab.wire import Wire

@@ -6,7 +6,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from tests.runtime.features.effects.test_settling import listed, running
+from tests.runtime.features.effects.listing import listed, running
 
 from actonce import (
     Agent,

@@ -6,9 +6,9 @@ import asyncio
 import math
 
 import pytest
+from tests.runtime.features.effects.answers import answer, over
+from tests.runtime.features.effects.attempts import EFFECT, attempt, taken_over
 from tests.runtime.features.effects.room import Room, make_lab
-from tests.runtime.features.effects.test_api import EFFECT, attempt, taken_over
-from tests.runtime.features.effects.test_doubts import answer, over
 from tests.runtime.harness import run
 
 from actonce.core.breaker import BACKOFF_S, FAILURES_MAX

@@ -6,32 +6,16 @@ import math
 import threading
 from pathlib import Path
 
-import anyio
-import httpx
 import pytest
 from tests.agents import new_agent
+from tests.runtime.features.effects.listing import listed, running
 
-from actonce import CallableSink, ConfigError, Effect, Replica, SinkUnknown, Step, idempotency_key
+from actonce import CallableSink, ConfigError, Effect, SinkUnknown, Step, idempotency_key
 from actonce.storage.sqlite.backup import export_journal, import_journal
 from actonce.storage.sqlite.store import FILE_NAME
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.anyio
-
-
-@contextlib.asynccontextmanager
-async def running(agent, folder):
-    with anyio.fail_after(60):
-        async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as replica:
-            await replica.settled()
-            yield replica
-
-
-async def listed(replica, path="/doubts"):
-    async with httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False) as http:
-        while not (rows := (await http.get(path)).json()):
-            pass
-    return rows
 
 
 @pytest.mark.slow

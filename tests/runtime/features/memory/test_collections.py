@@ -9,7 +9,7 @@ from tests.runtime.facade.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import names, recall
 from tests.runtime.harness import run
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.server.http_api import JSON, Api
 
 from actonce import Agent, Conflict, Context
 from actonce.core.errors import ArchiveDamaged

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from tests.runtime.features.memory.test_memory import agent_of
+from tests.runtime.features.memory.running import agent_of
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.server.http_api import JSON, Api
 
 from actonce.cli.client import Client
 from actonce.cli.memory import memory as memory_command

@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 from tests.agents import new_agent
 from tests.runtime.features.memory.reading import names, recall
+from tests.runtime.features.memory.running import agent_of, outcomes
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.server.http_api import JSON, Api
 
 from actonce.core.errors import ConfigError, MemoryFull, MemoryInvalid
 from actonce.engine.context import Context, SyncContext
@@ -14,34 +15,7 @@ from actonce.facade.status import memory as memory_report
 from actonce.facade.status import partition_report
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import VALUE_BYTES_MAX, WRITES_MAX
-from actonce.model.agent import Agent
 from actonce_crdt import State
-
-
-def agent_of(*bodies: Any) -> Agent:
-    """Tasks "0", "1", ...: each does that with the memory and returns what that returns."""
-    agent = new_agent("kevin")
-    for number, body in enumerate(bodies):
-
-        def make(body: Any) -> Any:
-            async def handler(ctx: Context, payload: Any) -> Any:
-                return body(ctx.memory)
-
-            return handler
-
-        agent.task(str(number), retries=0)(make(body))
-    return agent
-
-
-def outcomes(*bodies: Any, names: str = "a") -> list[tuple[bool, Any]]:
-    """Each body is a task, one after the other, on whichever replica; its outcome."""
-
-    async def scenario() -> list[tuple[bool, Any]]:
-        lab = Lab(agent_of(*bodies), names)
-        await lab.form()
-        return [await lab.outcome(str(number)) for number in range(len(bodies))]
-
-    return run(scenario)
 
 
 def test_what_one_handler_writes_the_next_reads() -> None:

@@ -6,7 +6,7 @@ import pytest
 from tests.agents import new_agent
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.harness import run
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.server.http_api import JSON, Api
 
 from actonce.model.writes import Revision
 from actonce_crdt import TextDocument, Version

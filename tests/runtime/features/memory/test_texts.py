@@ -4,37 +4,23 @@ That nothing is lost, whatever is cut or crashes: tests/simulation/memory/test_t
 """
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 from tests.agents import new_agent
+from tests.runtime.features.memory.editing import edit, text_of
 from tests.runtime.features.memory.mesh import view_of
-from tests.runtime.features.memory.test_memory import agent_of, outcomes
-from tests.runtime.harness import Lab, run, turns
-from tests.runtime.server.test_http_api import JSON, Api
+from tests.runtime.features.memory.running import agent_of, outcomes
+from tests.runtime.harness import Lab, run
+from tests.runtime.server.http_api import JSON, Api
 
 from actonce.core.errors import MemoryFull, MemoryInvalid
 from actonce.engine.context import Context
 from actonce.features.memory import service as memory
-from actonce.features.memory.api import MemoryText, MemoryView
+from actonce.features.memory.api import MemoryView
 from actonce.mesh.session import CHUNK_BYTES
 from actonce.mesh.wire.messages import Edit, TextAsk, encode
 from actonce_crdt import EMPTY_UPDATE
-
-
-def text_of(lab: Lab, name: str, text: str = "notes") -> str:
-    return lab.engine(name).memory.texts.read(text).text
-
-
-async def edit(lab: Lab, name: str, change: Callable[[MemoryText], None], task: str = "by hand") -> None:
-    """As a handler's success writes it, at this replica."""
-    engine = lab.engine(name)
-    made: Any = type("Run", (), {"writes": [], "check_home": lambda *_: None})()
-    recall = view_of(engine, made)
-    change(recall.text("notes"))
-    engine.memory.write(made.writes, task)
-    await turns()
 
 
 def test_what_one_handler_writes_the_next_reads_and_edits() -> None:

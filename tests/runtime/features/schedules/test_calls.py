@@ -1,45 +1,16 @@
 """`ctx.schedule` as users meet it in the test harness: times, errors, limits and reruns."""
 
 import asyncio
-from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from itertools import count
 
 import pytest
 from tests.agents import new_agent
 from tests.marks import require
+from tests.runtime.features.schedules.reminders import HI, START, Reminder, attempt, harness
 
-from actonce import LAN, Concurrency, FileSink, ScheduleInvalid, Step, current_context
+from actonce import Concurrency, Step, current_context
 from actonce.testing import Harness
-
-START = "2026-10-14T12:00:00Z"
-
-
-@dataclass
-class Reminder:
-    text: str
-
-
-HI = Reminder("hi")
-
-
-def harness(chat, **settings):
-    agent = new_agent("assistant")
-    agent.sink("room", FileSink("unused.jsonl"))
-    agent.task("chat", conversation=lambda message: "ada")(chat)
-
-    @agent.task("remind")
-    async def remind(ctx, reminder: Reminder):
-        await ctx.post("room", f"{await ctx.now():%m-%d %H:%M} {reminder.text} {ctx.conversation.key}")
-
-    return Harness(agent, start=START, settings=replace(LAN, **settings))
-
-
-async def attempt(ctx, **given):
-    try:
-        return (await ctx.schedule(**{"name": "x", "kind": "remind", "payload": HI, **given}))["next"]
-    except ScheduleInvalid as error:
-        return str(error)
 
 
 @pytest.mark.parametrize(

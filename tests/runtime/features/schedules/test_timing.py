@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from tests.agents import new_agent
-from tests.runtime.features.schedules.test_calls import attempt, harness
+from tests.runtime.features.schedules.reminders import attempt, harness
 from tests.runtime.harness import Lab, run
 
 from actonce.core.times import read_time_s

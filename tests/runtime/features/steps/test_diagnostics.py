@@ -1,47 +1,16 @@
 """Inputs, durations, token usage and tracebacks, as the HTTP API shows them."""
 
-from contextlib import asynccontextmanager
-from dataclasses import replace
-
-import httpx
 import pytest
 from tests.agents import new_agent
-from tests.runtime.features.steps.observed_agent import KINDS, agent
+from tests.runtime.features.steps.diagnosing import PROMPT, events, fail, started
+from tests.runtime.features.steps.observed_agent import KINDS
 
-from actonce import LAN, Replica, TaskFailed
+from actonce import LAN
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.steps import api
 from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, TRACEBACK_BYTES_MAX
 
 pytestmark = pytest.mark.anyio
-
-WAIT_S = 90
-PROMPT = "a very private question"
-
-
-@asynccontextmanager
-async def started(folder, declared=agent, *, name="a", join=(), record_inputs=True, preset=LAN):
-    settings = replace(preset, retry_wait_max_s=0.001, record_inputs=record_inputs)
-    is_new = not join and not (folder / name).exists()
-    options = {"data": folder / name, "listen": "127.0.0.1:0", "join": join, "new": is_new, "settings": settings}
-    async with (
-        Replica(declared, name=name, **options) as replica,
-        httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False, timeout=WAIT_S) as http,
-    ):
-        yield replica, http
-
-
-async def fail(replica, kind):
-    handle = await replica.submit(kind, PROMPT, key="1")
-    with pytest.raises(TaskFailed):
-        await handle.result(WAIT_S)
-    return f"{kind}/1"
-
-
-async def events(http, task):
-    path = f"/timeline/{task}"
-    listed = [one for one in (await http.get(path)).json()["events"] if one["type"] not in ("note", "submit", "claim")]
-    return [(await http.get(path, params={"event": one["id"]})).json()["events"][0] for one in listed]
 
 
 @pytest.mark.parametrize("kind", [*KINDS[:2], *(pytest.param(kind, marks=pytest.mark.slow) for kind in KINDS[2:])])

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_replica import sees
+from tests.runtime.server.embedded import sees
 
 from actonce import Context, Replica, SyncContext
 from actonce.core.errors import ActonceError, TaskFailed

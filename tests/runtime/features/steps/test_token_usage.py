@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.runtime.features.steps.counting_agent import agent
-from tests.runtime.features.steps.test_diagnostics import WAIT_S, started
+from tests.runtime.features.steps.diagnosing import WAIT_S, started
 
 from actonce.cli.explain import _story_page
 from actonce.features.chats.usage import noted_usage

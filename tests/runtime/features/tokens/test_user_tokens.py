@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 from tests.fuzz.targets.routes import request
-from tests.runtime.features.tokens.test_conversation_tokens import (
+from tests.runtime.features.tokens.shop import (
     HAS_AG_UI,
     LISTS_OF_KINDS,
     OWNER,
