@@ -1,4 +1,4 @@
-"""Which errors mean an outage. `tests/integrations/test_outages.py` has those of the SDKs and frameworks."""
+"""Which errors mean an outage. `tests/integrations/outages/test_outages.py` has those of the SDKs and frameworks."""
 
 import errno
 import socket

@@ -1,4 +1,4 @@
-"""AG-UI's rules for interrupts and repeats. `tests/integrations/test_chat_clients.py` has the official client."""
+"""AG-UI's rules for interrupts and repeats. `tests/integrations/chats/test_chat_clients.py` has the official client."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""The UI message stream of Vercel's AI SDK. `tests/integrations/test_chat_histories.py` has the official client."""
+"""The UI message stream of Vercel's AI SDK. `tests/integrations/chats/` has the official client."""
 
 import asyncio
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The AI SDK's stream as the browser module asks for it. `tests/integrations/browser/` has the module itself."""
+"""The AI SDK's stream as the browser module asks for it. `tests/lab/browser/` has the module itself."""
 
 import asyncio
 

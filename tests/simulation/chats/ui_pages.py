@@ -1,4 +1,4 @@
-"""A stand-in for the chat of Vercel's AI SDK. `tests/integrations/test_reopened_chats.py` has the real one."""
+"""A stand-in for the chat of Vercel's AI SDK. `tests/integrations/chats/test_reopened_chats.py` has the real one."""
 
 import asyncio
 from copy import deepcopy
