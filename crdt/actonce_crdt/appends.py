@@ -57,6 +57,13 @@ def lengthen(append: bytes, client: int) -> bytes:
     )
 
 
+def end_clock(append: bytes) -> int:
+    """Return the clock just after the last entry of an append that `shorten` has produced."""
+    cursor = Cursor(append)
+    first_clock = cursor.varint(CLOCK_MAX)
+    return first_clock + cursor.varint(CLOCK_MAX)
+
+
 def join(appends: Sequence[bytes]) -> bytes:
     """Return one append with the entries of several. They must follow each other in the chain, and remove nothing."""
     first_clock = 0

@@ -5,6 +5,8 @@ import re
 
 import pytest
 
+from actonce.core import invariants
+
 NAME_OF_A_BUG_TEST = re.compile(r"planted|_(is|are)_caught$|(bug|fault)_is_found$")
 
 
@@ -31,8 +33,13 @@ def pytest_addoption(parser):
 
 @pytest.fixture
 def bug_patch(request, monkeypatch):
-    """`monkeypatch`, for planting a bug. With `--without-bugs` it changes nothing."""
-    return NoPatch() if request.config.option.without_bugs else monkeypatch
+    """`monkeypatch`, for planting a bug. With `--without-bugs` it changes nothing.
+
+    The replicas' own assertions are off, so that the bug has to show in what users and services see.
+    """
+    patch = NoPatch() if request.config.option.without_bugs else monkeypatch
+    patch.setattr(invariants, "violated", lambda invariant, evidence: None)
+    return patch
 
 
 @pytest.hookimpl(wrapper=True)

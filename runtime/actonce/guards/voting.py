@@ -17,6 +17,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
+from actonce.core import invariants
+from actonce.core.invariants import Invariant
 from actonce.core.ownership import Member
 from actonce.core.world import World
 from actonce.guards.electorate import Electorate
@@ -138,6 +140,8 @@ class Voting:
     def _grant(self, task: str, state: TaskState, epoch: int, member: Member, version: int) -> None:
         known = [(state, grant) for grant in state.grants] + self._turns.rivals(state)
         others = [(granted, grant) for granted, grant in known if holder(grant) != member]
+        if others:
+            self._assert_may_grant(task, epoch, others)
         name, journal = self._electorate.me
         over = max([self._turns.previous_epoch(state, member), *(grant.epoch for _, grant in others)])
         for grant in state.grants:  # this grant replaces one under which the claimant may not have caught up
@@ -151,7 +155,42 @@ class Voting:
             other = holder(grant)
             if other not in self._membership.proved and not released(granted, other, grant.epoch):
                 self._muted[other] = clock
-        self._ledger.write(Grant(task, stamp, name, epoch, member.name, member.incarnation, journal, version, over))
+        self._ledger.write(
+            Grant(
+                key=task,
+                stamp=stamp,
+                author=name,
+                epoch=epoch,
+                claimant=member.name,
+                incarnation=member.incarnation,
+                journal=journal,
+                roster=version,
+                over=over,
+            )
+        )
+
+    def _assert_may_grant(self, task: str, epoch: int, others: list[tuple[TaskState, Grant]]) -> None:
+        """Assert the voter's two invariants. `others` are the grants of the task and its rivals to other claimants."""
+        for granted, grant in others:
+            other = holder(grant)
+            # If we granted an epoch to a second claimant, two majorities could form.
+            if grant.key == task and grant.epoch >= epoch:
+                evidence = f"epoch {epoch} of {task!r} would be granted, and {other.name} has epoch {grant.epoch}"
+                invariants.violated(Invariant.ONE_CLAIMANT, evidence)
+            has_stopped = other in self._membership.proved or released(granted, other, grant.epoch)
+            if not has_stopped and self._relies_on_our_answer(other):
+                evidence = f"{task!r} would be granted while {other.name} may still act on {grant.key!r}"
+                invariants.violated(Invariant.HOLDER_STOPS_FIRST, evidence)
+
+    def _relies_on_our_answer(self, other: Member) -> bool:
+        """Whether this process's contact window may still be open, by the last heartbeat that we have read from it."""
+        me = self._membership.me
+        if other.name == me.name:
+            return other == me
+        peer = self._membership.peers.get(other.name)
+        if peer is None or peer.member != other or peer.metadata is None:
+            return False
+        return self._world.now() < peer.beat_at + peer.metadata.contact_window_s
 
     def _refusal(self, state: TaskState, epoch: int, member: Member) -> str | None:
         """Why this request is not granted now; None when it is."""

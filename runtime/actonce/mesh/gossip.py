@@ -18,8 +18,10 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from actonce.core import invariants
 from actonce.core.errors import ActonceError, MessageInvalid, ReplicaFailed
 from actonce.core.events import Event, Port
+from actonce.core.invariants import Invariant
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
 from actonce.core.world import World
@@ -68,6 +70,7 @@ from actonce.mesh.wire.stream_messages import StreamMessage
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
 from actonce.storage.ledger import Ledger
 from actonce_crdt import EMPTY_UPDATE, DocumentPoisoned, UpdateGap, UpdateInvalid, UpdateSkips
+from actonce_crdt.appends import end_clock
 from actonce_transports import End, Identity, Link, Reach
 
 
@@ -414,6 +417,9 @@ class Gossip:
             keepers: the names of the peers from which we need `Kept`. None leaves that to each peer.
         """
         message = brief(self.text_sync.texts.message(update), self._metadata.client)
+        # A crash could lose entries that are not on disk, and our next process would act without knowing of them.
+        if type(message) is Append and end_clock(message.append) > self._ledger.durable_clock:
+            invariants.violated(Invariant.DURABLE_BEFORE_GOSSIP, "an update that is not on disk would be sent")
         if keepers is not None and isinstance(message, Append):
             self.guarded_push.push(message, keepers)
         elif self.sessions:

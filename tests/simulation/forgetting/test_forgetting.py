@@ -12,7 +12,7 @@ from tests.runtime.facade import listed
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FAR, FORGET_AFTER_S, NEAR, RETENTION_S, SOON, run
-from tests.simulation.forgetting.memory_checkers import all_forgotten, until_all_forgotten
+from tests.simulation.forgetting.memory_checkers import all_forgotten, never_again, until_all_forgotten
 from tests.simulation.guards.guarded import Guarded, first_of
 from tests.simulation.mesh import Mesh
 
@@ -111,13 +111,18 @@ def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> N
     after_long(check)
 
 
+def late_tasks_pass(patch):
+    """What comes from below a floor counts like anything else."""
+    patch.setattr(horizon, "passes", lambda task, stamp, reopened, floors: True)
+
+
 @pytest.mark.slow
 def test_without_floors_it_would(bug_patch: Patch) -> None:
-    """The planted bug: what comes from below a floor counts like anything else."""
-    bug_patch.setattr(horizon, "passes", lambda task, stamp, reopened, floors: True)
+    late_tasks_pass(bug_patch)
 
     def check(long: Long) -> None:
         assert long.begun("both") == 2
+        assert any(text.startswith("reply/both: began on") for text in never_again(long.mesh))
 
     after_long(check)
 

@@ -24,7 +24,9 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from actonce.core import invariants
 from actonce.core.events import Event
+from actonce.core.invariants import Invariant
 from actonce.core.world import World
 from actonce.guards.electorate import Electorate
 from actonce.mesh.texts import Texts
@@ -146,7 +148,15 @@ class Commits:
 
     def _publish_when_committed(self, run: Run, due: list[Staged], then: Callable[[], None]) -> None:
         is_outcome = due[0].outcome is not None  # an outcome comes last, so if it is first, nothing else is due
-        self._barrier.when_committed(run, partial(self._publish_all, run, due, then), is_outcome=is_outcome)
+        clock = self._ledger.next_clock
+
+        def committed() -> None:
+            # A successor finds a proposal only if its author has not lost it in a crash.
+            if self._ledger.durable_clock < clock and not run.revoked:
+                invariants.violated(Invariant.ONE_HISTORY, f"a proposal of {run.task!r} would be published uncommitted")
+            self._publish_all(run, due, then)
+
+        self._barrier.when_committed(run, committed, is_outcome=is_outcome)
 
     def _publish_all(self, run: Run, due: list[Staged], then: Callable[[], None], tries: int = 0) -> None:
         """Publish these committed proposals in order. If one must wait for the edits of a text, try again later."""
