@@ -11,7 +11,7 @@ from actonce.features.effects.api import Post
 from actonce.features.replay.memory.reads import Reads
 from actonce.guards.majority import Majority
 from actonce.guards.quorums import Quorums
-from actonce.tasks import commits
+from actonce.tasks.replication import commits
 from actonce.tasks.replication.commits import Commits
 from actonce.tasks.replication.sealing import Sealing
 from actonce_crdt.entries import reencode
