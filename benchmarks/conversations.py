@@ -68,8 +68,8 @@ class Bench:
         await ended.wait()
         took_s = time.process_time() - began
         self.cluster.forget()
-        cells = [cell for known in state.cells.values() for cell in known.live if cell.task == task]
-        return sum(len(encode(record)) for record in (*state.entries_about(task).values(), *cells)), took_s
+        writes = [write for known in state.place_states.values() for write in known.live if write.task == task]
+        return sum(len(encode(record)) for record in (*state.entries_about(task).values(), *writes)), took_s
 
     async def row(self, label: str) -> list[str]:
         """The bytes of the next turn, and the median time of it and the following ones."""

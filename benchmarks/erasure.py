@@ -26,7 +26,20 @@ from actonce.storage.scopes import scope_of
 from actonce.storage.sqlite import quarantine
 from actonce.storage.sqlite.archive_builder import NewArchive, history_marker
 from actonce.storage.sqlite.store import NEWEST_FORMAT
-from actonce_crdt import Cell, Claim, Done, Intent, Receipt, Record, Step, Task, Turn, pack_value, place, step_key
+from actonce_crdt import (
+    Claim,
+    Done,
+    Intent,
+    MemoryWrite,
+    Receipt,
+    Record,
+    Step,
+    Task,
+    Turn,
+    pack_value,
+    place,
+    step_key,
+)
 
 NAMES = "abc"
 MARKER = "My passport is X7741. "
@@ -51,7 +64,7 @@ def _rows(turns: int, tasks: int, start_s: float) -> Iterator[tuple[str, Content
         ]
         yield task_key(task), Contents().with_stored(records)
         item = place("l", scope_of(conversation) + "history", f"{stamp:016x}.a")
-        yield memory_key(item), Contents().with_stored([Cell(item, stamp + 5, "a", text, (), 0, task)])
+        yield memory_key(item), Contents().with_stored([MemoryWrite(item, stamp + 5, "a", text, (), 0, task)])
 
 
 def write_journals(folder: Path, turns: int, tasks: int, *, agent: str = "bench", names: str = NAMES) -> None:

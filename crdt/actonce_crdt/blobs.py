@@ -19,7 +19,7 @@ from msgspec.msgpack import Decoder, Encoder
 from .entries import Done, Intent, Receipt, Record, Step, Task
 from .facts import Count
 from .history.entries import Proposal
-from .memory.entries import Cell
+from .memory.entries import MemoryWrite
 from .values import has_notes, sorted_digest, sorted_form
 from .waits.entries import Signal
 
@@ -35,7 +35,7 @@ VALUE_FIELDS: Final = {
     Step: attrgetter("result"),
     Intent: attrgetter("body"),
     Receipt: attrgetter("receipt"),
-    Cell: attrgetter("value"),
+    MemoryWrite: attrgetter("value"),
     Signal: attrgetter("value"),
     Proposal: attrgetter("reference"),
 }
@@ -135,18 +135,18 @@ def same_value(one: bytes, other: bytes) -> bool:
     return may_be_same and value_digest(one) == value_digest(other)
 
 
-def distinct_cells(cells: Iterable[Cell]) -> list[Cell]:
-    """The first cell of each value, by `same_value`."""
-    by_bytes: dict[bytes, Cell] = {}
-    for cell in cells:
-        by_bytes.setdefault(cell.value, cell)
+def distinct_writes(writes: Iterable[MemoryWrite]) -> list[MemoryWrite]:
+    """The first write of each value, by `same_value`."""
+    by_bytes: dict[bytes, MemoryWrite] = {}
+    for write in writes:
+        by_bytes.setdefault(write.value, write)
     if len(by_bytes) < 2:
         return list(by_bytes.values())
     if len(set(map(value_size, by_bytes))) == len(by_bytes) and not any(map(_may_have_notes, by_bytes)):
         return list(by_bytes.values())
-    by_identity: dict[bytes, Cell] = {}
-    for stored, cell in by_bytes.items():
-        by_identity.setdefault(value_digest(stored), cell)
+    by_identity: dict[bytes, MemoryWrite] = {}
+    for stored, write in by_bytes.items():
+        by_identity.setdefault(value_digest(stored), write)
     return list(by_identity.values())
 
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 
 from .entries import Done, Record, Step
 from .keeps import counted_keeps, keeps_among, stated_generation
-from .memory.entries import Cell, Lost, Void, Written
+from .memory.entries import Lost, MemoryWrite, Void, Written
 from .memory.spans import span
 from .step import Note, note_fields
 from .task import done_order
@@ -51,7 +51,7 @@ def _outcome_of(written: Written, successes: Iterable[Done]) -> Done | None:
     return min(later, key=lambda done: done.stamp, default=None)
 
 
-def corrections(written: Written) -> Iterator[Cell | Lost | Void]:
+def corrections(written: Written) -> Iterator[MemoryWrite | Lost | Void]:
     """The entries that take back these writes. They name the loser as their author, whoever writes them."""
     author = written.author
     for key, journal, plus_from, plus_to, minus_from, minus_to in written.counts:
@@ -61,6 +61,6 @@ def corrections(written: Written) -> Iterator[Cell | Lost | Void]:
             yield Void(key=key, stamp=written.stamp, author=author, journal=journal, plus=plus, minus=minus)
     for key, stamp in written.items:
         seen = ((author, stamp),)
-        yield Cell(key=key, stamp=stamp + 1, author=author, value=b"", seen=seen, expires_ms=0, task=written.key)
-    for key, stamp in written.cells:
+        yield MemoryWrite(key=key, stamp=stamp + 1, author=author, value=b"", seen=seen, expires_ms=0, task=written.key)
+    for key, stamp in written.puts:
         yield Lost(key=key, stamp=stamp, author=author)

@@ -7,8 +7,8 @@ from typing import Any, Protocol, TypeAlias
 
 from .entries import Record
 from .memory import state as memory
-from .memory.entries import Cell, Lost, Tally, Void
-from .memory.state import CellState, TallyState
+from .memory.entries import Lost, MemoryWrite, Tally, Void
+from .memory.state import PlaceState, TallyState
 from .quota.state import QuotaState
 
 EntryId: TypeAlias = tuple[int, int]
@@ -191,13 +191,13 @@ class TallyIndex(PlaceIndex[TallyState]):
         return memory.lift_tallies([record for record in records if isinstance(record, Tally | Void)])
 
 
-class CellIndex(PlaceIndex[CellState]):
+class WriteIndex(PlaceIndex[PlaceState]):
     """The index of memory locations. It joins all writes to a location in one pass."""
 
     __slots__ = ()
 
-    def _join_all(self, records: Iterable[Record]) -> CellState:
-        return memory.lift_cells([record for record in records if isinstance(record, Cell | Lost)])
+    def _join_all(self, records: Iterable[Record]) -> PlaceState:
+        return memory.lift_writes([record for record in records if isinstance(record, MemoryWrite | Lost)])
 
 
 def _move[N](groups: dict[N, set[str]], key: str, old: N | None, new: N | None) -> None:

@@ -3,12 +3,12 @@
 from random import Random
 
 from actonce_crdt import (
-    Cell,
-    CellState,
     ControlState,
     Cool,
     Cursor,
     Lapse,
+    MemoryWrite,
+    PlaceState,
     Record,
     Roster,
     Share,
@@ -19,7 +19,7 @@ from actonce_crdt import (
     place,
 )
 
-LASTING = ("quotas", "marks", "rosters", "cells", "tallies", "controls", "cursors")
+LASTING = ("quotas", "marks", "rosters", "place_states", "tallies", "controls", "cursors")
 """The parts of a state that they are about."""
 
 
@@ -29,7 +29,7 @@ def lasting(random: Random, state: State, stamp: int, me: str, number: int) -> R
         case 0 | 1:
             key = place("s", "seen", random.choice("xy"))
             value = random.choice((b"", b"%d" % number))
-            return Cell(key, stamp, me, value, state.cells.get(key, CellState()).context(), 0, "")
+            return MemoryWrite(key, stamp, me, value, state.place_states.get(key, PlaceState()).context(), 0, "")
         case 2:
             return Tally(place("c", "posts"), stamp, me, "1", number, number, 0, "")
         case 3:

@@ -7,7 +7,6 @@ from hypothesis import strategies as st
 from actonce_crdt import (
     Attributes,
     Cancel,
-    Cell,
     CellLayout,
     Claim,
     Clear,
@@ -26,6 +25,7 @@ from actonce_crdt import (
     Lapse,
     Lost,
     Mark,
+    MemoryWrite,
     MeshVersion,
     Origin,
     Passed,
@@ -207,13 +207,13 @@ def cools(keys: st.SearchStrategy[str] = resources) -> st.SearchStrategy[Cool]:
     return st.builds(Cool, keys, stamps, names, st.integers(0, 100_000), small)
 
 
-cell_places = st.sampled_from([place("r", "mood"), place("s", "seen", "x"), "shared"])
+write_places = st.sampled_from([place("r", "mood"), place("s", "seen", "x"), "shared"])
 contexts = st.dictionaries(names, small, max_size=2).map(lambda found: tuple(sorted(found.items())))
 counters = st.sampled_from([place("c", "posts"), "shared"])
 
 
-def cells(keys: st.SearchStrategy[str] = cell_places) -> st.SearchStrategy[Cell]:
-    return st.builds(Cell, keys, stamps, names, blobs, contexts, small, st.sampled_from(["", "t1"]))
+def memory_writes(keys: st.SearchStrategy[str] = write_places) -> st.SearchStrategy[MemoryWrite]:
+    return st.builds(MemoryWrite, keys, stamps, names, blobs, contexts, small, st.sampled_from(["", "t1"]))
 
 
 def tallies(keys: st.SearchStrategy[str] = counters) -> st.SearchStrategy[Tally]:
@@ -222,11 +222,11 @@ def tallies(keys: st.SearchStrategy[str] = counters) -> st.SearchStrategy[Tally]
 
 bounds = st.sets(small, max_size=4).map(lambda found: tuple(sorted(found))[: len(found) // 2 * 2])
 voids = st.builds(Void, counters, stamps, names, journals, bounds, bounds)
-losts = st.builds(Lost, cell_places, stamps, names)
+losts = st.builds(Lost, write_places, stamps, names)
 clears = st.builds(
     Clear, st.just("x:seen\0"), stamps, names, contexts, small, st.sampled_from(["", "1", "2"]), st.just("")
 )
-stamped = st.lists(st.tuples(cell_places, small), max_size=2).map(tuple)
+stamped = st.lists(st.tuples(write_places, small), max_size=2).map(tuple)
 increments = st.lists(st.tuples(counters, journals, small, small, small, small), max_size=2).map(tuple)
 writtens = st.builds(Written, st.just("t1"), stamps, names, increments, stamped, stamped, stamped)
 
@@ -290,7 +290,7 @@ quota_records = st.one_of(gifts(), shares(), lapses(), cools())
 control_records = st.one_of(switches(), shuts())
 records: st.SearchStrategy[Record] = st.one_of(
     *(task_records, effect_records, quota_records, control_records, rosters(), steps(), marks, unknowns),
-    *(cells(), tallies(), cursors, floors, cuts, mesh_versions, upgrades, voids, losts, clears, writtens),
+    *(memory_writes(), tallies(), cursors, floors, cuts, mesh_versions, upgrades, voids, losts, clears, writtens),
     *(waitings(), signals, seals, proposals, pages, tokens, layouts, departures, erasures()),
 )
 

@@ -4,10 +4,10 @@ import pytest
 
 from actonce_crdt import (
     BlobRef,
-    Cell,
     Claim,
     Done,
     Intent,
+    MemoryWrite,
     Receipt,
     Step,
     Task,
@@ -31,7 +31,7 @@ def records_with(value):
         Step("k/1/1.a.1", 1, "a", "k/1", 1, 1, 0, "", 0, "plan", "", value),
         Intent("k/1/#1", 1, "a", "k/1", 1, "room", value),
         Receipt("k/1/#1", 1, "a", 1, value),
-        Cell("r/name", 1, "a", value, (), 0, ""),
+        MemoryWrite("r/name", 1, "a", value, (), 0, ""),
     ]
 
 

@@ -6,37 +6,37 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actonce_crdt import Cell, CellState, State, Tally, TallyState, pack_value, parse_place, place, unpack_value
+from actonce_crdt import MemoryWrite, PlaceState, State, Tally, TallyState, pack_value, parse_place, place, unpack_value
 from actonce_crdt.memory import state as memory
 
-from .records import cells, tallies
+from .records import memory_writes, tallies
 
 ONE = st.just("key")
-cell_states = st.lists(cells(ONE), max_size=4).map(lambda found: held(*found))
+place_states = st.lists(memory_writes(ONE), max_size=4).map(lambda found: held(*found))
 tally_states = st.lists(tallies(ONE), max_size=4).map(lambda found: counted(*found))
 
 
-def held(*found: Cell) -> CellState:
-    return reduce(memory.join_cells, map(memory.lift_cell, found), CellState())
+def held(*found: MemoryWrite) -> PlaceState:
+    return reduce(memory.join_places, map(memory.lift_write, found), PlaceState())
 
 
 def counted(*found: Tally) -> TallyState:
     return reduce(memory.join_tallies, map(memory.lift_tally, found), TallyState())
 
 
-@given(cell_states, cell_states, cell_states)
-def test_place_laws(a: CellState, b: CellState, c: CellState) -> None:
-    assert memory.join_cells(a, b) == memory.join_cells(b, a)
-    assert memory.join_cells(memory.join_cells(a, b), c) == memory.join_cells(a, memory.join_cells(b, c))
-    assert memory.join_cells(a, a) == a
-    assert memory.join_cells(a, CellState()) == a
-    both = memory.join_cells(a, b)
-    assert memory.join_cells(both, a) == both
+@given(place_states, place_states, place_states)
+def test_place_laws(a: PlaceState, b: PlaceState, c: PlaceState) -> None:
+    assert memory.join_places(a, b) == memory.join_places(b, a)
+    assert memory.join_places(memory.join_places(a, b), c) == memory.join_places(a, memory.join_places(b, c))
+    assert memory.join_places(a, a) == a
+    assert memory.join_places(a, PlaceState()) == a
+    both = memory.join_places(a, b)
+    assert memory.join_places(both, a) == both
 
 
-@given(st.lists(cells(ONE), min_size=1, max_size=4))
-def test_many_writes_at_once_are_joined_as_one_by_one(found: list[Cell]) -> None:
-    assert memory.lift_cells(found) == held(*found)
+@given(st.lists(memory_writes(ONE), min_size=1, max_size=4))
+def test_many_writes_at_once_are_joined_as_one_by_one(found: list[MemoryWrite]) -> None:
+    assert memory.lift_writes(found) == held(*found)
 
 
 @given(tally_states, tally_states, tally_states)
@@ -52,20 +52,20 @@ class Writer:
     """A replica that writes to one place, on what it has seen."""
 
     def __init__(self, name: str) -> None:
-        self.name, self.state, self.stamp = name, CellState(), 0
+        self.name, self.state, self.stamp = name, PlaceState(), 0
 
-    def write(self, value: object, *, expires_ms: int = 0) -> Cell:
+    def write(self, value: object, *, expires_ms: int = 0) -> MemoryWrite:
         self.stamp = max(self.stamp, *(stamp for _, stamp in self.state.context()), 0) + 1
         packed = b"" if value is None else pack_value(str(value))
-        cell = Cell("r:k", self.stamp, self.name, packed, self.state.context(), expires_ms, "")
-        self.state = memory.join_cells(self.state, memory.lift_cell(cell))
-        return cell
+        entry = MemoryWrite("r:k", self.stamp, self.name, packed, self.state.context(), expires_ms, "")
+        self.state = memory.join_places(self.state, memory.lift_write(entry))
+        return entry
 
     def hear(self, other: Writer) -> None:
-        self.state = memory.join_cells(self.state, other.state)
+        self.state = memory.join_places(self.state, other.state)
 
     def values(self, now_ms: int = 0) -> list[object]:
-        return [unpack_value(cell.value) for cell in self.state.values(now_ms)]
+        return [unpack_value(write.value) for write in self.state.values(now_ms)]
 
 
 steps = st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from(["write", "erase", "hear"]), st.sampled_from("abc")))
@@ -75,17 +75,17 @@ steps = st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from(["write", "er
 def test_a_write_is_replaced_only_by_one_who_had_seen_it(history: list[tuple[str, str, str]]) -> None:
     """Against the definition: all writes, and for each the set of those that its writer knew."""
     writers = {name: Writer(name) for name in "abc"}
-    known: dict[str, set[Cell]] = {name: set() for name in "abc"}
-    replaced: dict[Cell, set[Cell]] = {}
+    known: dict[str, set[MemoryWrite]] = {name: set() for name in "abc"}
+    replaced: dict[MemoryWrite, set[MemoryWrite]] = {}
     for name, what, other in history:
         if what == "hear":
             writers[name].hear(writers[other])
             known[name] |= known[other]
         else:
-            cell = writers[name].write(None if what == "erase" else len(replaced))
-            replaced[cell] = set(known[name])
-            known[name].add(cell)
-        expected = known[name] - set().union(*(replaced[cell] for cell in known[name]))
+            write = writers[name].write(None if what == "erase" else len(replaced))
+            replaced[write] = set(known[name])
+            known[name].add(write)
+        expected = known[name] - set().union(*(replaced[write] for write in known[name]))
         assert set(writers[name].state.live) == expected
         records = writers[name].state.records()
         assert set(held(*records).live) == expected, "what is written anew by compaction means the same"
@@ -131,8 +131,8 @@ def test_a_counter_adds_up_what_each_journal_says_last() -> None:
 
 def test_the_state_knows_its_names() -> None:
     state = State()
-    one = Cell(place("m", "users", "ada"), 1, "a", b"123", (), 0, "t")
-    two = Cell(place("m", "users", "ada"), 2, "b", b"12345", (("a", 1),), 0, "t")
+    one = MemoryWrite(place("m", "users", "ada"), 1, "a", b"123", (), 0, "t")
+    two = MemoryWrite(place("m", "users", "ada"), 2, "b", b"12345", (("a", 1),), 0, "t")
     state.add((1, 0), one)
     assert state.remembered == ["users"]
     state.add((2, 0), two)
@@ -140,28 +140,28 @@ def test_the_state_knows_its_names() -> None:
     assert state.remembered == ["posts", "users"]
     assert state.writes("users") == [one, two]
     state.remove((2, 0))
-    assert state.cells[one.key].live == (one,)
+    assert state.place_states[one.key].live == (one,)
     state.remove((1, 0))
     state.remove((2, 1))
     assert state.remembered == []
 
 
 def test_taking_away_what_was_replaced_does_not_join_all_that_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    join, joins = memory.join_cells, list[CellState]()
+    join, joins = memory.join_places, list[PlaceState]()
 
-    def counted_join(a: CellState, b: CellState) -> CellState:
+    def counted_join(a: PlaceState, b: PlaceState) -> PlaceState:
         joins.append(a)
         return join(a, b)
 
-    monkeypatch.setattr(memory, "join_cells", counted_join)
-    state, old = State(), [Cell("r:k", stamp, "a", b"x", (), 0, "") for stamp in range(1, 51)]
-    new = [Cell("r:k", stamp, "b", b"x", (("a", 50),), 0, "") for stamp in range(51, 101)]
-    for number, cell in enumerate([*old, *new]):
-        state.add((1, number), cell)
-    before, joins[:] = state.cells["r:k"], []
+    monkeypatch.setattr(memory, "join_places", counted_join)
+    state, old = State(), [MemoryWrite("r:k", stamp, "a", b"x", (), 0, "") for stamp in range(1, 51)]
+    new = [MemoryWrite("r:k", stamp, "b", b"x", (("a", 50),), 0, "") for stamp in range(51, 101)]
+    for number, write in enumerate([*old, *new]):
+        state.add((1, number), write)
+    before, joins[:] = state.place_states["r:k"], []
     for number in range(len(old)):
         state.remove((1, number))
-    assert (state.cells["r:k"], len(before.live)) == (before, 50)
+    assert (state.place_states["r:k"], len(before.live)) == (before, 50)
     assert joins == []
 
 

@@ -146,7 +146,7 @@ def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], R
         *state.departures.values(),
         *filter(None, [state.version_entry]),
         *(record for quota in state.quotas.values() for record in quota.records()),
-        *(cell for place in state.cells.values() for cell in place.records()),
+        *(write for place in state.place_states.values() for write in place.records()),
         *(word for counter in state.tallies.values() for word in counter.records()),
         *(record for control in state.controls.values() for record in control.records()),
         *(record for record in present.values() if isinstance(record, Unknown | Written | Seal | Proposal)),

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from .entries import Cell, Clear, Lost, Tally
+from .entries import Clear, Lost, MemoryWrite, Tally
 
 WRITERS_MAX: Final = 256
 """Authors that `Writers` tells apart. Those that wrote longest ago share one stamp."""
@@ -53,7 +53,7 @@ class ClearState:
         """Entries whose join is this state."""
         return self.clears
 
-    def covers(self, write: Cell | Lost | Tally) -> bool:
+    def covers(self, write: MemoryWrite | Lost | Tally) -> bool:
         """Whether this write to the name was deleted."""
         return any(reaches(clear, write.key) and write.stamp <= _until(clear, write.author) for clear in self.clears)
 
@@ -89,7 +89,7 @@ def includes(a: Clear, b: Clear) -> bool:
     return all(stamp <= max(a.others, seen.get(author, 0)) for author, stamp in b.seen)
 
 
-def note_writer(writers: Writers, record: Cell | Tally | Clear) -> None:
+def note_writer(writers: Writers, record: MemoryWrite | Tally | Clear) -> None:
     """Raise `writers` to include this write and everything that it replaces."""
     if not isinstance(record, Tally):
         for author, stamp in record.seen:

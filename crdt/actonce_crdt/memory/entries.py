@@ -3,11 +3,11 @@
 from actonce_crdt.facts import Blob, Bounds, Count, Fact, Increments, Key, MaybeKey, Seen, Stamp, StampedKeys
 
 
-class Cell(Fact, frozen=True, tag="cell"):
-    """A write by `author` to one memory location, on behalf of `task` ("" for an operator).
+class MemoryWrite(Fact, frozen=True, tag="cell"):
+    """A write by `author` to one place in memory, on behalf of `task` ("" for an operator).
 
     `value` is `pack_value` bytes, or empty for a deletion. `seen` holds (author, stamp) pairs, sorted by author: the
-    write replaces each author's writes to this location up to that stamp. From `expires_ms` on (unix milliseconds; 0
+    write replaces each author's writes to this place up to that stamp. From `expires_ms` on (unix milliseconds; 0
     for never) the value counts as deleted.
     """
 
@@ -30,7 +30,7 @@ class Tally(Fact, frozen=True, tag="tally"):
 
 
 class Lost(Fact, frozen=True, tag="lost"):
-    """The `Cell` with this key, stamp and author belongs to an outcome that lost."""
+    """The `MemoryWrite` with this key, stamp and author belongs to an outcome that lost."""
 
 
 class Void(Fact, frozen=True, tag="void"):
@@ -62,11 +62,11 @@ class Written(Fact, frozen=True, tag="written"):
     """The memory writes of the next outcome that `author` records for the task `key`.
 
     `counts` holds (counter, journal, plus before, plus after, minus before, minus after). The other fields hold (key,
-    stamp): `items` of appended list items, `cells` of writes to registers, sets and maps, and `final` of writes that
+    stamp): `items` of appended list items, `puts` of writes to registers, sets and maps, and `final` of writes that
     cannot be undone, which are text edits and deletions from lists and of names. See `corrections`.
     """
 
     counts: Increments
     items: StampedKeys
-    cells: StampedKeys
+    puts: StampedKeys
     final: StampedKeys

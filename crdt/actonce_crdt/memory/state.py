@@ -15,7 +15,7 @@ ranges of them that are void: increments of outcomes that lost, and everything b
 A write that is marked `Lost` never wins against another write. It is hidden if a write that counts has seen everything
 that it replaced. Otherwise it stays as the last value of a conflict, because it may carry what other tasks wrote.
 
-Not guaranteed: anything if an author's stamps at one location go backwards (see `CellState.later`). That requires a
+Not guaranteed: anything if an author's stamps at one location go backwards (see `PlaceState.later`). That requires a
 lost journal *and* a clock that was set back.
 """
 
@@ -28,10 +28,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from actonce_crdt.blobs import distinct_cells
+from actonce_crdt.blobs import distinct_writes
 from actonce_crdt.lattice import each_greatest
 
-from .entries import Cell, Lost, Tally, Void
+from .entries import Lost, MemoryWrite, Tally, Void
 from .spans import count_below, union
 
 SHAPES: Final = {"r": "register", "s": "set", "m": "map", "l": "list", "c": "counter", "t": "text"}
@@ -62,42 +62,42 @@ def parse_place(key: str) -> tuple[str, str, str] | None:
     return (shape, name, member) if colon and nul and shape in SHAPES else None
 
 
-class CellState(Struct, frozen=True, gc=False):
-    """The joined state of one memory location."""
+class PlaceState(Struct, frozen=True, gc=False):
+    """The joined state of one place in memory."""
 
     seen: tuple[tuple[str, int], ...] = ()
     """Author -> stamp: writes up to it are replaced."""
-    live: tuple[Cell, ...] = ()
+    live: tuple[MemoryWrite, ...] = ()
     """The writes that nobody replaced, by (stamp, author, value), the newest first. More than one: concurrent."""
     lost: tuple[Lost, ...] = ()
     """The marks on writes that nobody replaced, by (stamp, author). A mark may arrive before its write."""
 
-    def records(self) -> tuple[Cell | Lost, ...]:
+    def records(self) -> tuple[MemoryWrite | Lost, ...]:
         """Entries whose join is this state, for all that writers who follow the rules can have written."""
         return (*self.live, *self.lost)
 
-    def counted(self) -> tuple[Cell, ...]:
+    def counted(self) -> tuple[MemoryWrite, ...]:
         """`live` without the writes of losing outcomes that others make redundant, and with the rest of them last."""
         if not self.lost:
             return self.live
         marks = {(mark.author, mark.stamp) for mark in self.lost}
-        winners = [cell for cell in self.live if (cell.author, cell.stamp) not in marks]
-        losers = [cell for cell in self.live if (cell.author, cell.stamp) in marks]
-        return (*winners, *(cell for cell in losers if not any(_has_seen(one, cell.seen) for one in winners)))
+        winners = [write for write in self.live if (write.author, write.stamp) not in marks]
+        losers = [write for write in self.live if (write.author, write.stamp) in marks]
+        return (*winners, *(write for write in losers if not any(_has_seen(one, write.seen) for one in winners)))
 
-    def values(self, now_ms: int) -> list[Cell]:
+    def values(self, now_ms: int) -> list[MemoryWrite]:
         """The values to be read, the winner first: neither removals nor expired."""
-        return [cell for cell in self.counted() if cell.value and not 0 < cell.expires_ms <= now_ms]
+        return [write for write in self.counted() if write.value and not 0 < write.expires_ms <= now_ms]
 
-    def different(self, now_ms: int) -> list[Cell]:
+    def different(self, now_ms: int) -> list[MemoryWrite]:
         """`values` without duplicates, keeping the newest of each. Two or more are a conflict."""
-        return distinct_cells(self.values(now_ms))
+        return distinct_writes(self.values(now_ms))
 
     def context(self) -> tuple[tuple[str, int], ...]:
         """The `seen` of a write by somebody who knows this state."""
         known = dict(self.seen)
-        for cell in self.live:
-            known[cell.author] = max(cell.stamp, known.get(cell.author, 0))
+        for write in self.live:
+            known[write.author] = max(write.stamp, known.get(write.author, 0))
         return tuple(sorted(known.items()))
 
     def later(self, author: str, stamp: int) -> int:
@@ -128,41 +128,43 @@ class TallyState:
         return total
 
 
-def lift_cell(cell: Cell | Lost) -> CellState:
+def lift_write(write: MemoryWrite | Lost) -> PlaceState:
     """The state that one entry alone stands for."""
-    if isinstance(cell, Lost):
-        return CellState(lost=(cell,))
-    return CellState(cell.seen, (cell,) if cell.stamp > dict(cell.seen).get(cell.author, -1) else ())
+    if isinstance(write, Lost):
+        return PlaceState(lost=(write,))
+    return PlaceState(write.seen, (write,) if write.stamp > dict(write.seen).get(write.author, -1) else ())
 
 
-def lift_cells(records: Collection[Cell | Lost]) -> CellState:
+def lift_writes(records: Collection[MemoryWrite | Lost]) -> PlaceState:
     """The state that these entries stand for together: hundreds of values may be in conflict."""
     if len(records) == 1:
-        return lift_cell(*records)
-    cells = [one for one in records if isinstance(one, Cell)]
-    return _hold([cell.seen for cell in cells], cells, [one for one in records if isinstance(one, Lost)])
+        return lift_write(*records)
+    writes = [one for one in records if isinstance(one, MemoryWrite)]
+    return _hold([write.seen for write in writes], writes, [one for one in records if isinstance(one, Lost)])
 
 
-def join_cells(a: CellState, b: CellState) -> CellState:
+def join_places(a: PlaceState, b: PlaceState) -> PlaceState:
     """Least upper bound: a function of the set of writes, whatever their order."""
     return a if a == b else _hold((a.seen, b.seen), (*a.live, *b.live), (*a.lost, *b.lost))
 
 
-def _hold(replaced: Iterable[tuple[tuple[str, int], ...]], cells: Iterable[Cell], lost: Iterable[Lost]) -> CellState:
+def _hold(
+    replaced: Iterable[tuple[tuple[str, int], ...]], writes: Iterable[MemoryWrite], lost: Iterable[Lost]
+) -> PlaceState:
     seen: dict[str, int] = {}
     for author, stamp in chain.from_iterable(replaced):
         seen[author] = max(stamp, seen.get(author, 0))
-    live = {cell for cell in cells if cell.stamp > seen.get(cell.author, -1)}
+    live = {write for write in writes if write.stamp > seen.get(write.author, -1)}
     marks = {mark for mark in lost if mark.stamp > seen.get(mark.author, -1)}
-    return CellState(
+    return PlaceState(
         seen=tuple(sorted(seen.items())),
         live=tuple(sorted(live, key=_ORDER, reverse=True)),
         lost=tuple(sorted(marks, key=lambda mark: (mark.stamp, mark.author))),
     )
 
 
-def _has_seen(cell: Cell, writes: Iterable[tuple[str, int]]) -> bool:
-    seen = dict(cell.seen)
+def _has_seen(write: MemoryWrite, writes: Iterable[tuple[str, int]]) -> bool:
+    seen = dict(write.seen)
     return all(stamp <= seen.get(author, -1) for author, stamp in writes)
 
 

@@ -15,7 +15,7 @@ from actonce.mesh.session import PeerSession
 from actonce.mesh.texts import Texts
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import proposed_text
-from actonce_crdt import EMPTY_UPDATE, Cell, UpdateGap, UpdateInvalid
+from actonce_crdt import EMPTY_UPDATE, MemoryWrite, UpdateGap, UpdateInvalid
 
 WAIT_S_MAX = 10.0
 """After this long, the edits that one builds on count as lost with their replica, and work goes on."""
@@ -45,9 +45,9 @@ class LateEdits:
         self.sessions: dict[str, PeerSession] = {}
         """The links on which we have had to read an archive."""
 
-    def edit_read(self, cell: Cell) -> None:
+    def edit_read(self, write: MemoryWrite) -> None:
         """A peer has brought the entry that records an edit."""
-        if not self._texts.is_integrating and (update := proposed_text(self._ledger.state, cell)):
+        if not self._texts.is_integrating and (update := proposed_text(self._ledger.state, write)):
             self.updates[update] = self._now() + WAIT_S_MAX
 
     def archive_needed(self, session: PeerSession) -> None:

@@ -85,7 +85,7 @@ def lists_follow_the_turns(cluster: Cluster) -> Iterator[str]:
         for conversation, log in cluster.turns.conversations.items():
             winners = {begun.task: begun for begun in _winners(engine, log)}
             for name in [name for name, shape in store.names(scope_of(conversation)) if shape == "l"]:
-                tasks = [cell.task for _, state in store.scan("l", name) for cell in state.values(0)[:1]]
+                tasks = [write.task for _, state in store.scan("l", name) for write in state.values(0)[:1]]
                 for first, second in pairwise(task for task in tasks if task in winners):
                     seen = winners[first].outcomes.get(second)
                     times = sorted((winners[second].at, winners[first].at))

@@ -53,7 +53,7 @@ def _violations(engine: Engine, commits: Commits, uncorrected: set[str]) -> Iter
         if value != totals[name]:
             yield f"the counter {name!r} is {value}, and the winning outcomes added {totals[name]}"
     for name in sorted(items.keys() - unchecked):
-        found = Counter(cell.value for _, state in store.scan("l", name) for cell in state.values(0)[:1])
+        found = Counter(entry.value for _, state in store.scan("l", name) for entry in state.values(0)[:1])
         if extra := (found - items[name]).total():
             yield f"the list {name!r} has {extra} items that no winning outcome appended"
         if name not in shrunk and (missing := (items[name] - found).total()):

@@ -11,7 +11,7 @@ from msgspec.msgpack import Decoder, Encoder
 from actonce.core.archive import ArchiveRow, OpenTask, RowFlag
 from actonce.storage.archive_rows import OPEN, RowInvalid, is_task_key, read_contents, subject
 from actonce.storage.refusals import count_refusals
-from actonce_crdt import ERASED, MOVED, Cell, Clear, Erase, Tally, cleared_name
+from actonce_crdt import ERASED, MOVED, Clear, Erase, MemoryWrite, Tally, cleared_name
 from actonce_crdt.memory.clears import OTHERS, join_writers, note_writer
 
 FINGERPRINT_MODULUS = 1 << 63
@@ -101,7 +101,7 @@ class ArchiveHead(Struct):
             self.sweep_due = True
         with suppress(RowInvalid):
             for record in read_contents(row.data).records:
-                if isinstance(record, Cell | Tally | Clear):
+                if isinstance(record, MemoryWrite | Tally | Clear):
                     note_writer(self.writers, record)
                 elif isinstance(record, Erase):
                     self.has_erasures = True

@@ -20,8 +20,6 @@ from actonce.core.archive import LIVE, ArchiveRow, RowFlag
 from actonce.core.attributes import attributes_of, search_terms
 from actonce.storage.open_tasks import describe
 from actonce_crdt import (
-    Cell,
-    CellState,
     Claim,
     Clear,
     ClearState,
@@ -34,6 +32,8 @@ from actonce_crdt import (
     Intent,
     Lost,
     MemoryRecord,
+    MemoryWrite,
+    PlaceState,
     Receipt,
     Record,
     State,
@@ -44,7 +44,7 @@ from actonce_crdt import (
     Void,
     cleared_name,
     decode,
-    distinct_cells,
+    distinct_writes,
     encode,
     fold_task,
     is_dismissed,
@@ -56,7 +56,7 @@ from actonce_crdt.erasure.state import ERASE_PREFIX, join_erasures
 from actonce_crdt.hashing import feed
 from actonce_crdt.history.proposals import spent_parts
 from actonce_crdt.memory.clears import lift_clears
-from actonce_crdt.memory.state import lift_cells, lift_tallies
+from actonce_crdt.memory.state import lift_tallies, lift_writes
 
 CHECKSUM_BYTES = 8
 
@@ -318,12 +318,12 @@ def _is_disputed(records: Iterable[Record]) -> bool:
     return len(claimants) > 1 or len(writers) > 1
 
 
-def _join_memory(key: str, records: list[Record]) -> CellState | TallyState | ClearState:
+def _join_memory(key: str, records: list[Record]) -> PlaceState | TallyState | ClearState:
     if cleared_name(key) is not None:
         return lift_clears(one for one in records if isinstance(one, Clear))
     if key.startswith("c:"):
         return lift_tallies([one for one in records if isinstance(one, Tally | Void)])
-    return lift_cells([one for one in records if isinstance(one, Cell | Lost)])
+    return lift_writes([one for one in records if isinstance(one, MemoryWrite | Lost)])
 
 
 def erasure_in(contents: Contents) -> Erase | None:
@@ -336,17 +336,17 @@ def _memory_row(key: str, contents: Contents) -> ArchiveRow:
     records = contents.records
     encoded = {record: data for data, record in contents.entries.items()}
     state = _join_memory(subject(key), records)
-    cells = state if isinstance(state, CellState) else CellState()
+    place_state = state if isinstance(state, PlaceState) else PlaceState()
     unreadable = [data for data, record in contents.entries.items() if record is None]
     erasure = erasure_in(contents) if subject(key).startswith(ERASE_PREFIX) else None
     kept = state.records() if erasure is None else (erasure,)
     joined = {encoded.get(record) or encode(record) for record in kept}
     data = _pack([contents.damaged_at, *sorted(joined.union(unreadable))])
-    values = [cell for cell in cells.live if cell.value]
+    values = [write for write in place_state.live if write.value]
     flags = RowFlag.INCOMPLETE if contents.incomplete else 0
-    if len(values) > 1 and len(distinct_cells(cell for cell in cells.counted() if cell.value)) > 1:
+    if len(values) > 1 and len(distinct_writes(write for write in place_state.counted() if write.value)) > 1:
         flags |= RowFlag.CONFLICT
-    expiries = [cell.expires_ms for cell in values]
+    expiries = [write.expires_ms for write in values]
     return ArchiveRow(
         key=key,
         kind="",

@@ -26,11 +26,11 @@ from actonce.storage.archive_rows import (
 from actonce.storage.scopes import scope_of_key
 from actonce.storage.slots import HeldSlots
 from actonce_crdt import (
-    Cell,
     Clear,
     ClearState,
     Erase,
     Lost,
+    MemoryWrite,
     Record,
     cleared_name,
     corrections,
@@ -40,7 +40,7 @@ from actonce_crdt import (
 )
 from actonce_crdt.erasure.state import covers
 from actonce_crdt.memory.clears import clear_keys, key_name, lift_clears, reaches
-from actonce_crdt.memory.state import lift_cells
+from actonce_crdt.memory.state import lift_writes
 
 SWEEP_ROWS = 128
 """Rows that one turn of the sweep may visit."""
@@ -50,7 +50,7 @@ EXPIRY_SCAN_S = 1.0
 EXPIRY_MARGIN_MS = 60_000
 """An expired value is kept this much longer, for readers whose clock is behind."""
 
-CELL_SHAPES = "lmrst"
+WRITE_SHAPES = "lmrst"
 
 
 def row_range(shape: str, name: str) -> tuple[str, str]:
@@ -133,15 +133,15 @@ class ArchivedMemory:
         if contents.incomplete and self._deleted_at(key, contents) >= contents.damaged_at:
             contents = Contents(contents.entries)  # whatever is missing would be deleted now
         parsed = parse_place(key)
-        if parsed is None or parsed[0] not in CELL_SHAPES:
+        if parsed is None or parsed[0] not in WRITE_SHAPES:
             return contents
         clears = self._clears(parsed[0], parsed[1])
         records = contents.records
-        if not clears.clears and not [one for one in records if type(one) is Cell and one.expires_ms]:
+        if not clears.clears and not [one for one in records if type(one) is MemoryWrite and one.expires_ms]:
             return contents
-        state = lift_cells([one for one in records if isinstance(one, Cell | Lost)])
-        cells = _without_expired([cell for cell in state.live if not clears.covers(cell)], self._expired_until_ms())
-        kept: set[Record] = {*cells, *(mark for mark in state.lost if not clears.covers(mark))}
+        state = lift_writes([one for one in records if isinstance(one, MemoryWrite | Lost)])
+        writes = _without_expired([write for write in state.live if not clears.covers(write)], self._expired_until_ms())
+        kept: set[Record] = {*writes, *(mark for mark in state.lost if not clears.covers(mark))}
         entries = {data: one for data, one in contents.entries.items() if one is None or one in kept}
         return Contents(entries, contents.damaged_at).with_records(one for one in kept if one not in entries.values())
 
@@ -206,7 +206,7 @@ class ArchivedMemory:
         if bounds and all(bounds):
             return [(row_range("l", name)[0], memory_key(place("l", name, max(bounds))) + "\0")]
         damaged = {subject(key)[0] for key in self._archive.incomplete if key_name(subject(key)) == name}
-        return [row_range(shape, name) for shape in sorted({*CELL_SHAPES, *damaged})]
+        return [row_range(shape, name) for shape in sorted({*WRITE_SHAPES, *damaged})]
 
     def refilter(self, key: str) -> None:
         """Bring a row into the normal form."""
@@ -232,13 +232,13 @@ def _clears_in(row: ArchiveRow) -> list[Clear]:
     return [one for one in read_contents(row.data).records if isinstance(one, Clear)]
 
 
-def _without_expired(cells: list[Cell], until_ms: int) -> list[Cell]:
+def _without_expired(writes: list[MemoryWrite], until_ms: int) -> list[MemoryWrite]:
     """Once all values of a place have expired, keep only what they replaced, so that it cannot come back.
 
     Each replica does so by its own clock. Until then it ignores the emptied copies of others.
     """
-    values = [cell for cell in cells if cell.value]
-    if all(0 < cell.expires_ms <= until_ms for cell in values):
-        return [replace(cell, value=b"") for cell in cells if cell.seen or not cell.value]
-    emptied = {replace(cell, value=b"") for cell in values}
-    return [cell for cell in cells if cell not in emptied]
+    values = [write for write in writes if write.value]
+    if all(0 < write.expires_ms <= until_ms for write in values):
+        return [replace(write, value=b"") for write in writes if write.seen or not write.value]
+    emptied = {replace(write, value=b"") for write in values}
+    return [write for write in writes if write not in emptied]

@@ -13,7 +13,7 @@ from operator import attrgetter
 
 from msgspec import MsgspecError, Struct, msgpack
 
-from actonce_crdt import Cell, Done, EntryId, EntryInvalid, Proposal, Record, State, Tally, decode, parse_ref
+from actonce_crdt import Done, EntryId, EntryInvalid, MemoryWrite, Proposal, Record, State, Tally, decode, parse_ref
 from actonce_crdt.blobs import VALUE_FIELDS
 from actonce_crdt.entries import reencode
 from actonce_crdt.memory.clears import key_name
@@ -77,7 +77,7 @@ def due_proposals(state: State, task: str) -> list[Staged]:
     return list(_assemble(part for part in parts.values() if is_open(state, part))) if parts else []
 
 
-def unpublished_writes(state: State, name: str) -> list[Cell | Tally]:
+def unpublished_writes(state: State, name: str) -> list[MemoryWrite | Tally]:
     """List the writes to a name in memory that have their stamps, and may yet take effect. Any thread.
 
     An ignored proposal is among them, since a later seal may revive it.
@@ -87,10 +87,10 @@ def unpublished_writes(state: State, name: str) -> list[Cell | Tally]:
     groups: list[dict[str, Proposal] | dict[EntryId, Record]] = [*state.unpublished.values(), *state.ignored.values()]
     parts = {one for group in groups for one in list(group.values()) if type(one) is Proposal and is_open(state, one)}
     records = (record for staged in _assemble(parts, holding=f":{name}\0".encode()) for record in staged.records)
-    return [record for record in records if isinstance(record, Cell | Tally) and key_name(record.key) == name]
+    return [record for record in records if isinstance(record, MemoryWrite | Tally) and key_name(record.key) == name]
 
 
-def proposed_text(state: State, edit: Cell) -> bytes:
+def proposed_text(state: State, edit: MemoryWrite) -> bytes:
     """Return the update of the texts that was proposed with this entry, or b"" if none is known."""
     parts = {record for record in state.entries_about(edit.task).values() if type(record) is Proposal}
     return next((staged.body.text for staged in _assemble(parts, holding=reencode(edit))), b"")

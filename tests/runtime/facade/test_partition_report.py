@@ -7,11 +7,11 @@ import pytest
 
 from actonce.facade.status import partition_report
 from actonce_crdt import (
-    Cell,
     Claim,
     Done,
     Doubt,
     Intent,
+    MemoryWrite,
     Receipt,
     Record,
     Reopen,
@@ -153,8 +153,11 @@ def test_the_order_of_arrival_does_not_matter(records: tuple[Record, ...]) -> No
 
 def test_concurrent_values_in_memory_are_listed_and_those_that_were_replaced_are_not() -> None:
     key = place("r", "mood")
-    one, other = Cell(key, 5, "a", pack_value("good"), (), 0, ""), Cell(key, 6, "b", pack_value("bad"), (), 0, "")
-    later = Cell(key, 7, "a", pack_value("fair"), (("a", 5), ("b", 6)), 0, "")
+    one, other = (
+        MemoryWrite(key, 5, "a", pack_value("good"), (), 0, ""),
+        MemoryWrite(key, 6, "b", pack_value("bad"), (), 0, ""),
+    )
+    later = MemoryWrite(key, 7, "a", pack_value("fair"), (("a", 5), ("b", 6)), 0, "")
     (row,) = partition_report.report(state_of(one, other))["memory"]
     assert (row["shape"], row["name"]) == ("register", "mood")
     assert sorted((value["by"], value["value"]) for value in row["values"]) == [("a", "good"), ("b", "bad")]

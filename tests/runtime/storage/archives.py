@@ -12,7 +12,7 @@ from actonce.storage.archive_rows import Contents, make_row, memory_key, read_co
 from actonce.storage.blobs.files import BlobFiles
 from actonce.storage.migrations.formats import has_archive, write_format
 from actonce.storage.sqlite.journal import open_journal
-from actonce_crdt import VERSION_KEY, BlobRef, Cell, Document, MeshVersion, Task, encode, place
+from actonce_crdt import VERSION_KEY, BlobRef, Document, MemoryWrite, MeshVersion, Task, encode, place
 
 PAGE_BYTES = 4096
 ROW_BLOB = b"a large value of an archived task"
@@ -27,12 +27,12 @@ def task_row(number, payload=b"x" * 300):
     return make_row(task_key(f"reply/{number}"), Contents.of([task(number, payload)]))
 
 
-def cell(name, value, stamp=5, seen=()):
-    return Cell(place("r", name), stamp, "a", value, seen, 0, "")
+def memory_write(name, value, stamp=5, seen=()):
+    return MemoryWrite(place("r", name), stamp, "a", value, seen, 0, "")
 
 
 def memory_row(name, value):
-    return make_row(memory_key(place("r", name)), Contents.of([cell(name, value)]))
+    return make_row(memory_key(place("r", name)), Contents.of([memory_write(name, value)]))
 
 
 def batch_of(rows, head=None, deletes=()):

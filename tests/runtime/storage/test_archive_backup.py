@@ -10,10 +10,10 @@ from tests.runtime.storage.archives import (
     ROW_BLOB,
     archived,
     batch_of,
-    cell,
     downgrade,
     execute,
     memory_row,
+    memory_write,
     opened,
     recovered_from,
     stored_rows,
@@ -180,9 +180,9 @@ def test_a_lost_blob_is_named_and_left_out_only_on_request(tmp_path):
 
 
 def test_renewal_drops_only_tombstones_that_hide_nothing(tmp_path):
-    removal = cell("removed in the document", b"", stamp=9, seen=(("a", 5),))
+    removal = memory_write("removed in the document", b"", stamp=9, seen=(("a", 5),))
     kept = [memory_row("removed in the document", b"\x01"), memory_row("removed in the archive", b"")]
-    entries = [removal, cell("removed in the archive", b"\x01", stamp=2)]
+    entries = [removal, memory_write("removed in the archive", b"\x01", stamp=2)]
     gone = memory_row("gone", b"")
     rows = archived(tmp_path / "a", more_rows=[*kept, gone], more_entries=entries)
     maintenance.export(tmp_path / "a", tmp_path / "state")

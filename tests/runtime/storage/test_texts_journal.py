@@ -15,7 +15,7 @@ from actonce.storage.recovery import make_document, make_texts, salvaged
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.journal import open_journal
-from actonce_crdt import Cell, Document, TextDocument, encode, place
+from actonce_crdt import Document, MemoryWrite, TextDocument, encode, place
 
 
 def test_an_edit_and_the_outcome_are_one_append_and_one_message() -> None:
@@ -103,11 +103,11 @@ def test_an_import_that_renews_gives_up_what_only_grows(tmp_path: Path) -> None:
     """How texts came about, and the ids of those who wrote. A removal stays, since it may hide an archived value."""
     mood, gone = place("r", "mood"), place("s", "seen", "x")
     kept, was, erased = (
-        *(Cell(mood, 1, "a", b"v", (), 0, ""), Cell(gone, 2, "a", b"v", (), 0, "")),
-        Cell(gone, 3, "b", b"", (("a", 2),), 0, ""),
+        *(MemoryWrite(mood, 1, "a", b"v", (), 0, ""), MemoryWrite(gone, 2, "a", b"v", (), 0, "")),
+        MemoryWrite(gone, 3, "b", b"", (("a", 2),), 0, ""),
     )
-    cells = Document("b", 8).append([encode(cell) for cell in (kept, was, erased)])
-    write_journal(tmp_path / "one", [*rows_of_texts(), Row(UPDATE, cells.update)])
+    writes = Document("b", 8).append([encode(write) for write in (kept, was, erased)])
+    write_journal(tmp_path / "one", [*rows_of_texts(), Row(UPDATE, writes.update)])
     assert maintenance.export(tmp_path / "one", tmp_path / "file")["entries"] == 7
     made = maintenance.import_(tmp_path / "two", tmp_path / "file", agent="kevin", replica="b", renew=True)
     recovered, _ = journal_store.read(tmp_path / "two" / journal_store.FILE_NAME, agent="kevin", replica="b")

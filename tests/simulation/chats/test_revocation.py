@@ -139,8 +139,8 @@ def test_a_token_in_use_ends_even_if_its_revocation_is_archived_before_its_next_
         await operator.ask(REVOKE, {})
         for number in range(30):
             await operator.send("hi", conversation=number)
-        resident = [engine.ledger.state.cells for engine in operator.lab.live()]
-        await operator.lab.sure(lambda: not any("token-revocations" in key for cells in resident for key in cells))
+        resident = [engine.ledger.state.place_states for engine in operator.lab.live()]
+        await operator.lab.sure(lambda: not any("token-revocations" in key for places in resident for key in places))
         assert await statuses(user, "abc") == {401}
 
     run(scenario)

@@ -120,7 +120,7 @@ class Chat(Lab):
 
     def items(self, name="a"):
         states = self.engine(name).memory.store.scan("l", scope_of(f"chat/{self.key}") + "history")
-        return [unpack_value(cell.value) for _, state in states for cell in state.values(0)]
+        return [unpack_value(write.value) for _, state in states for write in state.values(0)]
 
     async def settle(self):
         """Wait for all work, and apply every checker."""

@@ -81,11 +81,11 @@ class Waiting(Reminders):
 
     def items(self):
         states = self.live()[0].memory.store.scan("l", scope_of(ADA) + "all")
-        return [unpack_value(cell.value) for _, state in states for cell in state.values(0)]
+        return [unpack_value(write.value) for _, state in states for write in state.values(0)]
 
     def log(self):
-        cells = self.live()[0].memory.store.cell(place("r", scope_of(ADA) + "log")).values(0)
-        return unpack_value(cells[0].value) if cells else []
+        writes = self.live()[0].memory.store.place_state(place("r", scope_of(ADA) + "log")).values(0)
+        return unpack_value(writes[0].value) if writes else []
 
     async def violations(self):
         await self.quiet()

@@ -30,7 +30,7 @@ from actonce.sim.feed import Feed
 from actonce.sim.plan import Mix, Plan
 from actonce.sim.run import Scenario, SeedOutcome, Work
 from actonce.sim.world import EPOCH_S, SimWorld
-from actonce_crdt import Cell, Done, is_settled, place
+from actonce_crdt import Done, MemoryWrite, is_settled, place
 
 SECONDS = 30.0
 BATCH = 3
@@ -231,7 +231,7 @@ def remembered_wrong(engine: Engine, notes: list[Done]) -> Iterator[str]:
     log = recall(engine, "log")
     if log is None or Counter(log["value"]) != Counter(tasks):
         yield "the list has other items than there are outcomes"
-    last: tuple[Cell, ...] = engine.memory.store.cell(place("r", "last")).live
+    last: tuple[MemoryWrite, ...] = engine.memory.store.place_state(place("r", "last")).live
     if not last or not {one.task for one in last} <= tasks:
         yield f"'last' is {last}"
 

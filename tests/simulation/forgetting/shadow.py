@@ -9,7 +9,6 @@ from typing import Any
 from actonce.engine.engine import Engine
 from actonce.sim.cluster import Cluster
 from actonce_crdt import (
-    Cell,
     Change,
     Cursor,
     Done,
@@ -17,6 +16,7 @@ from actonce_crdt import (
     EntryInvalid,
     Gift,
     Mark,
+    MemoryWrite,
     QuotaState,
     Record,
     State,
@@ -28,7 +28,7 @@ from actonce_crdt import (
 )
 from actonce_crdt.memory.clears import key_name
 
-LIVES = (Cell, Tally, Cursor, Gift, Mark)
+LIVES = (MemoryWrite, Tally, Cursor, Gift, Mark)
 """Of these, a write may be late, and counts all the same."""
 
 
@@ -109,9 +109,9 @@ def memory_differences(engine: Engine, shadow: Shadow) -> Iterator[str]:
     records = [*whole.all_joined(), *(one for written in losers for one in corrections(written))]
     expected = State.fold(((1, clock), record) for clock, record in enumerate(records))
     store = engine.memory.store
-    for key, cells in expected.cells.items():
-        if store.cell(key).live != cells.live:
-            yield f"memory {key!r} on {engine.me.name} is {store.cell(key).live}, and should be {cells.live}"
+    for key, state in expected.place_states.items():
+        if store.place_state(key).live != state.live:
+            yield f"memory {key!r} on {engine.me.name} is {store.place_state(key).live}, and should be {state.live}"
     for key, tally in expected.tallies.items():
         found = store.tally(key_name(key))
         if (found.words, found.value) != (tally.words, tally.value):

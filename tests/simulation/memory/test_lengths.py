@@ -82,7 +82,7 @@ def test_the_length_reads_no_archived_item_and_a_copy_reads_each_once(monkeypatc
         for key, edits in enumerate([[("append", 5)], [("clear", 0), ("append", 150)], [("trim", 100)]]):
             await lab.outcome("edit", edits, str(key))
             await asyncio.sleep(5)
-        assert not lab.engine("a").ledger.state.cells
+        assert not lab.engine("a").ledger.state.place_states
         read = []
         join_row = store._join_row
         monkeypatch.setattr(store, "_join_row", lambda recent, row: read.append(row) or join_row(recent, row))

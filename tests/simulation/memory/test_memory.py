@@ -28,7 +28,7 @@ from actonce.sim.plan import Mix
 from actonce.sim.run import Scenario, Work, run_seed
 from actonce.sim.work_checkers import LIVENESS
 from actonce.sim.world import SimWorld
-from actonce_crdt import Cell, Done, Tally
+from actonce_crdt import Done, MemoryWrite, Tally
 
 
 def remembering_agent(world: SimWorld, feed: Feed) -> Agent:
@@ -81,12 +81,12 @@ def wrong(engine: Engine) -> Iterator[str]:
     log = recall(engine, "log")["value"] if outcomes else []
     if Counter(log) != Counter(tasks):
         yield "the list has other items than there are outcomes"
-    written = [one for one in state.writes("last") if isinstance(one, Cell)]
+    written = [one for one in state.writes("last") if isinstance(one, MemoryWrite)]
     if Counter(one.task for one in written) != Counter(one.key for one in outcomes):
         yield "an acknowledged write disappeared from the history of 'last'"
     replaced = {pair for one in written for pair in one.seen}
     for one in written:
-        gone = one not in state.cells[one.key].live
+        gone = one not in state.place_states[one.key].live
         if gone and not any(author == one.author and stamp >= one.stamp for author, stamp in replaced):
             yield f"the write of {one.task} is neither read, nor a conflict, nor replaced"
     read = {(row["member"], row["replica"]): row["value"] for row in memory_report.history(engine.memory, "by task")}
@@ -188,10 +188,10 @@ def all_is_replaced(patch: pytest.MonkeyPatch) -> None:
     """A write replaces what its replica knows when it is written, not what its handler had seen."""
     engines = Memory._record
 
-    def record(self: Memory, write: Any, task: str) -> Cell | Tally:
+    def record(self: Memory, write: Any, task: str) -> MemoryWrite | Tally:
         made = engines(self, write, task)
-        seen = self.store.cell(made.key).context()
-        return replace(made, seen=seen) if isinstance(made, Cell) else made
+        seen = self.store.place_state(made.key).context()
+        return replace(made, seen=seen) if isinstance(made, MemoryWrite) else made
 
     patch.setattr(Memory, "_record", record)
 
@@ -199,9 +199,9 @@ def all_is_replaced(patch: pytest.MonkeyPatch) -> None:
 def counted_by_name(patch: pytest.MonkeyPatch) -> None:
     """A replica's count begins anew with each of its starts."""
 
-    def record(self: Memory, write: Any, task: str) -> Cell | Tally:
+    def record(self: Memory, write: Any, task: str) -> MemoryWrite | Tally:
         made = engines(self, write, task)
-        if isinstance(made, Cell):
+        if isinstance(made, MemoryWrite):
             return made
         self.mine = getattr(self, "mine", 0) + 1  # type: ignore[attr-defined]
         return Tally(made.key, made.stamp, made.author, made.journal, self.mine, self.mine, 0, task)  # type: ignore[attr-defined]

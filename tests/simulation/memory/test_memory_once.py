@@ -353,7 +353,7 @@ def the_winner_is_corrected(patch: Patch) -> None:
 
 
 def losers_conflict(patch: Patch) -> None:
-    patch.setattr(memory_state.CellState, "counted", lambda self: self.live)
+    patch.setattr(memory_state.PlaceState, "counted", lambda self: self.live)
 
 
 def imports_are_not_filtered(patch: Patch) -> None:

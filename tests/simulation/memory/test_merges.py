@@ -26,8 +26,8 @@ from actonce.sim.plan import Mix
 from actonce.sim.run import Scenario, Work, run_seed
 from actonce.sim.work_checkers import LIVENESS
 from actonce.sim.world import SimWorld
-from actonce_crdt import Cell, CellState, Done, State, place, unpack_value
-from actonce_crdt.memory.state import join_cells, lift_cell
+from actonce_crdt import Done, MemoryWrite, PlaceState, State, place, unpack_value
+from actonce_crdt.memory.state import join_places, lift_write
 
 PLACE = place("r", "tags/x")
 
@@ -73,10 +73,10 @@ def all_are_merged(cluster: Cluster) -> list[str]:
     wrong = []
     for engine in cluster.live():
         state = engine.ledger.state
-        cells = state.cells.get(PLACE, CellState()).values(0)
-        read = set(unpack_value(cells[0].value)) if cells else set()
-        if len(cells) > 1:
-            wrong.append(f"memory on {engine.me.name}: {len(cells)} values are still in conflict")
+        writes = state.place_states.get(PLACE, PlaceState()).values(0)
+        read = set(unpack_value(writes[0].value)) if writes else set()
+        if len(writes) > 1:
+            wrong.append(f"memory on {engine.me.name}: {len(writes)} values are still in conflict")
         if read != written(state):
             wrong.append(f"memory on {engine.me.name}: {sorted(written(state) - read)} were written and are lost")
         for task in state.tasks:
@@ -90,8 +90,8 @@ def checked(monkeypatch: pytest.MonkeyPatch) -> None:
     finished = sim_run.Run._finished
 
     def merged(run: sim_run.Run) -> bool:
-        places = [engine.ledger.state.cells.get(PLACE, CellState()) for engine in run.cluster.live()]
-        return finished(run) and all(len(cell.values(0)) <= 1 for cell in places)
+        places = [engine.ledger.state.place_states.get(PLACE, PlaceState()) for engine in run.cluster.live()]
+        return finished(run) and all(len(one.values(0)) <= 1 for one in places)
 
     monkeypatch.setattr(sim_run.Run, "_finished", merged)
     monkeypatch.setattr(sim_run, "LIVENESS", (*LIVENESS, all_are_merged))
@@ -128,7 +128,7 @@ def write(cluster: Cluster, name: str, tags: Any, field: str = "") -> None:
     """As a person does, at this replica, over what it knows."""
     memory = cluster.engine(name).memory
     key = place("m" if field else "r", "tags/x", field)
-    seen = memory.store.cell(key).context()
+    seen = memory.store.place_state(key).context()
     memory.write([Put("m" if field else "r", "tags/x", field, pack_memory(tags), seen)], "")
 
 
@@ -186,7 +186,7 @@ def third_write_during_the_merge() -> tuple[Merging, list[Any]]:
         await cluster.until(lambda: bool(made.shown), 10)
         await anyio.sleep(0.3)
         memory = cluster.engine("c").memory
-        one = next(cell for cell in memory.store.cell(PLACE).live if unpack_value(cell.value) == ["one"])
+        one = next(entry for entry in memory.store.place_state(PLACE).live if unpack_value(entry.value) == ["one"])
         memory.write([Put("r", "tags/x", "", pack_memory(["three"]), ((one.author, one.stamp),))], "")
         await cluster.until(lambda: len(made.shown) > 1, 10)
         await cluster.until(lambda: values(cluster) == [["one", "three", "two"]], 10)
@@ -265,7 +265,7 @@ def test_what_was_replaced_does_not_come_back_when_logs_are_shortened() -> None:
         write(cluster, "b", ["two"])
         assert await cluster.until(lambda: values(cluster) == [["one", "two"]], 20)
         state = cluster.engine("a").ledger.state
-        assert reduce(join_cells, map(lift_cell, state.cells[PLACE].records())) == state.cells[PLACE]
+        assert reduce(join_places, map(lift_write, state.place_states[PLACE].records())) == state.place_states[PLACE]
 
     simulate(scenario)
 
@@ -280,7 +280,7 @@ def test_a_place_that_is_written_all_the_time_is_merged() -> None:
             cluster.submit("a", "note", None, str(number))
             await anyio.sleep(0.3)
         assert made.shown
-        assert len(cluster.engine("a").memory.store.cell(PLACE).live) < 30
+        assert len(cluster.engine("a").memory.store.place_state(PLACE).live) < 30
 
     simulate(scenario)
 
@@ -294,8 +294,8 @@ def replaces_all(patch: pytest.MonkeyPatch) -> None:
     def greedy(self: Memory, put: Any, task: str) -> Any:
         made = record(self, put, task)
         merged = task.startswith("merge:")
-        seen = self.store.cell(made.key).context()
-        return replace(made, seen=seen) if merged and isinstance(made, Cell) else made
+        seen = self.store.place_state(made.key).context()
+        return replace(made, seen=seen) if merged and isinstance(made, MemoryWrite) else made
 
     patch.setattr(Memory, "_record", greedy)
 

@@ -9,7 +9,7 @@ from actonce.features.memory.store import PAGE_PLACES
 from actonce.model.writes import Put
 from actonce.sim.cluster import Cluster, simulate
 from actonce.storage.archive import Archive
-from actonce_crdt import Cell, pack_value, place, unpack_value
+from actonce_crdt import MemoryWrite, pack_value, place, unpack_value
 
 ITEMS = 2 * PAGE_PLACES + 1
 REMOVED = (0, PAGE_PLACES, ITEMS - 1)
@@ -28,7 +28,7 @@ def check_removals_in_the_archive(*, on_disk):
         for number in REMOVED:
             member, state = items[number]
             key = place("l", "items", member)
-            removal = Cell(key, engine.ledger.stamp(), "peer", b"", state.context(), 0, "")
+            removal = MemoryWrite(key, engine.ledger.stamp(), "peer", b"", state.context(), 0, "")
             engine.ledger.residency.memory.extend(key, [removal])
         if on_disk:
             engine.ledger.archive.commit()
@@ -38,7 +38,7 @@ def check_removals_in_the_archive(*, on_disk):
 
         def read(reverse):
             states = memory.store.scan("l", "items", reverse=reverse)
-            return [unpack_value(cell.value) for _, state in states for cell in state.values(0)]
+            return [unpack_value(write.value) for _, state in states for write in state.values(0)]
 
         left = [number for number in range(ITEMS) if number not in REMOVED]
         assert (read(False), read(True)) == (left, left[::-1]), "a removed item is back"

@@ -211,7 +211,7 @@ def test_nothing_is_kept_of_a_key_whose_period_has_passed():
         lines = engine.claims.groups.rates
         assert not any([lines._lines, lines._line_of, lines._stalled, lines._timers._timers])
         assert not engine.claims.groups._groups
-        assert not any(STARTS in key for key in engine.ledger.state.cells)
+        assert not any(STARTS in key for key in engine.ledger.state.place_states)
         assert engine.ledger.archive.get(memory_key(place("m", STARTS, line_of("bob")))) is None
 
     run(scenario)
@@ -225,8 +225,8 @@ def test_the_record_of_a_high_limit_stays_small_and_loses_no_start():
         for _ in range(300):
             engine.rates._log.add("page", rate)
             lab.skip_time(10)
-        (cell,) = engine.memory.store.cell(place("m", STARTS, "page")).live
-        assert len(unpack_value(cell.value)) <= TIMES_MAX + 1
+        (write,) = engine.memory.store.place_state(place("m", STARTS, "page")).live
+        assert len(unpack_value(write.value)) <= TIMES_MAX + 1
         assert sum(starts.number for starts in engine.rates._log.recent("page", rate)) == 300
 
     run(scenario)

@@ -119,12 +119,12 @@ class Studio(Fleet):
             if state.done is None:
                 yield f"{task} has no outcome"
                 continue
-            frames = engine.memory.store.cell(place("r", f"frame/{number}")).values(0)
+            frames = engine.memory.store.place_state(place("r", f"frame/{number}")).values(0)
             found = {
                 "scene": [state.task.payload],
                 "draft": [step.result for step in engine.ledger.view_of(task).steps_of(task)],
                 "film": [state.done.result],
-                "frame": [cell.value for cell in frames],
+                "frame": [write.value for write in frames],
             }
             for what, stored in found.items():
                 if set(map(value_of, stored)) != {large(what, number)}:

@@ -139,7 +139,7 @@ def values_with_notes(size):
 @pytest.mark.parametrize("size", [1, 20_000])
 def test_every_kind_of_value_is_stored_with_its_notes(size):
     found = values_with_notes(size) - {"Proposal"}  # it refers to the blobs of the entries that it proposes
-    assert found == {"Task", "Step", "Receipt", "Signal", "Cell", "Done"}
+    assert found == {"Task", "Step", "Receipt", "Signal", "MemoryWrite", "Done"}
 
 
 @pytest.mark.modes(guard="available")

@@ -56,8 +56,10 @@ def _writers(store: MemoryStore, shape: str, name: str) -> Iterator[str]:
     if shape == "c":  # a counter
         return (word.task for word in store.tally(name).words)
     is_single_value = shape == "r"  # any other shape has members
-    states = [store.cell(place(shape, name))] if is_single_value else (state for _, state in store.scan(shape, name))
-    return (cell.task for state in states for cell in state.values(0))
+    states = (
+        [store.place_state(place(shape, name))] if is_single_value else (state for _, state in store.scan(shape, name))
+    )
+    return (write.task for state in states for write in state.values(0))
 
 
 def _task_refusals(ledger: Ledger, agent: Agent) -> Iterator[Refusal]:

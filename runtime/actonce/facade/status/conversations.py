@@ -90,7 +90,7 @@ def _indexed_ids(memory: Memory, *, prefix: str, after: str, limit: int) -> Step
     """Return the first such ids in the index of conversations, sorted."""
     found = []
     # The scan below begins behind the prefix, which may itself be an id.
-    if prefix > after and memory.store.cell(place("m", CONVERSATION_INDEX, prefix), partial=True).values(0):
+    if prefix > after and memory.store.place_state(place("m", CONVERSATION_INDEX, prefix), partial=True).values(0):
         found.append(prefix)
     for conversation, state in memory.store.scan("m", CONVERSATION_INDEX, after=max(after, prefix)):
         if len(found) >= limit or not conversation.startswith(prefix):
@@ -118,7 +118,7 @@ def _queued_ids(queues: TurnQueues, *, prefix: str, after: str, limit: int) -> S
 
 def _row(ledger: Ledger, memory: Memory, queues: TurnQueues, conversation: str) -> dict[str, Any]:
     kind, key = split_conversation(conversation)
-    activity = memory.store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True)
+    activity = memory.store.place_state(place("m", CONVERSATION_INDEX, conversation), partial=True)
     queues.load(conversation)
     active_ms = last_active_ms(activity)
     return {
@@ -127,7 +127,7 @@ def _row(ledger: Ledger, memory: Memory, queues: TurnQueues, conversation: str) 
         "key": key,
         "open_turns": len(ledger.tasks.turns_of(conversation)),
         "current_turn": queues.head(conversation),
-        "last_turn": next((cell.task for cell in activity.values(0) if cell.task), None),
+        "last_turn": next((write.task for write in activity.values(0) if write.task), None),
         "last_active": moment(active_ms / 1000) if active_ms is not None else None,
     }
 

@@ -1,9 +1,9 @@
 """Reports on `ctx.memory` as JSON-like values: its names, what a name holds, and its history. Read-only.
 
 A name has a *shape*, which is stored as a letter (`SHAPES`): "r" for a register, "s" a set, "m" a map, "l" a list, "c"
-a counter and "t" a text. A *place* is where one value is stored: a register, or one *member* of a collection. A `Cell`
-is a write to a place, and a `Tally` holds one replica's totals for a counter. A place has a *conflict* if concurrent
-writes have left different values in it. The first of those is the one that handlers read.
+a counter and "t" a text. A *place* is where one value is stored: a register, or one *member* of a collection. A
+`MemoryWrite` is a write to a place, and a `Tally` holds one replica's totals for a counter. A place has a *conflict* if
+concurrent writes have left different values in it. The first of those is the one that handlers read.
 
 There may be very many names and members, so both are read a page at a time, in small steps.
 """
@@ -20,7 +20,7 @@ from actonce.facade.status.blobs import show_value
 from actonce.facade.status.steps import Steps
 from actonce.features.memory.service import Memory
 from actonce.features.memory.store import MemoryStore
-from actonce_crdt import SHAPES, Cell, CellState, Tally, parse_place, place, stamp_wall_s, value_size
+from actonce_crdt import SHAPES, MemoryWrite, PlaceState, Tally, parse_place, place, stamp_wall_s, value_size
 
 COUNTED_MAX = 1_000
 """A listing of names counts at most this many values of one collection."""
@@ -74,10 +74,10 @@ def _count(memory: Memory, name: str, shape: str, now_ms: int) -> Steps[dict[str
     return counts
 
 
-def _places(store: MemoryStore, shape: str, name: str, after: str = "") -> Iterable[tuple[str, CellState]]:
+def _places(store: MemoryStore, shape: str, name: str, after: str = "") -> Iterable[tuple[str, PlaceState]]:
     """Return the members behind `after`, each with its state. A register has one member, the empty string."""
     if shape == "r":
-        return [("", store.cell(place(shape, name)))]
+        return [("", store.place_state(place(shape, name)))]
     return store.scan(shape, name, after=after)
 
 
@@ -113,7 +113,7 @@ def _in_shape(shape: str, members: dict[str, Any]) -> Any:
     return by_shape[shape]
 
 
-def _page(places: Iterable[tuple[str, CellState]], now_ms: int, limit: int) -> Steps[dict[str, Any]]:
+def _page(places: Iterable[tuple[str, PlaceState]], now_ms: int, limit: int) -> Steps[dict[str, Any]]:
     """Read the values, sources and conflicts of the places that fit on one page. It holds at least one value."""
     members: dict[str, Any] = {}
     page: dict[str, Any] = {"value": members, "sources": {}, "conflicts": []}
@@ -131,7 +131,7 @@ def _page(places: Iterable[tuple[str, CellState]], now_ms: int, limit: int) -> S
         page["sources"][member] = _source(values[0])
         if len(values) > 1:
             page["conflicts"].append(_conflict(member, values))
-        size += sum(value_size(cell.value) for cell in values)
+        size += sum(value_size(write.value) for write in values)
     return page
 
 
@@ -142,17 +142,17 @@ def history(memory: Memory, name: str) -> list[dict[str, Any]]:
     """
     store = memory.store
     # This is an ordered set, since the sources below may give the same write.
-    writes = dict.fromkeys(entry for entry in store.state.writes(name) if isinstance(entry, Cell | Tally))
+    writes = dict.fromkeys(entry for entry in store.state.writes(name) if isinstance(entry, MemoryWrite | Tally))
     tallies = store.tally(name).words
     writes.update(dict.fromkeys(tallies))
     for shape in "lmrst":  # every shape but the counter
         for _, state in islice(store.scan(shape, name, reverse=True), HISTORY_PLACES):
             writes.update(dict.fromkeys(state.live))
 
-    written_places = {write.key for write in writes if isinstance(write, Cell)}
-    place_states = [store.cell(key) for key in written_places]
+    written_places = {write.key for write in writes if isinstance(write, MemoryWrite)}
+    place_states = [store.place_state(key) for key in written_places]
     deletions = store.clears("c", name)
-    in_effect: set[Cell | Tally] = {tally for tally in tallies if not deletions.covers(tally)}
+    in_effect: set[MemoryWrite | Tally] = {tally for tally in tallies if not deletions.covers(tally)}
     for state in place_states:
         in_effect.update(state.counted())
 
@@ -160,7 +160,7 @@ def history(memory: Memory, name: str) -> list[dict[str, Any]]:
     return [_write(write, counts=write in in_effect) for write in oldest_first]
 
 
-def _write(record: Cell | Tally, *, counts: bool) -> dict[str, Any]:
+def _write(record: MemoryWrite | Tally, *, counts: bool) -> dict[str, Any]:
     parsed = parse_place(record.key)
     shape, member = "?", ""
     if parsed is not None:
@@ -174,9 +174,9 @@ def _write(record: Cell | Tally, *, counts: bool) -> dict[str, Any]:
     return {**row, **value, **expires, "counts": counts}
 
 
-def _source(record: Cell | Tally) -> dict[str, Any]:
+def _source(record: MemoryWrite | Tally) -> dict[str, Any]:
     return {"replica": record.author, "task": record.task, "at": stamp_wall_s(record.stamp)}
 
 
-def _conflict(member: str, values: list[Cell]) -> dict[str, Any]:
-    return {"member": member, "values": [{"value": show_value(cell.value), **_source(cell)} for cell in values]}
+def _conflict(member: str, values: list[MemoryWrite]) -> dict[str, Any]:
+    return {"member": member, "values": [{"value": show_value(write.value), **_source(write)} for write in values]}

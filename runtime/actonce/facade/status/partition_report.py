@@ -44,12 +44,12 @@ from actonce.features.memory.store import MemoryStore
 from actonce.mesh.texts import Texts
 from actonce_crdt import (
     SHAPES,
-    Cell,
-    CellState,
     Claim,
     Done,
     Doubt,
     Intent,
+    MemoryWrite,
+    PlaceState,
     Receipt,
     Record,
     Reopen,
@@ -58,7 +58,7 @@ from actonce_crdt import (
     Try,
     Written,
     claim_order,
-    distinct_cells,
+    distinct_writes,
     losing_writes,
     parse_place,
     stamp_wall_s,
@@ -113,15 +113,15 @@ def memory(state: State, keys: list[str], store: MemoryStore | None = None) -> I
     return _memory_rows((store or MemoryStore(state)).conflicts(LOOK_MAX))
 
 
-def _memory_rows(conflicts: Iterator[tuple[str, CellState]]) -> Iterator[Row]:
-    for key, cells in conflicts:
+def _memory_rows(conflicts: Iterator[tuple[str, PlaceState]]) -> Iterator[Row]:
+    for key, place_state in conflicts:
         place = parse_place(key)
-        writes = cells.counted()
+        writes = place_state.counted()
         if place is None:
             continue
         letter, name, member = place
         # The runtime resolves the conflicts in its own indexes, and equal values are no conflict.
-        if is_index(name) or len(distinct_cells(writes)) <= 1:
+        if is_index(name) or len(distinct_writes(writes)) <= 1:
             continue
         values = [{**_who(write), "value": show_value(write.value) if write.value else None} for write in writes]
         turns = {"turns": [write.task for write in writes]} if is_scoped(name) else {}
@@ -321,9 +321,9 @@ def _names(processes: set[Process]) -> str:
     return " and ".join(f"{name} (epoch {epoch})" for name, epoch in sorted(processes))
 
 
-def _who(record: Cell | Claim | Done | Doubt | Intent | Receipt | Written) -> Row:
+def _who(record: MemoryWrite | Claim | Done | Doubt | Intent | Receipt | Written) -> Row:
     at = datetime.fromtimestamp(stamp_wall_s(record.stamp), UTC).isoformat(timespec="milliseconds")
-    under = {} if isinstance(record, Cell | Written) else {"epoch": record.epoch}
+    under = {} if isinstance(record, MemoryWrite | Written) else {"epoch": record.epoch}
     return {"by": record.author, **under, "stamp": record.stamp, "at": at}
 
 

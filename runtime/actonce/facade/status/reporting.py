@@ -600,7 +600,7 @@ def _words(record: Record) -> Iterator[str]:
         case Release():
             yield f"released its claims up to epoch {record.epoch}"
         case Written():
-            count = len(record.counts) + len(record.items) + len(record.cells) + len(record.final)
+            count = len(record.counts) + len(record.items) + len(record.puts) + len(record.final)
             yield f"wrote to memory: {count} {'write' if count == 1 else 'writes'}"
         case Gift() | Share() | Cool():
             yield "moved permits of a quota"

@@ -45,7 +45,7 @@ class MovingRows:
         if is_last:
             keys += archive.uncommitted_keys()
             keys += map(task_key, state.known_tasks())
-            keys += map(memory_key, [*state.erasures, *state.cells, *state.tallies, *state.clears])
+            keys += map(memory_key, [*state.erasures, *state.place_states, *state.tallies, *state.clears])
             keys += [TEXT + name for name in self._texts.document.names]
         return Listing(list(dict.fromkeys(keys)), changes[-1].number if changes else after, is_last)
 

@@ -66,12 +66,14 @@ def sender_of_reminder(memory: Memory, conversation: str, task: str) -> Sender |
     """Return the sender for whom the schedule of this occurrence was made. Any thread."""
     if not conversation or (occurrence := read_occurrence(task)) is None:
         return None
-    known = memory.store.cell(place("m", internal_name(conversation, SENDERS), occurrence.schedule), partial=True)
-    return next((Sender(*unpack_value(cell.value)) for cell in known.values(0)), None)
+    known = memory.store.place_state(
+        place("m", internal_name(conversation, SENDERS), occurrence.schedule), partial=True
+    )
+    return next((Sender(*unpack_value(write.value)) for write in known.values(0)), None)
 
 
 def store_sender(memory: Memory, conversation: str, sender: Sender, schedule: str) -> None:
     """Record for whom a schedule is made."""
     name = internal_name(conversation, SENDERS)
-    known = memory.store.cell(place("m", name, schedule), partial=True)
+    known = memory.store.place_state(place("m", name, schedule), partial=True)
     memory.write([Put("m", name, schedule, pack_value(list(sender)), known.context())], "")

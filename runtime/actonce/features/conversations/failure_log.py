@@ -30,8 +30,8 @@ class FailureLog:
 
     def __init__(self, memory: Memory, conversation: str) -> None:
         self._name = internal_name(conversation, "failures")
-        self._cell = memory.store.cell(place("r", self._name, ""), partial=True)
-        rows = (Failed(*row) for cell in self._cell.values(0) for row in unpack_value(cell.value))
+        self._stored = memory.store.place_state(place("r", self._name, ""), partial=True)
+        rows = (Failed(*row) for write in self._stored.values(0) for row in unpack_value(write.value))
         self.entries = list({row.task: row for row in rows}.values())
         """Oldest first. Concurrent writes each add their own."""
 
@@ -53,4 +53,4 @@ class FailureLog:
         if entries == self.entries:
             return []
         value = pack_value([list(one) for one in entries[-FAILURES_MAX:]]) if entries else b""
-        return [Put(shape="r", name=self._name, member="", value=value, seen=self._cell.context())]
+        return [Put(shape="r", name=self._name, member="", value=value, seen=self._stored.context())]

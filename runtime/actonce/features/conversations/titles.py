@@ -26,20 +26,20 @@ def parse_title(text: str) -> str:
 
 def is_indexed(store: MemoryStore, conversation: str) -> bool:
     """Whether the index of conversations has it. Only then may it get a title, since its deletion must find that."""
-    return bool(store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True).values(0))
+    return bool(store.place_state(place("m", CONVERSATION_INDEX, conversation), partial=True).values(0))
 
 
 def read_title(store: MemoryStore, conversation: str) -> str | None:
     """Of concurrent titles, the earliest counts."""
-    cells = store.cell(place("r", internal_name(conversation, TITLE)), partial=True).values(0)
-    first = min(cells, key=lambda cell: (cell.stamp, cell.author), default=None)
+    writes = store.place_state(place("r", internal_name(conversation, TITLE)), partial=True).values(0)
+    first = min(writes, key=lambda write: (write.stamp, write.author), default=None)
     return None if first is None else str(unpack_value(first.value))
 
 
 def title_writes(store: MemoryStore, conversation: str, title: str, *, replaces: bool = False) -> list[Put]:
     """What gives a conversation this title. Without `replaces`, an earlier title stays."""
     name = internal_name(conversation, TITLE)
-    known = store.cell(place("r", name), partial=True)
+    known = store.place_state(place("r", name), partial=True)
     if not title or (known.values(0) and not replaces):
         return []
     return [Put(shape="r", name=name, member="", value=pack_value(title), seen=known.context())]

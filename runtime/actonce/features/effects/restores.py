@@ -56,14 +56,14 @@ class Restores:
         marks = [list(restore) for restore in self._read()]
         marks.append([self._ledger.stamp(), backup_s])
         value = pack_value(marks)
-        seen = self._memory.store.cell(_KEY, partial=True).context()
+        seen = self._memory.store.place_state(_KEY, partial=True).context()
         self._memory.write([Put(shape="m", name=RESTORES, member="all", value=value, seen=seen)], "")
 
     def of(self, task: str) -> Restore | None:
         """Return the span in which this task may have acted unrecorded, if there is one."""
         ledger = self._ledger
         # Every effect asks this. The marks can only have changed if the archive has, or if the document holds one.
-        if self._read_at != ledger.archive.head.number or _KEY in ledger.state.cells:
+        if self._read_at != ledger.archive.head.number or _KEY in ledger.state.place_states:
             self._read_at = ledger.archive.head.number
             self._known = self._read()
         if not self._known:
@@ -82,5 +82,5 @@ class Restores:
         return False
 
     def _read(self) -> list[Restore]:
-        cells = self._memory.store.cell(_KEY, partial=True).live
-        return [Restore(*mark) for cell in cells for mark in unpack_value(cell.value)]
+        writes = self._memory.store.place_state(_KEY, partial=True).live
+        return [Restore(*mark) for write in writes for mark in unpack_value(write.value)]

@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from actonce.core.events import Event
 from actonce.features.memory.store import MemoryStore
 from actonce.storage.ledger import Ledger
-from actonce_crdt import Cell, Done, Lost, Void, corrections, losing_writes, parse_place
+from actonce_crdt import Done, Lost, MemoryWrite, Void, corrections, losing_writes, parse_place
 from actonce_crdt.memory.spans import union
-from actonce_crdt.memory.state import join_cells, join_voids, lift_cell, split_void
+from actonce_crdt.memory.state import join_places, join_voids, lift_write, split_void
 
 TURN_ENTRIES = 500
 """Tasks and corrections after which a turn ends."""
@@ -54,7 +54,7 @@ class Corrector:
                     done += 1
                     if isinstance(correction, Void):
                         voids.append(correction)
-                    elif self._changes_cell(correction):
+                    elif self._changes_place(correction):
                         self._ledger.write(correction)
         for void in join_voids(voids):
             for part in split_void(void) if self._changes_counter(void) else ():
@@ -62,9 +62,9 @@ class Corrector:
         if self._pending:
             self.work_found.emit()
 
-    def _changes_cell(self, correction: Cell | Lost) -> bool:
-        state = self._store.cell(correction.key, partial=True)
-        after = join_cells(state, lift_cell(correction))
+    def _changes_place(self, correction: MemoryWrite | Lost) -> bool:
+        state = self._store.place_state(correction.key, partial=True)
+        after = join_places(state, lift_write(correction))
         return (after.seen, after.lost) != (state.seen, state.lost)
 
     def _changes_counter(self, void: Void) -> bool:

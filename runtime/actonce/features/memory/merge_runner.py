@@ -13,7 +13,7 @@ from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack
 from actonce.features.memory.service import Memory, Value, pack_memory
 from actonce.model.run import Run
 from actonce.model.writes import Put
-from actonce_crdt import Cell, CellState, ClearState, Json, Lost, notes_of, parse_place, place, same_value
+from actonce_crdt import ClearState, Json, Lost, MemoryWrite, PlaceState, notes_of, parse_place, place, same_value
 
 POLL_S = 0.2
 UNKNOWN_S = 10.0
@@ -47,20 +47,20 @@ async def resolve(
         MemoryFull: a limit would be passed.
     """
     dispute = unpack_dispute(run.payload)
-    live = CellState((), tuple(await _read(world, memory, dispute)))
+    live = PlaceState((), tuple(await _read(world, memory, dispute)))
     now_ms = int(world.wall() * 1000)
     values = live.different(now_ms)
     parsed = parse_place(dispute.place)
     if parsed is None or len(values) < 2:
         return "resolved meanwhile"
     shape, name, field = parsed
-    conflict = Conflict(name, field, tuple(memory.to_value(cell, run) for cell in values))
+    conflict = Conflict(name, field, tuple(memory.to_value(write, run) for write in values))
     packed = pack_memory(await merge(conflict))
-    chosen = next((cell for cell in values if same_value(cell.value, packed)), None)
+    chosen = next((write for write in values if same_value(write.value, packed)), None)
     if chosen is not None and notes_of(packed) == notes_of(pack_memory(memory.to_value(chosen, run).value)):
         packed = memory.load(chosen.value, run)  # the function sees a model as a dict, and its choice stays a model
-    ends = [cell.expires_ms for cell in live.values(now_ms)]
-    seen = seen_by(dispute, memory.store.cell(dispute.place))
+    ends = [write.expires_ms for write in live.values(now_ms)]
+    seen = seen_by(dispute, memory.store.place_state(dispute.place))
     put = Put(shape, name, field, packed, seen, 0 if 0 in ends else max(ends))
     rest = [one for one in run.writes if not (isinstance(one, Put) and _place(one) == dispute.place)]
     memory.check([*rest, put])
@@ -68,11 +68,11 @@ async def resolve(
     return "merged"
 
 
-async def _read(world: HandlerWorld, memory: Memory, dispute: Dispute) -> list[Cell]:
+async def _read(world: HandlerWorld, memory: Memory, dispute: Dispute) -> list[MemoryWrite]:
     """The writes in dispute that nobody has replaced, once all of them are known here."""
     ends = world.now() + UNKNOWN_S
     while True:
-        live, known = still_there(dispute, memory.store.cell(dispute.place))
+        live, known = still_there(dispute, memory.store.place_state(dispute.place))
         if known or _was_deleted(memory, dispute):
             return live
         if world.now() >= ends:

@@ -31,7 +31,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.readiness import Terms
-from actonce_crdt import Cell, CellState, ValueInvalid, pack_value, parse_place, unpack_value
+from actonce_crdt import MemoryWrite, PlaceState, ValueInvalid, pack_value, parse_place, unpack_value
 
 SETTLE_S = 0.5
 """From the last write to a place to its merge."""
@@ -88,23 +88,23 @@ def _read_write(row: Any) -> Write:
     raise MemoryInvalid("a merge is begun by a conflict in memory, it cannot be submitted")
 
 
-def find_dispute(place: str, state: CellState, now_ms: int) -> Dispute | None:
+def find_dispute(place: str, state: PlaceState, now_ms: int) -> Dispute | None:
     """The conflicting writes at a location, deletions included; None if at most one value is readable.
 
     Of very many only the oldest are taken, to fit into the task. The rest become the next conflict.
     """
-    oldest = CellState((), state.counted()[-VALUES_MAX:])
+    oldest = PlaceState((), state.counted()[-VALUES_MAX:])
     if len(oldest.different(now_ms)) < 2:
         return None
-    return Dispute(place, tuple(sorted((cell.author, cell.stamp) for cell in oldest.live)))
+    return Dispute(place, tuple(sorted((write.author, write.stamp) for write in oldest.live)))
 
 
-def still_there(dispute: Dispute, state: CellState) -> tuple[list[Cell], bool]:
+def still_there(dispute: Dispute, state: PlaceState) -> tuple[list[MemoryWrite], bool]:
     """The writes in dispute that nobody has replaced, the newest first; and whether all of them are known here."""
     named = set(dispute.writes)
     seen = dict(state.seen)
-    live = [cell for cell in state.counted() if (cell.author, cell.stamp) in named]
-    present = {(cell.author, cell.stamp) for cell in state.live}
+    live = [write for write in state.counted() if (write.author, write.stamp) in named]
+    present = {(write.author, write.stamp) for write in state.live}
     return live, all(one in present or one[1] <= seen.get(one[0], -1) for one in dispute.writes)
 
 
@@ -142,7 +142,7 @@ class Merges:
             now = self._world.now()
             for key in keys:
                 if self._merge_of(key) is not None:
-                    if len(self._waiting) >= WAITING_MAX and len(self._store.cell(key, partial=True).live) < 2:
+                    if len(self._waiting) >= WAITING_MAX and len(self._store.place_state(key, partial=True).live) < 2:
                         continue
                     _, latest = self._waiting.get(key, (now, now + BUSY_S))
                     self._waiting[key] = min(now + SETTLE_S, latest), latest
@@ -175,7 +175,7 @@ class Merges:
         self._scan_at = now + SCAN_S
         if self._archived is None:  # what the journal held; one recent value may conflict with an archived one
             self._archived = self._store.archived_conflicts()
-            self.changed([*self._ledger.tasks.resident, *state.cells])
+            self.changed([*self._ledger.tasks.resident, *state.place_states])
         self.changed(list(islice(self._archived, SCAN_PLACES)))
         for place in sorted(islice((place for place, (at, _) in self._waiting.items() if at <= now), SCAN_PLACES)):
             times = self._waiting.pop(place)
@@ -186,7 +186,7 @@ class Merges:
         """Whether this location needs no further scan: there is nothing to merge, or its merge task exists."""
         merge = self._merge_of(place)
         try:
-            state = self._store.cell(place)
+            state = self._store.place_state(place)
         except ArchiveDamaged:
             return False
         dispute = find_dispute(place, state, int(self._world.wall() * 1000))
@@ -212,7 +212,7 @@ class Merges:
         return next((merge for merge in self._agent.merges.values() if merge.takes(parsed[1])), None)
 
 
-def seen_by(dispute: Dispute, state: CellState) -> tuple[Write, ...]:
+def seen_by(dispute: Dispute, state: PlaceState) -> tuple[Write, ...]:
     """The `seen` of a write that replaces the writes in dispute, and no other that is still there. What these have
     replaced is in it as well: once their entries are gone, nothing else says so, and it would come back."""
     seen = dict(state.seen)

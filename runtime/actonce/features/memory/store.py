@@ -30,12 +30,12 @@ from actonce.storage.proposals import unpublished_writes
 from actonce.storage.scopes import scope_of_key
 from actonce_crdt import (
     SHAPES,
-    Cell,
-    CellState,
     Clear,
     ClearState,
     Erase,
     Lost,
+    MemoryWrite,
+    PlaceState,
     Record,
     State,
     Tally,
@@ -46,7 +46,7 @@ from actonce_crdt import (
 )
 from actonce_crdt.erasure.state import covers
 from actonce_crdt.memory.clears import OTHERS, Writers, clear_keys, join_writers, key_name, lift_clears
-from actonce_crdt.memory.state import join_cells, join_tallies, lift_cells, lift_tallies
+from actonce_crdt.memory.state import join_places, join_tallies, lift_tallies, lift_writes
 
 PROBE_PLACES = 256
 """Places that `MemoryStore.holds` looks at. More dead ones in a row exist only until the sweep has removed them."""
@@ -55,7 +55,7 @@ PAGE_PLACES = 24
 
 _KEY = itemgetter(0)
 _LAST = "\U0010ffff"
-_NO_CELLS = CellState()
+_NO_WRITES = PlaceState()
 _NO_CLEARS = ClearState()
 
 
@@ -77,10 +77,10 @@ class MemoryStore:
 
     # Single keys
 
-    def cell(self, key: str, *, partial: bool = False) -> CellState:
+    def place_state(self, key: str, *, partial: bool = False) -> PlaceState:
         """The state of a place."""
         with self._integration_lock:
-            recent = self.state.cells.get(key, _NO_CELLS)
+            recent = self.state.place_states.get(key, _NO_WRITES)
         joined = _join_row(recent, self._row(key), partial=partial)
         parsed = parse_place(key)
         return without(joined, self.clears(parsed[0], parsed[1], partial=partial)) if parsed is not None else joined
@@ -140,7 +140,9 @@ class MemoryStore:
 
     # Collections
 
-    def scan(self, shape: str, name: str, *, after: str = "", reverse: bool = False) -> Iterator[tuple[str, CellState]]:
+    def scan(
+        self, shape: str, name: str, *, after: str = "", reverse: bool = False
+    ) -> Iterator[tuple[str, PlaceState]]:
         """The members under a name with their states, in order and a page at a time. Some may hold no value.
 
         Args:
@@ -161,7 +163,7 @@ class MemoryStore:
         merged = heapq.merge(self._with_rows(recent), archived, key=_KEY, reverse=reverse)
         for key, found in groupby(merged, key=_KEY):
             _, row = next(found)
-            state = snapshot.get(key) or _NO_CELLS
+            state = snapshot.get(key) or _NO_WRITES
             if row is not None:
                 state = _join_row(state, row)
             clears = clears or self.clears(shape, name)
@@ -175,13 +177,13 @@ class MemoryStore:
             for key, row_key in zip(page, row_keys, strict=True):
                 yield key, None if row_key in lacking else self._row(key)
 
-    def written_fields(self, name: str, start: str) -> Iterator[tuple[str, CellState]]:
+    def written_fields(self, name: str, start: str) -> Iterator[tuple[str, PlaceState]]:
         """The fields of a map that begin with `start` and have a write, be it a removal. In order."""
         prefix = place("m", name, start)
         keys = sorted(key for key in self._recent("m", name) if key.startswith(prefix))
         rows = self._archive.rows_between(memory_key(prefix), memory_key(prefix) + _LAST * 2) if self._archive else ()
         for key, _ in groupby(heapq.merge(keys, (subject(row.key) for row in rows))):
-            if (state := self.cell(key, partial=True)).live:
+            if (state := self.place_state(key, partial=True)).live:
                 yield key.removeprefix(place("m", name)), state
 
     def list_members(self, name: str, unwritten: ClearState) -> set[str]:
@@ -204,31 +206,31 @@ class MemoryStore:
         for clear in clears.clears:
             unsure |= _maybe_covered(members, clear)
         for member in unsure:
-            state = _join_row(snapshot.get(prefix + member) or _NO_CELLS, self._row(prefix + member))
+            state = _join_row(snapshot.get(prefix + member) or _NO_WRITES, self._row(prefix + member))
             if without(state, clears).values(0):
                 members.add(member)
             else:
                 members.discard(member)
         return members
 
-    def _recent(self, shape: str, name: str) -> dict[str, CellState | None]:
+    def _recent(self, shape: str, name: str) -> dict[str, PlaceState | None]:
         """The places under a name in the document, at one moment."""
         with self._integration_lock:
             keys = self.state.places(shape, name)
-            return dict(zip(keys, map(self.state.cells.get, keys), strict=True))
+            return dict(zip(keys, map(self.state.place_states.get, keys), strict=True))
 
     def holds(self, shape: str, name: str, now_ms: int, *, unsure: bool = False) -> bool:
         """Whether a register, counter or collection has a value. `unsure` is the answer if the probe finds only dead
         places and there are more."""
         if shape == "r":
-            return bool(self.cell(place("r", name)).values(now_ms))
+            return bool(self.place_state(place("r", name)).values(now_ms))
         if shape == "c":
             words = self.tally(name).words
             return bool(words) and not all(map(self.clears("c", name).covers, words))
         for number, (_, state) in enumerate(self.scan(shape, name, reverse=True)):
             if state.values(now_ms):
                 return True
-            if number >= PROBE_PLACES + len(self.state.cells):
+            if number >= PROBE_PLACES + len(self.state.place_states):
                 return unsure
         return False
 
@@ -266,27 +268,27 @@ class MemoryStore:
         rows = self._archive.flagged(RowFlag.CONFLICT) if self._archive is not None else ()
         return (subject(row.key) for row in rows)
 
-    def conflicts(self, limit: int) -> Iterator[tuple[str, CellState]]:
+    def conflicts(self, limit: int) -> Iterator[tuple[str, PlaceState]]:
         """The places with concurrent writes, by key: those in the document, and up to `limit` from the archive."""
         return self.conflicts_among(self.possible_conflicts(limit))
 
     def possible_conflicts(self, limit: int) -> list[str]:
         """The keys that `conflicts` looks at."""
-        keys = {key for key in list(self.state.cells) if not key.startswith(("l:", "t:"))}
+        keys = {key for key in list(self.state.place_states) if not key.startswith(("l:", "t:"))}
         return sorted(keys.union(islice(self.archived_conflicts(), limit)))
 
-    def conflicts_among(self, keys: list[str]) -> Iterator[tuple[str, CellState]]:
+    def conflicts_among(self, keys: list[str]) -> Iterator[tuple[str, PlaceState]]:
         """Those of these places that have concurrent writes. Each costs a read of the archive."""
         for key in keys:
-            state = _join_row(self.state.cells.get(key, _NO_CELLS), self._row(key), partial=True)
+            state = _join_row(self.state.place_states.get(key, _NO_WRITES), self._row(key), partial=True)
             if len(state.live) > 1:
-                yield key, self.cell(key, partial=True)
+                yield key, self.place_state(key, partial=True)
 
 
-def without(state: CellState, clears: ClearState) -> CellState:
+def without(state: PlaceState, clears: ClearState) -> PlaceState:
     """The state of a place after these deletions. The deleted writes count as replaced."""
-    covered = [cell for cell in state.live if clears.covers(cell)] if clears.clears else []
-    return join_cells(state, CellState(seen=CellState(live=tuple(covered)).context())) if covered else state
+    covered = [write for write in state.live if clears.covers(write)] if clears.clears else []
+    return join_places(state, PlaceState(seen=PlaceState(live=tuple(covered)).context())) if covered else state
 
 
 def _maybe_covered(members: set[str], clear: Clear) -> set[str]:
@@ -305,11 +307,11 @@ def _without_erased(row: ArchiveRow, erasure: Erase | None) -> ArchiveRow:
     return make_row(row.key, Contents(damaged_at=contents.damaged_at).with_stored(left))
 
 
-def _join_row(recent: CellState, row: ArchiveRow | None, *, partial: bool = False) -> CellState:
-    archived = [one for one in _records(row, partial=partial) if isinstance(one, Cell | Lost)]
+def _join_row(recent: PlaceState, row: ArchiveRow | None, *, partial: bool = False) -> PlaceState:
+    archived = [one for one in _records(row, partial=partial) if isinstance(one, MemoryWrite | Lost)]
     if not archived:
         return recent
-    return lift_cells(archived) if recent is _NO_CELLS else join_cells(recent, lift_cells(archived))
+    return lift_writes(archived) if recent is _NO_WRITES else join_places(recent, lift_writes(archived))
 
 
 def _records(row: ArchiveRow | None, *, partial: bool) -> list[Record]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from actonce.model.writes import Context, seen_before
-from actonce_crdt import CellState
+from actonce_crdt import PlaceState
 
 
 class NameVersion(NamedTuple):
@@ -19,18 +19,18 @@ class NameVersion(NamedTuple):
         """Whether a write belongs to this version."""
         return stamp <= self._until(author) and (author, stamp) not in self.spared
 
-    def is_current(self, state: CellState) -> bool:
+    def is_current(self, state: PlaceState) -> bool:
         """Whether a place has not been written since."""
-        return all(self.has(cell.author, cell.stamp) for cell in state.live)
+        return all(self.has(write.author, write.stamp) for write in state.live)
 
-    def lacks(self, state: CellState) -> bool:
+    def lacks(self, state: PlaceState) -> bool:
         """Whether a place was first written after this version, as far as its state tells."""
-        writes = (*state.seen, *((cell.author, cell.stamp) for cell in state.live))
+        writes = (*state.seen, *((entry.author, entry.stamp) for entry in state.live))
         return not any(self.has(*write) for write in writes)
 
-    def limit(self, seen: Context, state: CellState) -> Context:
+    def limit(self, seen: Context, state: PlaceState) -> Context:
         """Lower the context of a write to a place, so that it replaces nothing newer than this version."""
-        newer = tuple((cell.author, cell.stamp) for cell in state.live if not self.has(cell.author, cell.stamp))
+        newer = tuple((write.author, write.stamp) for write in state.live if not self.has(write.author, write.stamp))
         return seen_before(seen, newer)
 
     def _until(self, author: str) -> int:

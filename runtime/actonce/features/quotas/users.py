@@ -1,7 +1,8 @@
 """`limit_per_user`: counts each user's requests of the day, on the engine.
 
-Each replica keeps its own count of a user in one hidden cell of memory, which expires at midnight. It is written before
-the call and outside the user's chats, so neither Stop nor a deletion undoes it. Nothing is done for an idle user.
+Each replica keeps its own count of a user in one hidden place in memory, which expires at midnight. It is written
+before the call and outside the user's chats, so neither Stop nor a deletion undoes it. Nothing is done for an idle
+user.
 
 Unlike permits, counts are not held in escrow: each side of a partition can allow what the user had left.
 """
@@ -71,8 +72,8 @@ class UserCharge:
         services = self._services
         if requests == self._charged or services.ledger.read_only:
             return
-        state = services.memory.store.cell(place("m", self._name, services.holder), partial=True)
-        day, count = next((unpack_value(cell.value) for cell in state.values(0)), (0, 0))
+        state = services.memory.store.place_state(place("m", self._name, services.holder), partial=True)
+        day, count = next((unpack_value(write.value) for write in state.values(0)), (0, 0))
         if day != self._day:
             if self._charged:  # the call has outlasted its day
                 return
@@ -89,8 +90,8 @@ class UserCharge:
         """Return the user's count of this day at each holder."""
         counts = {}
         for holder, state in self._services.memory.store.written_fields(self._name, ""):
-            for cell in state.values(0):
-                day, count = unpack_value(cell.value)
+            for write in state.values(0):
+                day, count = unpack_value(write.value)
                 if day == self._day:
                     counts[holder] = count
         return counts

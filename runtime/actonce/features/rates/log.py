@@ -16,7 +16,7 @@ from actonce.features.memory.service import Memory
 from actonce.model.rate import Rate
 from actonce.model.writes import Put
 from actonce.tasks.claiming.rates import Starts
-from actonce_crdt import Cell, pack_value, place, unpack_value
+from actonce_crdt import MemoryWrite, pack_value, place, unpack_value
 
 STARTS = "\x02starts"
 """The name of the map. Its members are the rate keys."""
@@ -34,13 +34,13 @@ class StartLog:
 
     def recent(self, key: str, rate: Rate) -> list[Starts]:
         """The starts within the period that ends now, oldest first."""
-        return self._within_period(self._memory.store.cell(place("m", STARTS, key), partial=True).live, rate)
+        return self._within_period(self._memory.store.place_state(place("m", STARTS, key), partial=True).live, rate)
 
     def add(self, key: str, rate: Rate) -> None:
         """Record a start at this moment."""
-        known = self._memory.store.cell(place("m", STARTS, key), partial=True)
+        known = self._memory.store.place_state(place("m", STARTS, key), partial=True)
         now_ms = int(self._wall() * 1000) + 1  # rounded up
-        ours = self._within_period((cell for cell in known.live if cell.author == self._name), rate)
+        ours = self._within_period((write for write in known.live if write.author == self._name), rate)
         starts = sorted([*ours, Starts(now_ms, 1)])
         if len(starts) > TIMES_MAX:
             starts = _coarsened(starts, step_ms=rate.period_ms // TIMES_MAX + 1)
@@ -54,9 +54,9 @@ class StartLog:
         )
         self._memory.write([put], "")
 
-    def _within_period(self, cells: Iterable[Cell], rate: Rate) -> list[Starts]:
+    def _within_period(self, writes: Iterable[MemoryWrite], rate: Rate) -> list[Starts]:
         since_ms = self._wall() * 1000 - rate.period_ms
-        values = (convert(unpack_value(cell.value), list[Starts]) for cell in cells if cell.value)
+        values = (convert(unpack_value(write.value), list[Starts]) for write in writes if write.value)
         return sorted(some for value in values for some in value if some.at_ms > since_ms)
 
 

@@ -1,4 +1,4 @@
-"""The memory cells of schedules. Only a definition holds a user's text, and it is in its conversation's scope.
+"""The places of schedules in memory. Only a definition holds a user's text, and it is in its conversation's scope.
 
 A schedule without a conversation has the conversation "". Any thread may read.
 """
@@ -103,7 +103,7 @@ class ScheduleStore:
 
     def __init__(self, memory: Memory) -> None:
         self._memory = memory
-        self._cells = memory.store
+        self._store = memory.store
 
     def head(self, schedule: str, *, partial: bool = False) -> Head:
         heads = [msgpack.decode(value, type=Head) for value in self._values(HEADS, schedule, partial=partial)]
@@ -125,7 +125,7 @@ class ScheduleStore:
         return Stored(schedule, conversation, head, msgpack.decode(values[0], type=Definition)) if values else None
 
     def of_conversation(self, conversation: str) -> Iterator[Stored]:
-        for member, state in self._cells.scan("m", _definitions(conversation)):
+        for member, state in self._store.scan("m", _definitions(conversation)):
             schedule, generation = member.split(".")
             stored = self.get(conversation, schedule) if state.values(0) else None
             if stored is not None and stored.head.generation == generation:
@@ -133,22 +133,22 @@ class ScheduleStore:
 
     def has_at_least(self, conversation: str, count: int) -> bool:
         """Whether a conversation has so many schedules. Each has a definition, and those are cheaper to count."""
-        if sum(1 for _ in self._cells.scan("m", _definitions(conversation))) < count:
+        if sum(1 for _ in self._store.scan("m", _definitions(conversation))) < count:
             return False
         return sum(1 for _ in self.of_conversation(conversation)) >= count
 
     def kinds(self) -> list[str]:
         """Those that may have rows in the index."""
-        return [name.removeprefix(DUE) for name, _ in self._cells.names(DUE)]
+        return [name.removeprefix(DUE) for name, _ in self._store.names(DUE)]
 
     def index(self, kind: str, after: str) -> Iterator[IndexRow]:
         """The rows behind a member, soonest first."""
-        for member, state in self._cells.scan("l", DUE + kind, after=after):
-            if cells := state.values(0):
-                yield IndexRow(member, kind, msgpack.decode(cells[0].value, type=str))
+        for member, state in self._store.scan("l", DUE + kind, after=after):
+            if writes := state.values(0):
+                yield IndexRow(member, kind, msgpack.decode(writes[0].value, type=str))
 
     def has_row(self, kind: str, member: str) -> bool:
-        return bool(self._cells.cell(place("l", DUE + kind, member), partial=True).values(0))
+        return bool(self._store.place_state(place("l", DUE + kind, member), partial=True).values(0))
 
     def at_row(self, row: IndexRow) -> Stored | None:
         """None if the row is stale."""
@@ -156,7 +156,7 @@ class ScheduleStore:
         return stored if stored is not None and stored.member == row.member else None
 
     def _values(self, name: str, member: str, *, partial: bool = False) -> list[bytes]:
-        return [cell.value for cell in self._cells.cell(place("m", name, member), partial=partial).values(0)]
+        return [write.value for write in self._store.place_state(place("m", name, member), partial=partial).values(0)]
 
     # Writing, on the engine
 
@@ -196,7 +196,7 @@ class ScheduleStore:
 
     def _put(self, shape: str, name: str, member: str, value: object) -> None:
         """None removes what is there."""
-        known = self._cells.cell(place(shape, name, member), partial=True)
+        known = self._store.place_state(place(shape, name, member), partial=True)
         if value is not None or known.values(0):
             packed = b"" if value is None else msgpack.encode(value)
             self._memory.write([Put(shape, name, member, packed, known.context())], "")

@@ -27,8 +27,8 @@ async def read_field(ctx: SourceContext, name: str, field: str) -> Any:
     services = services_of(ctx)
 
     def read() -> bytes | None:
-        cells = services.memory.store.cell(place("m", name, field)).values(int(services.world.wall() * 1000))
-        return cells[0].value if cells else None
+        writes = services.memory.store.place_state(place("m", name, field)).values(int(services.world.wall() * 1000))
+        return writes[0].value if writes else None
 
     stored: bytes | None = await services.ask(lambda reply: reply(read()))
     return None if stored is None else await services.load_value(stored)

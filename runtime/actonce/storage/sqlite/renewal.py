@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from actonce.core.archive import LIVE
 from actonce.storage.archive_rows import Contents, is_task_key, make_row, subject
 from actonce.storage.recovery import make_document, make_texts, readable_records
-from actonce_crdt import Cell, Document, TextDocument
+from actonce_crdt import Document, MemoryWrite, TextDocument
 
 
 def renewed(updates: Sequence[bytes]) -> tuple[bytes, ...]:
@@ -43,6 +43,8 @@ def renewed_rows(rows: Iterable[tuple[str, Contents]], document: Document) -> It
     """The archive rows without the tombstones of memory keys, except those that hide an entry of the document."""
     in_document = {record.key for record in readable_records(document)}
     for key, contents in rows:
-        only_cells = not is_task_key(key) and all(isinstance(record, Cell) for record in contents.entries.values())
-        if not only_cells or subject(key) in in_document or make_row(key, contents).state == LIVE:
+        only_writes = not is_task_key(key) and all(
+            isinstance(record, MemoryWrite) for record in contents.entries.values()
+        )
+        if not only_writes or subject(key) in in_document or make_row(key, contents).state == LIVE:
             yield key, contents

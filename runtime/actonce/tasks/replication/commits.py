@@ -36,7 +36,7 @@ from actonce.model.writes import Count, Revision, Write
 from actonce.storage.ledger import Ledger
 from actonce.storage.proposals import Body, Staged, due_proposals, is_open
 from actonce.tasks.replication.barrier import ReplicationBarrier
-from actonce_crdt import Cell, Done, Tally, Written
+from actonce_crdt import Done, MemoryWrite, Tally, Written
 from actonce_crdt.entries import reencode
 from actonce_crdt.history.proposals import as_published
 
@@ -51,7 +51,7 @@ TEXT_RETRY_S = 0.1
 TEXT_WARNING_TRIES = 100
 """After this many tries a warning is logged, and cancelling the task gives the edit up."""
 
-_MEMORY_WRITES = frozenset({Cell, Tally, Written})
+_MEMORY_WRITES = frozenset({MemoryWrite, Tally, Written})
 
 
 class Commits:

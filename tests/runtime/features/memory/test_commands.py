@@ -87,7 +87,7 @@ def test_wrong_orders_are_explained(body: Any, words: str) -> None:
         status, answer = await Api(lab).ask("POST", "/memory/x", body, headers=JSON)
         assert status == 400
         assert words in answer["error"]
-        assert not lab.engine("a").ledger.state.cells
+        assert not lab.engine("a").ledger.state.place_states
 
     run(scenario)
 

@@ -15,7 +15,7 @@ from actonce.features.memory.merges import Dispute, find_dispute, seen_by, still
 from actonce.features.memory.service import pack_memory
 from actonce.model.writes import Put
 from actonce.tasks.readiness import Terms
-from actonce_crdt import Cell, CellState, pack_value, place, unpack_value
+from actonce_crdt import MemoryWrite, PlaceState, pack_value, place, unpack_value
 
 
 async def merge(ctx: Context, conflict: Conflict) -> Any:
@@ -43,33 +43,35 @@ def test_a_declaration_that_makes_no_sense_is_refused(options: Any, words: str) 
     assert list(agent.merges) == ["merge"]
 
 
-def cell(author: str, stamp: int, value: object = 1, seen: Any = (), expires_ms: int = 0) -> Cell:
-    return Cell(place("r", "mood"), stamp, author, pack_value(value) if value else b"", seen, expires_ms, "t/1")
+def memory_write(author: str, stamp: int, value: object = 1, seen: Any = (), expires_ms: int = 0) -> MemoryWrite:
+    return MemoryWrite(place("r", "mood"), stamp, author, pack_value(value) if value else b"", seen, expires_ms, "t/1")
 
 
 def test_a_conflict_is_two_different_values_and_names_all_writes() -> None:
     key = place("r", "mood")
-    assert find_dispute(key, CellState((), (cell("a", 2, "x"), cell("b", 1, "x"))), 0) is None
-    assert find_dispute(key, CellState((), (cell("a", 2, "x"), cell("b", 1, None))), 0) is None
-    assert find_dispute(key, CellState((), (cell("a", 2, "x"), cell("b", 1, "y", (), 5))), 6) is None
-    found = find_dispute(key, CellState((), (cell("b", 3, "x"), cell("a", 2, "y"), cell("a", 1, None))), 0)
+    assert find_dispute(key, PlaceState((), (memory_write("a", 2, "x"), memory_write("b", 1, "x"))), 0) is None
+    assert find_dispute(key, PlaceState((), (memory_write("a", 2, "x"), memory_write("b", 1, None))), 0) is None
+    assert find_dispute(key, PlaceState((), (memory_write("a", 2, "x"), memory_write("b", 1, "y", (), 5))), 6) is None
+    found = find_dispute(
+        key, PlaceState((), (memory_write("b", 3, "x"), memory_write("a", 2, "y"), memory_write("a", 1, None))), 0
+    )
     assert found == Dispute(key, (("a", 1), ("a", 2), ("b", 3)))
     assert unpack_dispute(found.pack()) == found
-    assert seen_by(found, CellState((("a", 1), ("c", 7)))) == (("a", 2), ("b", 3), ("c", 7))
+    assert seen_by(found, PlaceState((("a", 1), ("c", 7)))) == (("a", 2), ("b", 3), ("c", 7))
 
 
 def test_a_conflict_of_very_many_values_is_merged_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.features.memory.merges.VALUES_MAX", 2)
-    key, live = place("r", "mood"), tuple(cell("a", stamp, stamp) for stamp in (4, 3, 2, 1))
-    assert find_dispute(key, CellState((), live), 0) == Dispute(key, (("a", 1), ("a", 2)))
+    key, live = place("r", "mood"), tuple(memory_write("a", stamp, stamp) for stamp in (4, 3, 2, 1))
+    assert find_dispute(key, PlaceState((), live), 0) == Dispute(key, (("a", 1), ("a", 2)))
 
 
 def test_what_was_replaced_is_known_to_be_and_what_did_not_come_is_not() -> None:
     dispute = Dispute(place("r", "mood"), (("a", 2), ("b", 3)))
-    a, b = cell("a", 2), cell("b", 3)
-    assert still_there(dispute, CellState((), (b, a))) == ([b, a], True)
-    assert still_there(dispute, CellState((("a", 2),), (b, cell("c", 9)))) == ([b], True)
-    assert still_there(dispute, CellState((), (b,))) == ([b], False)
+    a, b = memory_write("a", 2), memory_write("b", 3)
+    assert still_there(dispute, PlaceState((), (b, a))) == ([b, a], True)
+    assert still_there(dispute, PlaceState((("a", 2),), (b, memory_write("c", 9)))) == ([b], True)
+    assert still_there(dispute, PlaceState((), (b,))) == ([b], False)
 
 
 @pytest.mark.parametrize(
@@ -109,11 +111,11 @@ def test_what_would_expire_expires_when_the_last_of_the_values_would_have() -> N
                 lab.engine(name).memory.write([Put("r", where, "", pack_memory(name), (), ends)], "")
         same = [Put("r", "same", "", pack_memory(value), (), ends) for value, ends in ((1, 0), (1, now_ms + 60_000))]
         lab.engine("a").memory.write([*same, Put("r", "same", "", pack_memory(2), (), now_ms + 60_000)], "")
-        cells = lab.engine("a").ledger.state.cells
+        states = lab.engine("a").ledger.state.place_states
         tallies = lab.engine("a").ledger.state.tallies
         await lab.sure(lambda: place("c", "merged") in tallies and tallies[place("c", "merged")].value == 3)
-        assert cells[place("r", "soon")].live[0].expires_ms == now_ms + 90_000
-        assert cells[place("r", "never")].live[0].expires_ms == cells[place("r", "same")].live[0].expires_ms == 0
+        assert states[place("r", "soon")].live[0].expires_ms == now_ms + 90_000
+        assert states[place("r", "never")].live[0].expires_ms == states[place("r", "same")].live[0].expires_ms == 0
 
     run(scenario)
 
@@ -130,9 +132,9 @@ def test_a_conflict_that_was_resolved_meanwhile_is_left_alone() -> None:
         lab = Lab(agent, "a")
         engine = await lab.form()
         engine.memory.write([Put("r", "mood", "", pack_memory(1)), Put("r", "mood", "", pack_memory(2))], "")
-        dispute = find_dispute(place("r", "mood"), engine.ledger.state.cells[place("r", "mood")], 0)
+        dispute = find_dispute(place("r", "mood"), engine.ledger.state.place_states[place("r", "mood")], 0)
         assert dispute is not None
-        seen = engine.ledger.state.cells[place("r", "mood")].context()
+        seen = engine.ledger.state.place_states[place("r", "mood")].context()
         engine.memory.write([Put("r", "mood", "", pack_memory(3), seen)], "")
         assert await lab.outcome("merge:first", {"place": dispute.place, "writes": list(dispute.writes)}) == (
             *(True,),
@@ -162,7 +164,7 @@ def test_a_handler_that_read_one_of_the_values_replaces_only_that_one() -> None:
         state = lab.engine("a").ledger.state
 
         def texts() -> list[bytes]:
-            return sorted(one.value for one in state.cells[place("r", "mood")].live)
+            return sorted(one.value for one in state.place_states[place("r", "mood")].live)
 
         for name in "ab":
             lab.engine(name).memory.write([Put("r", "mood", "", pack_memory(name))], "")
@@ -208,12 +210,12 @@ def left_by(do: Callable[[MemoryView], None], values: str) -> list[str]:
 
         lab = Lab(agent, "ab")
         await lab.form()
-        cells, key = lab.engine("a").ledger.state.cells, place("r", "mood")
+        states, key = lab.engine("a").ledger.state.place_states, place("r", "mood")
         for name, value in zip("ab", values, strict=True):
             lab.engine(name).memory.write([Put("r", "mood", "", pack_memory(value))], "")
-        await lab.sure(lambda: len(cells[key].live) == 2)
+        await lab.sure(lambda: len(states[key].live) == 2)
         assert await lab.outcome("write") == (True, None)
-        return [str(unpack_value(one.value)) for one in cells[key].values(0)]
+        return [str(unpack_value(one.value)) for one in states[key].values(0)]
 
     return run(scenario)
 
@@ -255,10 +257,12 @@ def test_an_open_merge_that_nobody_has_a_function_for_holds_no_other_one_back() 
         lab = Lab(agent, "a")
         engine, key = await lab.form(), place("r", "mood")
         engine.memory.write([Put("r", "mood", "", pack_memory(one)) for one in (1, 2)], "")
-        dispute = find_dispute(key, engine.ledger.state.cells[key], 0)
+        dispute = find_dispute(key, engine.ledger.state.place_states[key], 0)
         assert dispute is not None
         engine.inbox.add("merge:old/mood/1", "merge:old", dispute.pack(), Terms())
-        await lab.sure(lambda: [one.value for one in engine.ledger.state.cells[key].live] == [pack_memory("merged")])
+        await lab.sure(
+            lambda: [one.value for one in engine.ledger.state.place_states[key].live] == [pack_memory("merged")]
+        )
 
     run(scenario)
 
@@ -281,7 +285,7 @@ def test_what_a_merge_that_always_fails_leaves_has_an_end(monkeypatch: pytest.Mo
         engine = await lab.form()
         engine.memory.write([Put("r", "mood", "", pack_memory([one])) for one in (1, 2)], "")
         outcomes = [await lab.outcome("write", key=str(number)) for number in range(6)]
-        assert len(engine.ledger.state.cells[place("r", "mood")].live) == 5
+        assert len(engine.ledger.state.place_states[place("r", "mood")].live) == 5
         assert "'mood' has 5 values in conflict: `actonce dead list` shows the merges that failed" in outcomes[-1][1]
 
     run(scenario)

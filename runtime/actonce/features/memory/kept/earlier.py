@@ -17,7 +17,7 @@ from actonce.core.errors import ArchiveDamaged
 from actonce.features.memory.service import Memory
 from actonce.features.memory.store import MemoryStore, without
 from actonce.model.writes import Count, Put, Revision, Wipe, Write
-from actonce_crdt import CellState, ClearState, TallyState, parse_ref, place
+from actonce_crdt import ClearState, PlaceState, TallyState, parse_ref, place
 
 DELETED_MAX = 1_000
 """How many values of one deleted collection are stored. A retry that needs more stops, since its input differs."""
@@ -26,7 +26,7 @@ DELETED_MAX = 1_000
 class Earlier(msgspec.Struct, omit_defaults=True):
     """What the writes of one keep have replaced."""
 
-    cells: dict[str, CellState] = {}
+    place_states: dict[str, PlaceState] = {}
     """By place."""
     last_items: dict[str, str] = {}
     """By the name of a list, its last member. The items behind that are the kept ones, and those of later tasks."""
@@ -35,7 +35,7 @@ class Earlier(msgspec.Struct, omit_defaults=True):
 
     def blobs(self) -> list[bytes]:
         """Return the references to blobs among its values."""
-        return [cell.value for state in self.cells.values() for cell in state.live if parse_ref(cell.value)]
+        return [write.value for state in self.place_states.values() for write in state.live if parse_ref(write.value)]
 
 
 def replaced_by(writes: Sequence[Write], memory: Memory) -> Earlier:
@@ -52,16 +52,16 @@ def replaced_by(writes: Sequence[Write], memory: Memory) -> Earlier:
             if isinstance(write, Wipe) or (isinstance(write, Put) and write.shape == "l"):
                 earlier.last_items[name] = next((member for member, _ in store.scan("l", name, reverse=True)), "")
             if isinstance(write, Wipe):
-                earlier.cells.update(islice(_deleted_by(write, store), DELETED_MAX))
+                earlier.place_states.update(islice(_deleted_by(write, store), DELETED_MAX))
             elif isinstance(write, Put) and (write.member or write.shape == "r"):
                 key = place(write.shape, name, write.member)
-                earlier.cells[key] = store.cell(key)
+                earlier.place_states[key] = store.place_state(key)
     return earlier
 
 
-def _deleted_by(wipe: Wipe, store: MemoryStore) -> Iterator[tuple[str, CellState]]:
+def _deleted_by(wipe: Wipe, store: MemoryStore) -> Iterator[tuple[str, PlaceState]]:
     for shape in "l" if wipe.upto else "lmrs":
-        members = store.scan(shape, wipe.name) if shape != "r" else [("", store.cell(place("r", wipe.name)))]
+        members = store.scan(shape, wipe.name) if shape != "r" else [("", store.place_state(place("r", wipe.name)))]
         for member, state in takewhile(lambda item: not wipe.upto or item[0] <= wipe.upto, members):
             if state.values(0):
                 yield place(shape, wipe.name, member), state
@@ -78,19 +78,19 @@ class EarlierStore(MemoryStore):
         vars(self).update(vars(store))
         self._earlier = earlier
 
-    def cell(self, key: str, *, partial: bool = False) -> CellState:
+    def place_state(self, key: str, *, partial: bool = False) -> PlaceState:
         shape, _, rest = key.partition(":")
         name, _, member = rest.partition("\0")
         state = self._earlier_state(shape, name, member)
-        return super().cell(key, partial=partial) if state is None else state
+        return super().place_state(key, partial=partial) if state is None else state
 
-    def _earlier_state(self, shape: str, name: str, member: str) -> CellState | None:
+    def _earlier_state(self, shape: str, name: str, member: str) -> PlaceState | None:
         """Return what the oldest keep that has touched a place found there, or None if none has touched it."""
         for earlier in self._earlier.get(name, ()):
-            if (state := earlier.cells.get(place(shape, name, member))) is not None:
+            if (state := earlier.place_states.get(place(shape, name, member))) is not None:
                 return state
             if shape == "l" and member > earlier.last_items.get(name, member):
-                return CellState()
+                return PlaceState()
         return None
 
     def tally(self, name: str, *, partial: bool = False) -> TallyState:
@@ -101,15 +101,17 @@ class EarlierStore(MemoryStore):
         """Return a text as it was, or None if it is to be read as it is."""
         return next((earlier.texts[name] for earlier in self._earlier.get(name, ()) if name in earlier.texts), None)
 
-    def scan(self, shape: str, name: str, *, after: str = "", reverse: bool = False) -> Iterator[tuple[str, CellState]]:
+    def scan(
+        self, shape: str, name: str, *, after: str = "", reverse: bool = False
+    ) -> Iterator[tuple[str, PlaceState]]:
         current = super().scan(shape, name, after=after, reverse=reverse)
         if not self._earlier.get(name):
             yield from current
             return
         prefix = place(shape, name)
-        keys = {key for earlier in self._earlier[name] for key in earlier.cells if key.startswith(prefix)}
+        keys = {key for earlier in self._earlier[name] for key in earlier.place_states if key.startswith(prefix)}
         members = (key.removeprefix(prefix) for key in sorted(keys, reverse=reverse))
-        replaced = [(one, CellState()) for one in members if not after or (one < after if reverse else one > after)]
+        replaced = [(one, PlaceState()) for one in members if not after or (one < after if reverse else one > after)]
         merged = heapq.merge(current, replaced, key=lambda item: item[0], reverse=reverse)
         for member, found in groupby(merged, key=lambda item: item[0]):
             state = self._earlier_state(shape, name, member)

@@ -127,7 +127,7 @@ class RetryTransaction(Transaction):
 
         for put in (write for write in kept if isinstance(write, Put) and write.shape in "rm"):
             key = place(put.shape, name, put.member)
-            current = next((cell.value for cell in self._store.cell(key).values(0)), b"")
+            current = next((entry.value for entry in self._store.place_state(key).values(0)), b"")
             if key in self._read_earlier and not same_value(current, put.value):
                 self._outdated.add(key)
 
