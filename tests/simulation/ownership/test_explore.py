@@ -11,12 +11,12 @@ claim of a dead replica that one of its promisers has read.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import permutations
 
 import pytest
+from tests.simulation import exhaustive
 
 from actonce.core.ownership import Member, View, in_play, owner, required
 from actonce_crdt import order
@@ -190,28 +190,9 @@ class Search:
 
     def run(self) -> tuple[str, int]:
         """The shortest way to a violation, or "", and how many worlds were seen."""
-        start = self.start()
-        came: dict[World, tuple[World, str] | None] = {start: None}
-        todo = deque([start])
-        while todo:
-            world = todo.popleft()
-            broken = self.violation(world)
-            if broken:
-                return self.path(came, world, broken), len(came)
-            for name, after in self.steps(world):
-                if after not in came:
-                    came[after] = (world, name)
-                    todo.append(after)
-            assert len(came) <= STATES_MAX, "the model has grown beyond what can be searched in a test"
-        return "", len(came)
-
-    def path(self, came: dict[World, tuple[World, str] | None], world: World, broken: str) -> str:
-        names = [broken]
-        step = came[world]
-        while step is not None:
-            names.append(step[1])
-            step = came[step[0]]
-        return "; ".join(reversed(names))
+        found = exhaustive.search(self.start(), self.steps, self.violation, states_max=STATES_MAX)
+        path = "; ".join([*found.steps, found.violation]) if found.violation else ""
+        return path, found.states
 
 
 NOBODY = frozenset[int]()
