@@ -182,7 +182,7 @@ def key_of(name: str) -> str:
 
 
 def count_transfers(engine: Any) -> int:
-    return sum(slot.account.transfers for slot in engine.quotas.slots.values())
+    return sum(resource_state.account.transfers for resource_state in engine.quotas.resource_states.values())
 
 
 async def acquire() -> dict[str, Any]:

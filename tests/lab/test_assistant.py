@@ -107,7 +107,7 @@ def test_each_message_reminder_and_failure_is_handled_once(repetition, tmp_path)
         in_line = [number for number in handled if does(chat, number) != "stop"]
         assert in_line == sorted(in_line)
     for chat in WITH_REMINDERS:
-        slots = [read_occurrence(post["task"]).slot for post in posts if post["chat"] == chat and "task" in post]
+        slots = [read_occurrence(post["task"]).unix_s for post in posts if post["chat"] == chat and "task" in post]
         assert slots == list(range(slots[0], slots[-1] + 1))
         late = [post for post in posts if post["chat"] == chat and "task" in post and post["at"] > deleted_at[chat]]
         assert late == []

@@ -39,7 +39,7 @@ BREAKER_S_MAX = 5.0
 LAG_S = 1.0
 """How long a replica that is in contact with its peers gets to learn of a task."""
 LONG_POLLS_MAX = 128
-"""Open at once. They take no slot of the network, so callers who await results cannot hold up submissions."""
+"""Open at once. The network does not count them, so callers who await results cannot hold up submissions."""
 OWNER_AGAIN_S = 60.0
 """After a failure, how long a replica's streams are read through other replicas."""
 
@@ -172,7 +172,7 @@ class Router:
             with ExitStack() as held:
                 if not (request.long_poll and request.wait_s) and not request.is_forwarded:
                     queued = self.network.now()
-                    held.callback(await self.network.take_slot(for_stream=request.accept == EVENT_STREAM))
+                    held.callback(await self.network.admit_request(for_stream=request.accept == EVENT_STREAM))
                     call.deadline = min(deadline, call.deadline + self.network.now() - queued)
                 answer = await self._ask_each(call, first, after)
             if answer is not None:

@@ -29,7 +29,7 @@ from actonce.model.errands import ERRAND
 from actonce.model.reclaim import RECLAIM
 from actonce.model.sources import POLLER
 from actonce.rows import BulkRow
-from actonce.storage.slots import slot_of_task
+from actonce.storage.hash_slots import slot_of_task
 from actonce.tasks.cancel_answers import CancelReply
 from actonce_crdt import EffectState, TaskState
 

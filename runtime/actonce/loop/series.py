@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 from actonce import ConfigError, Context, Step
 from actonce.engine.handler import adapter_api
 from actonce.features.replay.omissions import OWED_PLACE
-from actonce.features.replay.records import MAIN, Debt, Slot
+from actonce.features.replay.records import MAIN, Debt, Seat
 from actonce.loop.history import EarlierCalls, FailedCall
 
 NAME_CHARS = 12
@@ -109,14 +109,14 @@ class Series:
             self._has_first = True
             self._tools_of_first = purpose.tools
             by_text = adapter_api.numbering(ctx).ordered(FIRST, ("run_turn", text))
-            if adapter_api.numbering(ctx).past.slots:
+            if adapter_api.numbering(ctx).past.seats:
                 await self._check_first(ctx, digest)
-            return Names("", Debt(slots=(*by_text.slots, _slot(FIRST_PLACE, digest))))
+            return Names("", Debt(seats=(*by_text.seats, _seat(FIRST_PLACE, digest))))
         if not is_aside:
             adapter_api.numbering(ctx).ordered(LATER, ("run_turn", text))
         self._check_later(ctx, digest, purpose.tools)
         step = Step("turn")
-        step._debt = Debt(slots=(_slot(ASIDE_PLACE if is_aside else OWED_PLACE, digest),))
+        step._debt = Debt(seats=(_seat(ASIDE_PLACE if is_aside else OWED_PLACE, digest),))
         return Names(await ctx.step(step, _draw_prefix, ctx, text, tuple(purpose)))
 
     async def _check_first(self, ctx: Context, digest: bytes) -> None:
@@ -140,14 +140,14 @@ class Series:
             adapter_api.numbering(ctx).stop(MISTAKEN)
 
 
-def _slot(place: str, digest: bytes) -> Slot:
-    return Slot(place, 0, (digest,), MAIN, 0)
+def _seat(place: str, digest: bytes) -> Seat:
+    return Seat(place, 0, (digest,), MAIN, 0)
 
 
 def _recorded_digests(ctx: Context, *places: str) -> list[bytes]:
     """Return those of the calls of earlier runs, unless an operator has accepted the differences since."""
-    past_slots = adapter_api.numbering(ctx).past.slots
-    return [slot.digests[0] for slot, is_binding in past_slots if is_binding and slot.place in places]
+    past_seats = adapter_api.numbering(ctx).past.seats
+    return [seat.digests[0] for seat, is_binding in past_seats if is_binding and seat.place in places]
 
 
 async def _draw_prefix(ctx: Context, text: str, purpose: object) -> str:

@@ -102,7 +102,7 @@ def _examples(agent: Agent) -> dict[str, Any]:
 def due(agent: Agent, seconds: float) -> set[str]:
     """The kinds of the schedules that have an occurrence within the first `seconds` of a simulation."""
     schedules = agent.schedules.values()
-    return {one.kind for one in schedules if next(one.rhythm.slots(int(EPOCH_S))) < EPOCH_S + seconds}
+    return {one.kind for one in schedules if next(one.rhythm.occurrences(int(EPOCH_S))) < EPOCH_S + seconds}
 
 
 def left_out(agent: Agent, payloads: dict[str, Json], seconds: float) -> list[str]:

@@ -55,12 +55,12 @@ def resources(cluster: Cluster) -> list[Resource]:
 def permits_return(cluster: Cluster) -> Iterator[str]:
     """Once the replicas have converged, every permit that was created has a holder."""
     for engine in cluster.live()[:1]:
-        for key, slot in engine.quotas.slots.items():
-            state = slot.account.state()
+        for key, resource_state in engine.quotas.resource_states.items():
+            state = resource_state.account.state()
             held = {holder: state.held(holder) for holder in state.holders}
             if sum(held.values()) != state.founded - state.destroyed or min(held.values(), default=0) < 0:
                 yield f"{key}: {held} do not add up to {state.founded} less {state.destroyed}"
-            if state.founded - state.destroyed != slot.account.resource.limit:
+            if state.founded - state.destroyed != resource_state.account.resource.limit:
                 yield f"{key}: {state.founded} rights were founded, {state.destroyed} destroyed"
 
 
@@ -73,11 +73,11 @@ def conserved(cluster: Cluster) -> Iterator[str]:
     for node in cluster.nodes.values():
         if node.engine is None or node.world is None:
             continue
-        for key, slot in node.engine.quotas.slots.items():
-            account = slot.account
-            permits = slot.permits
+        for key, resource_state in node.engine.quotas.resource_states.items():
+            account = resource_state.account
+            permits = resource_state.permits
             limits[key] = account.resource.limit
-            if account.leased and (node.world.dead or slot.pool.until <= node.world.now()):
+            if account.leased and (node.world.dead or resource_state.pool.until <= node.world.now()):
                 continue  # its lease has ended: it uses nothing, and a majority may have taken what it believes to hold
             may_act = not node.world.dead and node.engine.membership.settled is not None
             if (account.holder in retired and not may_act) or key in node.engine.quotas.overdrafts.debts:

@@ -183,7 +183,7 @@ class Run:
     async def outcome(self) -> SeedOutcome:
         cluster = self.cluster
         formed = await self._form()
-        if any(engine.quotas.slots for engine in cluster.live()):
+        if any(engine.quotas.resource_states for engine in cluster.live()):
             self._spawn(PermitMonitor(cluster).run())
         self._spawn(Operator(cluster, self._functions).run())
         self._spawn(self._submit_all())

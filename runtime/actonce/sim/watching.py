@@ -53,15 +53,15 @@ def unrecorded_permits(before: Engine | None, engine: Engine) -> Iterator[str]:
 
     Such permits were handed out before their reservation was on disk.
     """
-    for key, slot in engine.quotas.slots.items():
-        old = before.quotas.slots.get(key) if before is not None else None
-        if old is None or old.account.holder != slot.account.holder or old.pool.closed:
+    for key, resource_state in engine.quotas.resource_states.items():
+        old = before.quotas.resource_states.get(key) if before is not None else None
+        if old is None or old.account.holder != resource_state.account.holder or old.pool.closed:
             continue  # who leaves gives away what the pool had, and what comes later is not used any more
-        same = not slot.account.resource.calendar or old.permits.period == slot.account.period
-        usable = min(old.permits.total, max(0, slot.account.held))
-        if same and usable > slot.account.open:
+        same = not resource_state.account.resource.calendar or old.permits.period == resource_state.account.period
+        usable = min(old.permits.total, max(0, resource_state.account.held))
+        if same and usable > resource_state.account.open:
             name = engine.me.name
-            opened = slot.account.open
+            opened = resource_state.account.open
             yield f"{key}: {name} could use {usable} rights; after a crash it takes {opened} for open"
 
 
@@ -168,9 +168,9 @@ def count(history: History, engine: Engine) -> None:
     if engine.ledger.archive.head.number:
         sometimes["archive catch-ups"] += engine.archive_sync.counts["updates_held"]
         sometimes["archive rows fetched"] += engine.archive_sync.counts["rows_fetched"]
-    for slot in engine.quotas.slots.values():
-        sometimes["transfers"] += slot.account.transfers
-    if engine.quotas.slots:
+    for resource_state in engine.quotas.resource_states.values():
+        sometimes["transfers"] += resource_state.account.transfers
+    if engine.quotas.resource_states:
         sometimes["quota waits"] += len(engine.quotas.waits)
     for _, text in engine.notes:
         for name, words in NOTED.items():

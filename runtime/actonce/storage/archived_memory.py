@@ -23,8 +23,8 @@ from actonce.storage.archive_rows import (
     read_contents,
     subject,
 )
+from actonce.storage.hash_slots import HeldSlots
 from actonce.storage.scopes import scope_of_key
-from actonce.storage.slots import HeldSlots
 from actonce_crdt import (
     Clear,
     ClearState,

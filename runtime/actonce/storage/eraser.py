@@ -14,9 +14,9 @@ from actonce.core.events import Event
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import NO_CLIENT, is_task_key, memory_key, parent_of, subject
 from actonce.storage.families import family, resident_links
+from actonce.storage.hash_slots import HeldSlots, slot_of_scope
 from actonce.storage.residency import Residency
 from actonce.storage.scopes import CONVERSATION_INDEX, scope_of, scope_of_key
-from actonce.storage.slots import HeldSlots, slot_of_scope
 from actonce_crdt import (
     MOVED,
     SHAPES,

@@ -31,10 +31,10 @@ from actonce.storage.archive_rows import (
     task_key,
 )
 from actonce.storage.archived_memory import ArchivedMemory
+from actonce.storage.hash_slots import HeldSlots
 from actonce.storage.open_tasks import is_delayed
 from actonce.storage.resident_rows import ResidentRows
 from actonce.storage.retention import Retention
-from actonce.storage.slots import HeldSlots
 from actonce_crdt import (
     Done,
     Doubt,

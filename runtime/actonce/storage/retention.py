@@ -16,7 +16,7 @@ from actonce.model.failures import is_hook
 from actonce.model.quotas import spent_notice_in
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import is_reminder
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import occurrence_text
 from actonce.storage.archive_rows import FAILED, Contents
 from actonce_crdt import State, Task, TaskState, is_erased, is_kept
 
@@ -172,7 +172,7 @@ class Retention:
         for name, kind in self.schedules().items():
             if task.startswith(f"{kind}:"):
                 mark = self._state.marks.get(name)
-                return mark is None or task > f"{kind}:{slot_text(mark.slot)}"
+                return mark is None or task > f"{kind}:{occurrence_text(mark.slot)}"
         return False
 
 

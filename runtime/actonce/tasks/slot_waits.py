@@ -18,7 +18,7 @@ from actonce.core.world import World
 from actonce.model.run import Run
 from actonce.tasks.poison.deaths import WAITED_LONG_S, Poison
 from actonce.tasks.poison.trials import Trials
-from actonce.tasks.slots import Pool, Slots
+from actonce.tasks.worker_slots import Pool, WorkerSlots
 
 
 class SlotWaits:
@@ -28,7 +28,7 @@ class SlotWaits:
         self,
         *,
         world: World,
-        slots: Slots,
+        slots: WorkerSlots,
         poison: Poison,
         trials: Trials,
         running: Mapping[str, Run],

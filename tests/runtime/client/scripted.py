@@ -74,7 +74,7 @@ class Scripted(Network):
         self.time += seconds
         assert self.time < 10_000, "the call never ends"
 
-    async def take_slot(self, *, for_stream):
+    async def admit_request(self, *, for_stream):
         return lambda: None
 
     async def send(self, message):

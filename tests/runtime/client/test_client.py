@@ -265,7 +265,7 @@ async def test_a_stream_does_not_queue_behind_submissions(replica, monkeypatch):
     monkeypatch.setattr(network, "REQUESTS_MAX", 1)
     async with Client(replica.address, secret=SECRET) as client, asyncio.timeout(WAIT_S):
         handle = await client.submit("echo", 1)
-        await client._http.router.network.take_slot(for_stream=False)
+        await client._http.router.network.admit_request(for_stream=False)
         assert [event async for event in handle.stream()] == []
 
 

@@ -173,7 +173,7 @@ def test_a_zone_is_stored_under_a_name_that_finds_it_again(form, name):
     [budget] = agent.quota("model", 5, "day", zone=form).resources
     assert agent.schedules["job"].rhythm.describe() == f"0 8 * * * ({name})"
     assert budget.zone == name == str(find_zone(name))
-    assert next(agent.schedules["job"].rhythm.slots(int(read_time_s(f"2026-11-21 {name}")))) == read_time_s(
+    assert next(agent.schedules["job"].rhythm.occurrences(int(read_time_s(f"2026-11-21 {name}")))) == read_time_s(
         f"2026-11-21 08:00 {name}"
     )
     assert budget.period_ends(read_time_s(f"2026-11-21 08:00 {name}")) == read_time_s(f"2026-11-22 {name}")

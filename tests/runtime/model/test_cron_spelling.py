@@ -9,7 +9,7 @@ from actonce.model.schedule import read_cron
 
 
 def occurrences(line, tz="UTC"):
-    return list(islice(read_cron(line, tz).slots(1_800_000_000), 20))
+    return list(islice(read_cron(line, tz).occurrences(1_800_000_000), 20))
 
 
 @pytest.mark.parametrize(

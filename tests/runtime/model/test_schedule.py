@@ -11,7 +11,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce.core.errors import ConfigError
-from actonce.model.schedule import Every, Schedule, read_cron, read_every, slot_text
+from actonce.model.schedule import Every, Schedule, occurrence_text, read_cron, read_every
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SPRING = datetime(2026, 3, 28, 12, tzinfo=BERLIN)
@@ -24,8 +24,8 @@ async def handler(ctx: object, slot: object) -> None: ...
 def times(line: str, start: datetime, hours: float, tz: str = "Europe/Berlin") -> list[str]:
     """Slots in UTC, without the year."""
     begin = int(start.timestamp())
-    slots = takewhile(lambda slot: slot <= begin + hours * 3600, read_cron(line, tz).slots(begin))
-    return [slot_text(slot)[5:16] for slot in slots]
+    slots = takewhile(lambda slot: slot <= begin + hours * 3600, read_cron(line, tz).occurrences(begin))
+    return [occurrence_text(slot)[5:16] for slot in slots]
 
 
 @pytest.mark.parametrize("line", ["30 2 * * *", "0 30 2 * * *", "15 30 2 * * *"])
@@ -41,7 +41,7 @@ def test_a_local_time_that_never_comes_fires_at_the_end_of_the_gap(line: str) ->
 @pytest.mark.parametrize(("start", "hours"), [(SPRING, 23), (AUTUMN, 25)])
 def test_a_wildcard_goes_on_at_its_distance(start: datetime, hours: int) -> None:
     begin = int(start.timestamp())
-    slots = list(islice(read_cron("*/30 * * * *", "Europe/Berlin").slots(begin), 2 * hours))
+    slots = list(islice(read_cron("*/30 * * * *", "Europe/Berlin").occurrences(begin), 2 * hours))
     assert [slot - begin for slot in slots] == [1800 * count for count in range(1, 2 * hours + 1)]
 
 
@@ -56,24 +56,24 @@ def test_a_wildcard_beside_a_fixed_hour_fires_when_the_clock_shows_it(start: dat
 def test_the_same_slots_wherever_one_begins_to_look() -> None:
     cron = read_cron("*/20 2 * * *", "Europe/Berlin")
     begin = int(AUTUMN.timestamp())
-    slots = list(islice(cron.slots(begin), 12))
+    slots = list(islice(cron.occurrences(begin), 12))
     for at in range(begin, slots[-1], 599):
-        assert next(cron.slots(at)) == next(slot for slot in slots if slot > at)
+        assert next(cron.occurrences(at)) == next(slot for slot in slots if slot > at)
 
 
 def test_seconds_come_first() -> None:
-    assert list(islice(read_cron("*/20 * * * * *", "UTC").slots(0), 3)) == [20, 40, 60]
-    assert list(islice(read_cron("*/20 * * * * *", "UTC").slots(99), 3)) == [100, 120, 140]
+    assert list(islice(read_cron("*/20 * * * * *", "UTC").occurrences(0), 3)) == [20, 40, 60]
+    assert list(islice(read_cron("*/20 * * * * *", "UTC").occurrences(99), 3)) == [100, 120, 140]
 
 
 def test_multiples_since_1970() -> None:
-    assert list(islice(Every(30).slots(59), 3)) == [60, 90, 120]
-    assert list(islice(Every(30).slots(60), 1)) == [90]
+    assert list(islice(Every(30).occurrences(59), 3)) == [60, 90, 120]
+    assert list(islice(Every(30).occurrences(60), 1)) == [90]
 
 
 def test_the_id_of_a_slot() -> None:
     schedule = Schedule("digest", read_cron("@daily", "Europe/Berlin"), "once", "skip")
-    slot = next(schedule.rhythm.slots(int(AUTUMN.timestamp())))
+    slot = next(schedule.rhythm.occurrences(int(AUTUMN.timestamp())))
     assert schedule.task(slot) == "cron:digest:2026-10-24T22:00:00Z"
 
 

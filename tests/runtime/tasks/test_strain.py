@@ -8,7 +8,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, run
 
 from actonce import LAN
-from actonce.tasks.slots import BUSY_S, STRAINED_CLAIMS, Slots
+from actonce.tasks.worker_slots import BUSY_S, STRAINED_CLAIMS, WorkerSlots
 
 TASKS = 60
 
@@ -25,7 +25,7 @@ async def started_in_ticks(patch, *, is_busy, is_behind, ticks):
     lab = Lab(agent, "abc", settings=replace(LAN, slots=TASKS))
     await lab.form()
     await lab.seat_voters()
-    patch.setattr(Slots, "_is_behind", lambda self, peer: is_behind)
+    patch.setattr(WorkerSlots, "_is_behind", lambda self, peer: is_behind)
     for engine in lab.live() if is_busy else ():
         engine.executor.slots._busy_until = math.inf
     await lab.lapse(LAN.tick_s)
@@ -53,7 +53,7 @@ def test_a_late_tick_counts_for_a_second(monkeypatch):
     async def scenario():
         lab = Lab(new_agent("burst"), "abc")
         engine = await lab.form()
-        monkeypatch.setattr(Slots, "_is_behind", lambda self, peer: True)
+        monkeypatch.setattr(WorkerSlots, "_is_behind", lambda self, peer: True)
         await lab.lapse(2 * LAN.tick_s)
         assert not engine.executor.slots.is_strained
         lab.pause("a")

@@ -24,7 +24,7 @@ def test_the_founders_vote_and_share_the_permits_in_any_start_order(order):
         await fleet.check_one_mesh()
         await fleet.sure(lambda: all(engine.electorate.votes for engine in fleet.live()))
         assert {engine.electorate.version.number for engine in fleet.live()} == {1}
-        accounts = [engine.quotas.slots["llm/requests"].account for engine in fleet.live()]
+        accounts = [engine.quotas.resource_states["llm/requests"].account for engine in fleet.live()]
         await fleet.sure(lambda: [account.held for account in accounts] == [PERMITS // 3] * 3)
         assert await fleet.until(lambda: not any(map(degraded, fleet.live())), 2)
         fleet.kill("a")

@@ -31,7 +31,7 @@ class SimNetwork(Network):
     async def sleep(self, seconds):
         await asyncio.sleep(seconds)
 
-    async def take_slot(self, *, for_stream):
+    async def admit_request(self, *, for_stream):
         return lambda: None
 
     async def close(self):

@@ -8,8 +8,8 @@ from actonce.core.cells import slot_of, slot_of_id
 from actonce.core.errors import ConfigError, NotInCell, PayloadInvalid, WrongState
 from actonce.facade.commands import Commands
 from actonce.sim.cluster import simulate
+from actonce.storage.hash_slots import slot_of_scope
 from actonce.storage.scopes import scope_of
-from actonce.storage.slots import slot_of_scope
 from actonce.tasks.children import child_key
 from actonce.tasks.control_state import Target
 

@@ -17,7 +17,7 @@ from actonce.features.cells.sides import Side
 from actonce.features.cells.split import Split
 from actonce.sim.cluster import simulate
 from actonce.storage.eraser import Eraser
-from actonce.storage.slots import HeldSlots
+from actonce.storage.hash_slots import HeldSlots
 
 EAGER = replace(EAGER_ARCHIVE, unload_after_s=0.5)
 ADA, BOB = MOVING[:2]

@@ -24,7 +24,7 @@ from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
 from actonce.features.schedules.scheduler import MARK_EVERY_S
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import occurrence_text
 from actonce.sim.cluster import Cluster, simulate
 from actonce.sim.feed import Feed
 from actonce.sim.plan import Mix, Plan
@@ -207,7 +207,7 @@ class Everything(Forgetful):
         """Each slot of the schedule had its effect."""
         shown, first = self._shown(), int(EPOCH_S) + 6
         for slot in range(first - first % SLOT_S, int(EPOCH_S + self.scenario.seconds), SLOT_S):
-            task = f"cron:tick:{slot_text(slot)}"
+            task = f"cron:tick:{occurrence_text(slot)}"
             if task not in shown:
                 yield f"{task}: was lost"
 

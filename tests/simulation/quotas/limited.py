@@ -106,9 +106,9 @@ def opened_before_disk(patch: Patch) -> None:
     patch.setattr(Quotas, "_reserve", _hasty_reserve)
 
 
-def _hasty_reserve(self: Quotas, slot: ResourceState) -> None:
-    if slot.need > 0 and slot.account.sealed > 0:
-        self._reserved(slot, slot.account.reserve(slot.need), 0)
+def _hasty_reserve(self: Quotas, resource_state: ResourceState) -> None:
+    if resource_state.need > 0 and resource_state.account.sealed > 0:
+        self._reserved(resource_state, resource_state.account.reserve(resource_state.need), 0)
 
 
 def given_twice(patch: Patch) -> None:
@@ -135,9 +135,9 @@ def minted_on_join(patch: Patch) -> None:
 
     def generous(self: Quotas) -> None:
         recover(self)
-        for slot in self.slots.values():
-            if not slot.account.state().founded:
-                slot.account.found()
+        for resource_state in self.resource_states.values():
+            if not resource_state.account.state().founded:
+                resource_state.account.found()
 
     patch.setattr(Quotas, "recover", generous)
 

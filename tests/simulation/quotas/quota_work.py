@@ -108,4 +108,4 @@ def check(lab: Lab, resource: Resource) -> None:
 
 
 def held(lab: Lab, name: str) -> int:
-    return lab.engine(name).quotas.slots["llm/requests"].account.held
+    return lab.engine(name).quotas.resource_states["llm/requests"].account.held

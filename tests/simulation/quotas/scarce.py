@@ -161,16 +161,20 @@ class ScarceRun(Run):
     def look_back(self) -> None:
         """What became of the rights, by the document in which all agree."""
         for engine in self.cluster.live()[:1]:
-            for slot in engine.quotas.slots.values():
-                gifts = slot.account.state().gifts
+            for resource_state in engine.quotas.resource_states.values():
+                gifts = resource_state.account.state().gifts
                 self.counts["rights moved"] += sum(g.total for (a, b), g in gifts.items() if a != b)
                 self.counts["rights moved late"] += sum(g.late for (a, b), g in gifts.items() if a != b)
                 self.counts["rights reclaimed"] += sum(g.total for (a, _), g in gifts.items() if a.endswith(TAKEN))
-                self.counts["holders"] += len(slot.account.state().holders)
+                self.counts["holders"] += len(resource_state.account.state().holders)
         voted = [event.facts for event in self.cluster.history.of("voted")]
         self.counts["roster changes"] += sum(refusal == "None" for _, refusal in voted)
         self.counts["calls"] += len(self.cluster.feed.provider.calls)
-        windows = [slot.account.resource for engine in self.cluster.live()[:1] for slot in engine.quotas.slots.values()]
+        windows = [
+            resource_state.account.resource
+            for engine in self.cluster.live()[:1]
+            for resource_state in engine.quotas.resource_states.values()
+        ]
         shortest = min(DAY_S if one.calendar else one.window_s for one in windows)
         self.counts["windows"] += int(self.cluster.loop.time() / shortest)
 

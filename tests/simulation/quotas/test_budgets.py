@@ -233,7 +233,7 @@ def test_what_was_used_counts_for_the_new_period_of_a_budget(before: str, after:
         lab._make_agent = lambda world, feed: works[1].agent
         lab.start("a")
         await anyio.sleep(1.0)
-        account = lab.engine("a").quotas.slots["llm/cents"].account
+        account = lab.engine("a").quotas.resource_states["llm/cents"].account
         assert account.period == account.resource.period(lab.world().wall())
         assert quota_report.quotas(lab.engine("a"))["limits"][0]["spent"] == 8
 
@@ -256,9 +256,9 @@ def test_a_limit_that_is_raised_or_lowered_follows_the_founder() -> None:
                 lab.start(name)
                 await lab.sure(lambda: lab.all_see(2))
             await anyio.sleep(8.0)
-            state = lab.engine("b").quotas.slots["llm/requests"].account.state()
+            state = lab.engine("b").quotas.resource_states["llm/requests"].account.state()
             assert state.founded - state.destroyed == limit
-            assert sum(engine.quotas.slots["llm/requests"].account.held for engine in lab.live()) == limit
+            assert sum(engine.quotas.resource_states["llm/requests"].account.held for engine in lab.live()) == limit
             assert quota_report.quotas(lab.engine("b"))["warnings"] == []
 
     run(scenario)
@@ -279,7 +279,7 @@ def test_another_founder_where_the_journal_of_the_first_is_lost() -> None:
         for name in "ab":
             lab.start(name)
         await lab.sure(lambda: lab.all_see(2))
-        account = lab.engine("b").quotas.slots["llm/requests"].account
+        account = lab.engine("b").quotas.resource_states["llm/requests"].account
         await anyio.sleep(5.0)
         assert account.state().founded == 30
         [warning] = [text for text in quota_report.quotas(lab.engine("b"))["warnings"] if "for a limit of 50" in text]
@@ -350,7 +350,7 @@ def test_a_quota_that_a_later_version_of_the_agent_declares_has_its_rights() -> 
             said = {"b": [warning], "a": []}[name]
             await lab.sure(lambda said=said: quota_report.quotas(lab.engine("b"))["warnings"] == said)  # type: ignore[misc]
         assert lab.engine("b").quotas.found_late() == "rights were founded by a already"
-        await lab.sure(lambda: lab.engine("b").quotas.slots["llm/requests"].account.held == 15)
+        await lab.sure(lambda: lab.engine("b").quotas.resource_states["llm/requests"].account.held == 15)
 
     run(scenario)
 
@@ -381,7 +381,7 @@ def test_who_does_not_know_a_quota_is_given_no_rights() -> None:
         lab._make_agent = lambda world, feed: agents[world.name]
         await lab.form()
         await anyio.sleep(5.0)
-        held = [lab.engine(name).quotas.slots["llm/requests"].account.held for name in "ac"]
+        held = [lab.engine(name).quotas.resource_states["llm/requests"].account.held for name in "ac"]
         assert held == [15, 15]
 
     run(scenario)

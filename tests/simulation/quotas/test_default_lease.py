@@ -46,7 +46,7 @@ class Mesh(Lab):
         return self.engine(name).quotas.pools["llm"].until
 
     def check(self):
-        check(self, self.engine("a").quotas.slots["llm/requests"].account.resource)
+        check(self, self.engine("a").quotas.resource_states["llm/requests"].account.resource)
 
 
 @pytest.mark.parametrize(("per", "lease_s"), [("1s", 60), ("1m", 60), ("1h", 360), ("day", 9000)])

@@ -34,7 +34,7 @@ async def lab_of(limit: int, per: str | float, names: str = "abc", seed: int = 1
 
 
 def transfers(lab: Lab) -> int:
-    return sum(engine.quotas.slots["llm/requests"].account.transfers for engine in lab.live())
+    return sum(engine.quotas.resource_states["llm/requests"].account.transfers for engine in lab.live())
 
 
 def alone(limit: int, per: float, one_way_s: tuple[float, float], since: float, until: float) -> list[Uses]:
@@ -225,14 +225,14 @@ def test_a_dead_replicas_rights_are_named_and_come_back_with_it() -> None:
         await lab.sure(lambda: held(lab, "c") == 30)
         lab.kill("c")
         await anyio.sleep(5.0)
-        slot = lab.engine("a").quotas.slots["llm/requests"]
-        assert lab.engine("a").quotas.gone(slot) == {"c/journal-c": 30}
+        resource_state = lab.engine("a").quotas.resource_states["llm/requests"]
+        assert lab.engine("a").quotas.gone(resource_state) == {"c/journal-c": 30}
         lab.start("c")
         since = lab.loop.time()
         Callers(lab, "a").start(5)
         await lab.sure(lambda: any(call.replica == "a" for call in lab.feed.provider.calls))
         assert lab.loop.time() - since <= 2 * resource.window_s
-        assert not lab.engine("a").quotas.gone(slot)
+        assert not lab.engine("a").quotas.gone(resource_state)
         check(lab, resource)
 
     run(scenario)
@@ -265,10 +265,10 @@ def test_a_replica_that_lost_its_disk_is_another_holder() -> None:
         lab.wipe("c")
         lab.start("c")
         await anyio.sleep(10.0)
-        slot = lab.engine("c").quotas.slots["llm/requests"]
-        assert slot.account.holder == "c/journal-c-2"
-        assert 0 < slot.account.held <= 10
-        assert lab.engine("a").quotas.gone(slot) == {"c/journal-c": 10}
+        resource_state = lab.engine("c").quotas.resource_states["llm/requests"]
+        assert resource_state.account.holder == "c/journal-c-2"
+        assert 0 < resource_state.account.held <= 10
+        assert lab.engine("a").quotas.gone(resource_state) == {"c/journal-c": 10}
 
     run(scenario)
 

@@ -32,7 +32,7 @@ def test_where_each_replica_was_new_a_limit_exists_once(later: bool) -> None:
             lab.start(name)
             await joined(lab)
         assert [len(engine.quotas.founders) for engine in lab.live()] == [2, 2]
-        accounts = [engine.quotas.slots["llm/requests"].account for engine in lab.live()]
+        accounts = [engine.quotas.resource_states["llm/requests"].account for engine in lab.live()]
         await lab.sure(lambda: sum(account.held for account in accounts) == 30)
         await lab.sure(lambda: all(quota_report.quotas(engine)["warnings"] == [] for engine in lab.live()))
 

@@ -199,7 +199,7 @@ def test_who_leaves_while_handlers_wait_takes_no_rights_along() -> None:
             lab.put("do", key=f"w{number}")
         await lab.sure(lambda: bool(permits(lab).busy_total and permits(lab).queued))
         await lab.leave("a")
-        assert lab.engine("b").quotas.slots["llm/requests"].account.held == 1
+        assert lab.engine("b").quotas.resource_states["llm/requests"].account.held == 1
         early = await lab.until(lambda: permits(lab, 0, "b").taken > 0, 60.0)
         assert not early, "it may have been used when it was given"
         await lab.sure(lambda: permits(lab, 0, "b").taken > 0)
@@ -226,7 +226,7 @@ def test_what_a_replica_gives_away_as_it_ends_is_not_taken_there() -> None:
         name = next(name for name in "ab" if permits(lab, 0, name).free > 0)
         engine = lab.engine(name)
         engine.stop()
-        assert engine.quotas.slots["llm/requests"].account.held == 0
+        assert engine.quotas.resource_states["llm/requests"].account.held == 0
         assert not engine.quotas.pools["llm"].take((1,), "")
 
     run(scenario)

@@ -60,8 +60,8 @@ def test_the_rights_of_a_dead_replica_come_back_after_its_lease() -> None:
         lab.kill("c")
         died = lab.loop.time()
         await anyio.sleep(RECLAIM_S / 2)
-        slot = lab.engine("a").quotas.slots["llm/requests"]
-        assert lab.engine("a").quotas.gone(slot) == {"c/journal-c": 10}
+        resource_state = lab.engine("a").quotas.resource_states["llm/requests"]
+        assert lab.engine("a").quotas.gone(resource_state) == {"c/journal-c": 10}
         warning = (
             "10 of 30 permits of llm/requests are held by c, which is gone. No other replica can use them. "
             "Wait: a majority of the roster reclaims them"
@@ -84,7 +84,7 @@ def test_the_rights_of_a_dead_replica_come_back_after_its_lease() -> None:
         await lab.sure(lambda: held(lab, "c") >= LIMIT / 2 - 1)  # given, as to anybody else
         await anyio.sleep(3 * WINDOW_S)
         assert used(lab, lab.loop.time() - 2 * WINDOW_S, lab.loop.time())["c"] >= 0.7 * LIMIT
-        check(lab, slot.account.resource)
+        check(lab, resource_state.account.resource)
 
     run(scenario)
 
@@ -95,13 +95,13 @@ def test_those_who_ever_held_rights_are_counted_together(monkeypatch: pytest.Mon
     async def scenario() -> None:
         lab, one_by_one = await lab_of(), list[str]()
         quotas = lab.engine("a").quotas
-        spec, slot = quotas.pools["llm"].spec, quotas.slots["llm/requests"]
+        spec, resource_state = quotas.pools["llm"].spec, quotas.resource_states["llm/requests"]
         with monkeypatch.context() as patch:
             patch.setattr(QuotaState, "held", lambda state, holder: one_by_one.append(holder))
             assert quotas.leases._holders(spec) == ["b/journal-b", "c/journal-c"]
-            assert quotas.gone(slot) == {}
+            assert quotas.gone(resource_state) == {}
             assert math.isfinite(quotas.leases.ends(spec, "b/journal-b"))
-            assert _usable(slot.account.state(), {"a/journal-a": Need()}) == {"a/journal-a": LIMIT // 3}
+            assert _usable(resource_state.account.state(), {"a/journal-a": Need()}) == {"a/journal-a": LIMIT // 3}
         assert one_by_one == []
 
     run(scenario)
@@ -127,7 +127,7 @@ def test_a_minority_uses_its_rights_for_the_lease_and_no_longer() -> None:
         assert any(text.startswith("quota llm: this replica has lost contact with a majority") for text in words)
         lab.network.heal()
         await lab.sure(lambda: used(lab, since + 2 * WINDOW_S, lab.loop.time())["c"] > 0)
-        check(lab, lab.engine("a").quotas.slots["llm/requests"].account.resource)
+        check(lab, lab.engine("a").quotas.resource_states["llm/requests"].account.resource)
 
     run(scenario)
 
@@ -152,7 +152,7 @@ def test_what_a_dead_replica_had_only_announced_comes_back_a_lease_later() -> No
     async def scenario() -> None:
         lab = await lab_of()
         Callers(lab, "a").start(LIMIT)
-        state = lab.engine("a").quotas.slots["llm/requests"].account.state
+        state = lab.engine("a").quotas.resource_states["llm/requests"].account.state
 
         def announced() -> int:
             share = state().shares.get("c/journal-c")
@@ -276,7 +276,7 @@ def split_and_healed() -> list[str]:
         await anyio.sleep(RECLAIM_S + 4.5)
         lab.network.heal()
         await anyio.sleep(4.0)
-        resource = lab.engine("a").quotas.slots["llm/requests"].account.resource
+        resource = lab.engine("a").quotas.resource_states["llm/requests"].account.resource
         uses = [(call.at, 1) for call in sorted(lab.feed.provider.calls, key=lambda call: call.at)]
         assert lab.engine("a").quotas.leases.session("llm", "e/journal-e") == 2
         return [*over(resource, uses), *lab.failures, *permits_return(lab)]

@@ -80,7 +80,7 @@ def test_who_was_away_at_midnight_has_a_whole_budget_again(monkeypatch: pytest.M
         lab = await lab_of(200)
         await spend(lab, "b", 10, times=8)
         await lab.leave("b")
-        await lab.sure(lambda: lab.engine("a").quotas.slots["llm/cents"].account.held == 200)
+        await lab.sure(lambda: lab.engine("a").quotas.resource_states["llm/cents"].account.held == 200)
         await anyio.sleep(10.0)
         lab.kill("a")
         await anyio.sleep(1200.0 - lab.loop.time())
@@ -149,7 +149,7 @@ def test_what_calls_wait_for_while_their_replica_ends_is_not_spent(monkeypatch: 
             lab.put("do", key=f"{number}")
         await lab.sure(lambda: permits(lab).free >= 40)
         await lab.leave("a")
-        account = lab.engine("b").quotas.slots["llm/cents"].account
+        account = lab.engine("b").quotas.resource_states["llm/cents"].account
         await lab.sure(lambda: account.held == 1000)
         assert quota_report.quotas(lab.engine("b"))["limits"][0]["spent"] == 0
 

@@ -58,7 +58,7 @@ def test_a_single_right_goes_round() -> None:
         for index in range(12):
             lab.put("do", key=f"w{index}")
         await anyio.sleep(60.0)
-        taken = [engine.quotas.slots["llm/requests"].permits.taken for engine in lab.live()]
+        taken = [engine.quotas.resource_states["llm/requests"].permits.taken for engine in lab.live()]
         assert sum(taken) >= 27, taken
         assert min(taken) >= 7, taken
 

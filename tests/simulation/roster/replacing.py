@@ -88,7 +88,7 @@ class Fleet(Lab):
 
     def permits(self, *names):
         """What these replicas, or all live ones, hold by their own count."""
-        return sum(self.engine(name).quotas.slots[RESOURCE].account.held for name in names or self.running())
+        return sum(self.engine(name).quotas.resource_states[RESOURCE].account.held for name in names or self.running())
 
     def pay(self, at):
         self.paid += 1

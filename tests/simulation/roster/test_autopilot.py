@@ -92,7 +92,7 @@ def test_permits_that_a_killed_replica_was_about_to_transfer_come_back(planted, 
         fleet.monitor_permits()
         await fleet.sure(lambda: fleet.permits("c") == LIMIT // 3)
         Callers(fleet, "a").start(LIMIT)
-        state = fleet.engine("a").quotas.slots[RESOURCE].account.state
+        state = fleet.engine("a").quotas.resource_states[RESOURCE].account.state
         await fleet.sure(lambda: state().shares["c/journal-c"].away > state().given("c/journal-c"))
         fleet.kill("c")
         assert await fleet.until(lambda: fleet.permits() == LIMIT, 12.0) != planted

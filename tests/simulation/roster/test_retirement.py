@@ -124,7 +124,7 @@ def test_permits_that_exist_twice_are_withdrawn(cause, planted, monkeypatch):
             fleet.network.slow_s.clear()
         else:
             fleet.isolate("c")
-            fleet.engine("c").quotas.slots[RESOURCE].account.give("b/journal-b", SHARE)
+            fleet.engine("c").quotas.resource_states[RESOURCE].account.give("b/journal-b", SHARE)
             await anyio.sleep(0.05)
             fleet.kill("c")
             await anyio.sleep(3.0)

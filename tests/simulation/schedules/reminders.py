@@ -181,7 +181,7 @@ async def violations(seed):
     found = [] if has_ended else [f"schedules go on: {lab.listed()}"]
     slots = defaultdict(list)
     for post in lab.feed.posts:
-        slots[post.body].append(read_occurrence(post.key.rpartition("/")[0]).slot)
+        slots[post.body].append(read_occurrence(post.key.rpartition("/")[0]).unix_s)
     for text, fired in slots.items():
         if sorted(fired) != list(range(min(fired), max(fired) + 1, 2 if text == "shared" else 1)):
             found.append(f"{text} fired for {fired}")

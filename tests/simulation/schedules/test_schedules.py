@@ -16,7 +16,7 @@ from tests.simulation.schedules.clockwork import Clockwork
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
 from actonce.features.schedules.scheduler import BACKFILL_MAX, MISSED_AFTER_S, Scheduler
-from actonce.model.schedule import Missed, Overlap, Schedule, slot_text
+from actonce.model.schedule import Missed, Overlap, Schedule, occurrence_text
 from actonce.sim import world as sim_world
 from actonce.sim.world import EPOCH_S
 
@@ -53,7 +53,7 @@ async def each_second(seed: int, names: str, skew_s: float = 0.0) -> Clockwork:
 
 def expected(upto: int = SECONDS) -> list[str]:
     """The slots from the third second on: the mesh exists by then."""
-    return [slot_text(int(EPOCH_S) + second) for second in range(3, upto)]
+    return [occurrence_text(int(EPOCH_S) + second) for second in range(3, upto)]
 
 
 @pytest.mark.slow
@@ -324,7 +324,7 @@ async def unsettled_below_the_mark() -> list[str]:
     for _ in range(30):
         await asyncio.sleep(1.0)
         for engine in cluster.live():
-            upto = slot_text(engine.ledger.state.marks["tick"].slot)
+            upto = occurrence_text(engine.ledger.state.marks["tick"].slot)
             tasks = engine.ledger.state.tasks.items()
             found += [task for task, state in tasks if state.done is None and task <= f"cron:tick:{upto}"]
     assert len({engine.ledger.state.marks["tick"].slot for engine in cluster.live()}) == 1

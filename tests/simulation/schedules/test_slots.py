@@ -7,7 +7,7 @@ from tests.runtime.harness import run
 from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce.facade.status import health, reporting
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import occurrence_text
 from actonce.sim.world import EPOCH_S
 from actonce_crdt import Done
 
@@ -26,7 +26,7 @@ def test_a_slot_that_runs_is_done_though_the_other_side_of_a_cut_skipped_it() ->
         cluster.network.heal()
         await cluster.at(60)
         await cluster.rest()
-        assert slot_text(int(EPOCH_S) + 35) in cluster.slots()
+        assert occurrence_text(int(EPOCH_S) + 35) in cluster.slots()
 
     run(scenario)
 

@@ -19,7 +19,7 @@ from actonce.tasks.poison import deaths as poison
 from actonce.tasks.poison import trials
 from actonce.tasks.poison.deaths import DEATHS_MAX, OUTLIVED_S, Poison
 from actonce.tasks.poison.trials import APART_S, LAST_UP_S, TURN_S
-from actonce.tasks.slots import HEADROOM
+from actonce.tasks.worker_slots import HEADROOM
 from actonce_crdt import Note, Passed, read_note, unpack_value
 
 RESUMED_S = 0.5

@@ -16,7 +16,7 @@ from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
 from actonce.facade.queries import Queries
 from actonce.server.http.api import HttpApi
-from actonce.tasks import slots
+from actonce.tasks import worker_slots
 from actonce.tasks.claiming.claims import READY_SCAN_MAX
 from actonce_transports import HttpRequest
 
@@ -79,14 +79,14 @@ def test_sync_and_process_handlers_keep_fixed_slots():
     agent.task("async")(on_loop)
     agent.task("process", executor="process")(on_loop)
     agent.task("sync")(lambda ctx, payload: None)
-    pools = slots.Slots(None, AUTO, agent, on_grown=print).pools
+    pools = worker_slots.WorkerSlots(None, AUTO, agent, on_grown=print).pools
     assert [(pool.size, pool.kinds) for pool in pools] == [(32, {"sync", "process"}), (32, {"async"})]
 
 
 def test_a_steady_pool_is_seldom_probed_and_still_grows_in_each_tick(monkeypatch):
     probes = []
-    resize = slots.Slots._resize
-    monkeypatch.setattr(slots.Slots, "_resize", lambda self, at: (probes.append(at), resize(self, at)))
+    resize = worker_slots.WorkerSlots._resize
+    monkeypatch.setattr(worker_slots.WorkerSlots, "_resize", lambda self, at: (probes.append(at), resize(self, at)))
 
     async def scenario():
         lab = Crowd(AUTO)
@@ -94,15 +94,15 @@ def test_a_steady_pool_is_seldom_probed_and_still_grows_in_each_tick(monkeypatch
         lab.crowd("slow", 10, 100)
         await lab.lapse(2)
         assert 5 <= len(probes) <= 10
-        lab.crowd("slow", 4 * slots.HEADROOM, 100, first=10)
+        lab.crowd("slow", 4 * worker_slots.HEADROOM, 100, first=10)
         await lab.lapse(5 * AUTO.tick_s)
-        assert lab.active["slow"] == 10 + 4 * slots.HEADROOM
+        assert lab.active["slow"] == 10 + 4 * worker_slots.HEADROOM
 
     run(scenario)
 
 
 def test_the_cap_holds(monkeypatch):
-    monkeypatch.setattr(slots, "AUTO_SLOTS_MAX", 70)
+    monkeypatch.setattr(worker_slots, "AUTO_SLOTS_MAX", 70)
     test_how_many_handlers_run_at_once(AUTO, "slow", 70)
 
 
@@ -147,10 +147,10 @@ async def overloaded():
     world.runner.after_handlers = lambda call: world.call_later(cost_s * lab.active["slow"], call)
     lab.crowd("slow", 900, 2)
     await lab.lapse(3)
-    assert 100 <= lab.peak["slow"] <= 100 + 2 * slots.HEADROOM, "it grows until the loop lags"
+    assert 100 <= lab.peak["slow"] <= 100 + 2 * worker_slots.HEADROOM, "it grows until the loop lags"
     cost_s = 0.004
     await lab.lapse(10)
-    assert slots.AUTO_SLOTS_MIN <= lab.active["slow"] <= 80, "it shrinks"
+    assert worker_slots.AUTO_SLOTS_MIN <= lab.active["slow"] <= 80, "it shrinks"
     cost_s = 0.0
     await lab.sure(lambda: lab.active["slow"] > 150)
     assert await lab.done()
@@ -163,7 +163,7 @@ def test_work_queues_while_the_handler_loop_lags():
 
 @pytest.mark.parametrize(("threshold", "finding"), [("QUICK_LAG_S", "until the loop lags"), ("SLOW_LAG_S", "shrinks")])
 def test_planted_bug_of_ignoring_the_lag_is_caught(bug_patch, threshold, finding):
-    bug_patch.setattr(slots, threshold, math.inf)
+    bug_patch.setattr(worker_slots, threshold, math.inf)
     with pytest.raises(AssertionError, match=finding):
         run(overloaded)
 
@@ -190,7 +190,7 @@ def test_a_busy_replica_lets_a_peer_catch_up():
 
 
 def test_planted_bug_of_ignoring_the_peers_is_caught(bug_patch):
-    bug_patch.setattr(slots, "PEER_LAG_SHARE", math.inf)
+    bug_patch.setattr(worker_slots, "PEER_LAG_SHARE", math.inf)
     with pytest.raises(AssertionError, match="adds no work"):
         run(beside_a_peer_that_falls_behind)
 

@@ -22,8 +22,8 @@ from actonce.model.agent import Agent
 from actonce.model.cell_refusals import Refusal
 from actonce.model.home_only import IMPORT_MARKERS, HomeOnly, of_memory
 from actonce.storage.archive_rows import TASK_PREFIX, subject
+from actonce.storage.hash_slots import slot_of_task
 from actonce.storage.ledger import Ledger
-from actonce.storage.slots import slot_of_task
 from actonce_crdt import TaskState, place, stamp_wall_s
 
 NAMES_SHOWN = 3

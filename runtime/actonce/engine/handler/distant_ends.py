@@ -15,7 +15,7 @@ from actonce.engine.handler.services import HandlerServices
 from actonce.features.cells import tasks as cells
 from actonce.features.cells.relay import concurrently
 from actonce.model.run import Run
-from actonce.storage.slots import slot_of_task
+from actonce.storage.hash_slots import slot_of_task
 from actonce_crdt import TaskState, is_moved
 
 

@@ -34,7 +34,7 @@ from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.mesh.views import Views
 from actonce.model.agent import Agent
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import occurrence_text
 from actonce.model.sources import POLLER
 from actonce.storage.dormant import KEPT_MAX
 from actonce.storage.ledger import Ledger
@@ -306,7 +306,7 @@ def schedules(engine: Engine) -> Iterator[Problem]:
         if mark is not None and mark.slot > wall + MISSED_AFTER_S:
             yield Problem(
                 f"schedule ahead: {name}",
-                f"schedule {name!r} is stalled until {slot_text(mark.slot)}. A clock was ahead when it "
+                f"schedule {name!r} is stalled until {occurrence_text(mark.slot)}. A clock was ahead when it "
                 "advanced, or the clocks are behind now, so no occurrence starts before then. Correct the "
                 "clock (NTP) and wait, or rename the schedule to restart it.",
             )

@@ -7,8 +7,8 @@ spend and pass to each other. A *holder* is written "name/journal id". Only the 
 Reports count in the *units* of the limit. One unit costs `price` permits. That is 1, unless the agent is split into
 cells, which divide a limit by paying more permits for each unit (`features/quotas/division.py`).
 
-In `engine.quotas`, `slots` maps the key of each limit to its state. `awaits_slots` is about hash slots instead: it says
-that this mesh is a new cell, which has no permits yet.
+In `engine.quotas`, `resource_states` maps the key of each limit to its state. `awaits_slots` says that this mesh is a
+new cell, which has no hash slots and no permits yet.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def quotas(engine: Engine) -> QuotaReport:
         "replica": engine.me.name,
         "founders": [_name_of(holder) for holder in service.founders],
         "quotas": pools,
-        "limits": [_limit(engine, resource_state) for _, resource_state in sorted(service.slots.items())],
+        "limits": [_limit(engine, resource_state) for _, resource_state in sorted(service.resource_states.items())],
         "warnings": list(map(str, warnings(engine))),
     }
 
@@ -95,7 +95,7 @@ def overview(engine: Engine) -> dict[str, dict[str, int]]:
     """Return the figures of each limit for `status`, in its units."""
     price = engine.quotas.price.now
     figures = {}
-    for key, resource_state in sorted(engine.quotas.slots.items()):
+    for key, resource_state in sorted(engine.quotas.resource_states.items()):
         account = resource_state.account
         permits = resource_state.permits
         figures[key] = {
@@ -136,7 +136,7 @@ def warnings(engine: Engine) -> Iterator[Problem]:
     if not service.awaits_slots:
         for text in indivisible(service.divided, service.price.lasting):
             yield Problem(f"indivisible quota: {text.what}", f"{text}. Calls that need it fail.")
-        for key, resource_state in sorted(service.slots.items()):
+        for key, resource_state in sorted(service.resource_states.items()):
             yield from _wrong_number_of_permits(engine, key, resource_state)
             yield from _stranded_permits(engine, key, resource_state)
             yield from _high_usage(engine, key, resource_state)

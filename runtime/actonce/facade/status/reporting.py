@@ -67,7 +67,7 @@ from actonce.mesh.bootstrap import Obstacle
 from actonce.mesh.condition import UNFIT
 from actonce.mesh.peers import Peer
 from actonce.model.outages import error_of
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import occurrence_text
 from actonce.rows import TaskRow
 from actonce.tasks.readiness import Wait, waits
 from actonce.tasks.turns.queues import placement_key
@@ -456,8 +456,8 @@ def schedules(engine: Engine) -> list[ScheduleRow]:
                 "when": schedule.rhythm.describe(),
                 "missed": schedule.missed,
                 "overlap": schedule.overlap,
-                "next": slot_text(next(schedule.rhythm.slots(search_from))),
-                "settled_up_to": slot_text(mark.slot) if mark is not None else None,
+                "next": occurrence_text(next(schedule.rhythm.occurrences(search_from))),
+                "settled_up_to": occurrence_text(mark.slot) if mark is not None else None,
                 "kept_by": keeper.name if keeper else None,
             }
         )
@@ -591,7 +591,7 @@ def _words(record: Record) -> Iterator[str]:
         case Reopen():
             yield "requested a retry"
         case Mark():
-            yield f"handled all occurrences up to {slot_text(record.slot)}"
+            yield f"handled all occurrences up to {occurrence_text(record.slot)}"
         case Cursor():
             yield f"read source {record.key} up to cursor {record.number} (epoch {record.epoch})"
         case Grant():

@@ -13,7 +13,7 @@ from actonce.client.router import Router
 from actonce.core.cells import slot_of
 from actonce.core.errors import Unreachable
 from actonce.core.http_protocol import VERSION_HEADER
-from actonce.storage.slots import HeldSlots
+from actonce.storage.hash_slots import HeldSlots
 from actonce_crdt import VERSION
 
 UNREACHABLE_S = 60.0

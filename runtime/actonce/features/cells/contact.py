@@ -17,7 +17,7 @@ from actonce.core.errors import ActonceError, NeedsUpgrade, NotSettled, UnknownK
 from actonce.core.values.typed import Packed
 from actonce.core.world import HandlerWorld
 from actonce.features.cells.calls import CellCalls
-from actonce.storage.slots import HeldSlots
+from actonce.storage.hash_slots import HeldSlots
 
 log = logging.getLogger("actonce.cells")
 

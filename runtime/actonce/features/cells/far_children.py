@@ -15,7 +15,7 @@ from actonce.features.cells.services import CellServices
 from actonce.features.cells.tasks import cancel_if_attached, locate
 from actonce.features.replay.spawns import children_of
 from actonce.model.errands import ERRAND
-from actonce.storage.slots import slot_of_task
+from actonce.storage.hash_slots import slot_of_task
 from actonce.tasks.cancellations import cancels_children
 from actonce.tasks.finished import Finished
 from actonce.tasks.readiness import Terms

@@ -17,9 +17,9 @@ from actonce.features.memory.scopes import is_index
 from actonce.features.quotas.division import spent_shares
 from actonce.mesh.texts import Texts
 from actonce.storage.archive_rows import Contents, is_task_key, memory_key, read_contents, subject, task_key
+from actonce.storage.hash_slots import slot_of_scope, slot_of_task
 from actonce.storage.ledger import Ledger
 from actonce.storage.scopes import scope_of_key, scope_of_name
-from actonce.storage.slots import slot_of_scope, slot_of_task
 from actonce_crdt import Cut, Erase, Floor, FloorPage, Record, Token, fold_task
 from actonce_crdt.erasure.stubs import stub
 

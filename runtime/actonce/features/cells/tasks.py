@@ -18,9 +18,9 @@ from actonce.core.values.typed import unpack_typed
 from actonce.features.cells.errands import Errand
 from actonce.features.cells.relay import Relayed, check_caught_up, concurrently
 from actonce.features.cells.services import CellServices
+from actonce.storage.hash_slots import ALL_SLOTS, slot_of_task
 from actonce.storage.retention import to_stamp
 from actonce.storage.scopes import scope_of
-from actonce.storage.slots import ALL_SLOTS, slot_of_task
 from actonce.tasks.cancellations import attached_to
 from actonce.tasks.intake.inbox import Submitted, check_kind, task_id
 from actonce.tasks.readiness import Terms

@@ -15,8 +15,8 @@ from actonce.core.cells import SLOTS
 from actonce.features.quotas.leases import PARKED
 from actonce.model.cell_refusals import Refusal
 from actonce.model.quotas import QuotaSpec
+from actonce.storage.hash_slots import HeldSlots
 from actonce.storage.ledger import Ledger
-from actonce.storage.slots import HeldSlots
 from actonce_crdt import QuotaState, Share
 
 SOURCE = "^"

@@ -50,7 +50,7 @@ KEY_ADVICE = (
     "may make the call anew, put it inside `with ctx.may_differ():`"
 )
 OWED_PLACE = "owed"
-"""The `Slot.place` that makes a step owed although it has made no action.
+"""The `Seat.place` that makes a step owed although it has made no action.
 
 `loop/series.py` marks a handler's later calls of `run_turn` with it, so that no replay ends without one of them.
 """
@@ -107,7 +107,7 @@ class Omissions:
         # A deploy may have renamed a step, which would then make the actions inside it again.
         if record.has_acted and record.group.type == STEP and self._matcher.is_deployed(record):
             return True
-        return record.debt is not None and any(slot.place == OWED_PLACE for slot in record.debt.slots)
+        return record.debt is not None and any(seat.place == OWED_PLACE for seat in record.debt.seats)
 
     def obstacle(self, action: Operation) -> Record | None:
         """Return a record that the run must come to before this new action, whatever the task's `on_changed`.

@@ -80,7 +80,7 @@ class Position(NamedTuple):
     """How many others follow that one and run beside it, as the arguments of one `asyncio.gather` do."""
 
 
-class Slot(NamedTuple):
+class Seat(NamedTuple):
     """The number that an adapter has given a call, and from which it makes the call's key.
 
     If parallel calls come in another order in a replay, `features/steps/numbering.py` gives each its old number.
@@ -97,7 +97,7 @@ class Slot(NamedTuple):
 
 
 INPUT_PLACE = "input"
-"""The place of a slot that numbers nothing. It holds the digest of an effect's input without a framework's run context.
+"""The place of a seat that numbers nothing. It holds the digest of an effect's input without a framework's run context.
 
 That context has new ids in every run. So such a call is made under `may_differ`, but this digest must be equal.
 """
@@ -116,8 +116,8 @@ class Debt(NamedTuple):
     """The branch that has started that run. With the default options, the digest of the run's thread."""
     within: tuple[str, ...] = ()
     """The work around the call that the adapter skips once it has finished."""
-    slots: tuple[Slot, ...] = ()
-    """The call's own slot. For an effect, the slots of the tool calls around it follow."""
+    seats: tuple[Seat, ...] = ()
+    """The call's own seat. For an effect, the seats of the tool calls around it follow."""
     siblings: tuple[str, ...] = ()
     """The branches that ran the same function as `starter`. They are not stored."""
 
@@ -231,7 +231,7 @@ class Record:
     @property
     def has_own_key(self) -> bool:
         """Whether it has a key that the program has chosen, and not one that an adapter has made up."""
-        is_made_up = self.debt is not None and (bool(self.debt.slots) or self.group.type == STEP)
+        is_made_up = self.debt is not None and (bool(self.debt.seats) or self.group.type == STEP)
         return self.has_key and not is_made_up
 
     @property
@@ -278,8 +278,8 @@ class Record:
         if isinstance(fields.get("shown"), tuple):
             fields.update(zip(("fields", "clock_mark", "is_optional"), fields.pop("shown"), strict=False))
         if "debt" in fields:
-            run, starter, within, slots, *_ = fields["debt"]
-            fields["debt"] = Debt(run, starter, within, tuple(map(Slot._make, slots)))
+            run, starter, within, seats, *_ = fields["debt"]
+            fields["debt"] = Debt(run, starter, within, tuple(map(Seat._make, seats)))
         fields.setdefault("version", fields.get("verbatim_version", b""))  # a short record has only the latter
         return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
 

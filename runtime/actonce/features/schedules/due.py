@@ -112,9 +112,13 @@ class DueSchedules:
             with suppress(ArchiveDamaged, ConfigError):  # the latter: this host lacks the time zone
                 stored = self._store.get(self._ledger.task(min(unfinished)).conversation, schedule)
                 if stored is not None and not stored.head.is_paused:
-                    slots = [one.slot for one in unfinished.values() if one.generation == stored.head.generation]
-                    if slots and min(slots) < stored.head.cursor:
-                        standstills.observe(StoredSchedule.of(stored), oldest=min(slots), cursor=stored.head.cursor)
+                    occurrences = [
+                        one.unix_s for one in unfinished.values() if one.generation == stored.head.generation
+                    ]
+                    if occurrences and min(occurrences) < stored.head.cursor:
+                        standstills.observe(
+                            StoredSchedule.of(stored), oldest=min(occurrences), cursor=stored.head.cursor
+                        )
                         return
         standstills.forget(schedule)
 
@@ -161,15 +165,15 @@ class DueSchedules:
                 break
         visited = position.after
         position.after = before_due(NEVER)  # the rows that the visits add lower it again
-        slots = 0
+        occurrences = 0
         for number, row in enumerate(rows):
             if due_of(row.member) > wall:
                 position.rewind(due_of(row.member))
-            elif number == ROWS_PER_TICK or slots >= SCAN_MAX or self._scheduler.holds(position.delays, wall):
+            elif number == ROWS_PER_TICK or occurrences >= SCAN_MAX or self._scheduler.holds(position.delays, wall):
                 position.after = min(position.after, visited)
                 break
             else:
-                slots += self._visit(row, position, wall)
+                occurrences += self._visit(row, position, wall)
                 visited = row.member
         if due_of(position.after) > wall:
             position.delays = Delays()
@@ -204,12 +208,12 @@ class DueSchedules:
                 group=stored.definition.group,
             ),
             cursor=stored.head.cursor,
-            open=sorted(one.slot for one in unfinished if one.generation == stored.head.generation),
+            open=sorted(one.unix_s for one in unfinished if one.generation == stored.head.generation),
             delays=position.delays,
             is_quiet=True,
         )
         self._scheduler.begin_due(progress, wall, ours=True)
-        left = [slot for slot in progress.unknown if schedule.task(slot) not in self._ledger.tasks]
+        left = [occurrence for occurrence in progress.unknown if schedule.task(occurrence) not in self._ledger.tasks]
         if progress.cursor in progress.missed:  # the scan ended among missed ones, which may be the newest
             left += progress.missed
         if left:

@@ -7,7 +7,7 @@ from collections.abc import Generator
 
 from actonce.features.memory.service import Memory
 from actonce.features.schedules.store import ScheduleStore, Stored
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import occurrence_text
 from actonce.rows import ListedSchedule, Scheduled
 from actonce_crdt import unpack_value
 
@@ -24,7 +24,7 @@ def describe(stored: Stored) -> Scheduled:
         missed=definition.missed,
         overlap=definition.overlap,
         paused=head.is_paused,
-        next=None if head.is_paused or head.has_ended else slot_text(head.due),
+        next=None if head.is_paused or head.has_ended else occurrence_text(head.due),
     )
 
 

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from actonce.features.schedules.store import HEADS, ScheduleStore, Stored
-from actonce.model.schedule import STORED_MARK, Schedule, slot_text
+from actonce.model.schedule import STORED_MARK, Schedule, occurrence_text
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Executor
 from actonce_crdt import place
@@ -36,10 +36,10 @@ class StoredSchedule(Schedule):
     def kind(self) -> str:
         return self.stored.definition.kind
 
-    def task(self, slot: int) -> str:
-        return f"{self.kind}{STORED_MARK}{self.name}:{self.stored.head.generation}:{slot_text(slot)}"
+    def task(self, occurrence: int) -> str:
+        return f"{self.kind}{STORED_MARK}{self.name}:{self.stored.head.generation}:{occurrence_text(occurrence)}"
 
-    def payload(self, slot: int) -> bytes:
+    def payload(self, occurrence: int) -> bytes:
         return self.stored.definition.payload
 
 
@@ -48,7 +48,7 @@ class Occurrence(NamedTuple):
 
     schedule: str
     generation: str
-    slot: int
+    unix_s: int
 
 
 def read_occurrence(task: str) -> Occurrence | None:

@@ -14,7 +14,7 @@ from itertools import islice
 from actonce.core.problems import Problem
 from actonce.core.world import World
 from actonce.model.agent import Agent
-from actonce.model.schedule import NEVER, QUEUED_MAX, Schedule, slot_text
+from actonce.model.schedule import NEVER, QUEUED_MAX, Schedule, occurrence_text
 from actonce.storage.ledger import Ledger
 from actonce_crdt import stamp_wall_s
 
@@ -53,7 +53,7 @@ class Standstills:
         if submission is None or (spec is not None and spec.is_endless):  # a daemon's schedule only restarts it
             return
         since = max(oldest, int(stamp_wall_s(submission.stamp)))  # a missed occurrence is submitted late
-        last_blocked = next(islice(schedule.rhythm.slots(since), BLOCKED_MIN - 1, None), NEVER)
+        last_blocked = next(islice(schedule.rhythm.occurrences(since), BLOCKED_MIN - 1, None), NEVER)
         if cursor < max(last_blocked, since + STANDSTILL_S_MIN):
             return
         self._blockers[schedule.name] = task
@@ -74,7 +74,7 @@ class Standstills:
             log.warning(
                 "schedule %r skips its occurrence of %s, because %d others wait behind %s. %s",
                 schedule.name,
-                slot_text(occurrence),
+                occurrence_text(occurrence),
                 QUEUED_MAX,
                 schedule.task(oldest),
                 _OVERFLOW_CURE,

@@ -60,7 +60,7 @@ class TaskWatcher(BaseCallbackHandler):
         with run.session.lock:
             if run.mutations.is_running(task):
                 return
-            run.starts[task] = run.numbering.begin(is_retry=task in run.starts or run.has_slots)
+            run.starts[task] = run.numbering.begin(is_retry=task in run.starts or run.has_seats)
             run.running.add(task)
             run.task_names[task] = name
             self._tasks[run_id] = (outer, task)

@@ -108,7 +108,7 @@ class Call(_Stored, frozen=True, tag="call"):
     """The key of its effect, if a release before 1.0 has left that in doubt and gone on."""
     writes: Ref | None = None
     """What it has written to the state through its config, beside its result."""
-    slot: tuple[str, int, tuple[bytes, ...], str, int] | None = None
+    seat: tuple[str, int, tuple[bytes, ...], str, int] | None = None
     """Binds the number of an effect, a subgraph or a task to its input."""
 
     def refs(self) -> list[Ref]:

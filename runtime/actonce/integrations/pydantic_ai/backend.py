@@ -176,7 +176,7 @@ def _debt_of(params: Any) -> Any:
         return current_attempt().debt_of(params.ctx)
     run = getattr(params, "run_context", None)
     debt = current_attempt().debt_of(run) if run is not None and run.run_step <= 1 else None
-    return debt if debt is not None and debt.slots else None
+    return debt if debt is not None and debt.seats else None
 
 
 async def run_step(

@@ -19,7 +19,7 @@ from actonce.server.http.call import Call
 from actonce.server.http.pages import read_limit
 from actonce.server.http.responses import Refused
 from actonce.server.http.visit import POLL_S, Visit
-from actonce.storage.slots import slot_of_task
+from actonce.storage.hash_slots import slot_of_task
 
 SEARCH_S = 1.5
 """How long a search waits for a cell. A client tries another replica soon after."""

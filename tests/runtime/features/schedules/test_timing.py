@@ -10,7 +10,7 @@ from tests.runtime.features.schedules.reminders import attempt, harness
 from tests.runtime.harness import Lab, run
 
 from actonce.core.times import read_time_s
-from actonce.model.schedule import EveryDays, slot_text
+from actonce.model.schedule import EveryDays, occurrence_text
 from actonce.testing import Harness
 
 
@@ -80,7 +80,7 @@ def test_the_next_time_or_the_correction(given, expected):
 
 @pytest.mark.parametrize("text", ["2027-11-07 01:30 EST", "2027-11-06 23:30 MST", "2027-11-07T06:30.000Z"])
 def test_a_time_that_a_sleeping_task_has_given_is_still_read(text):
-    assert slot_text(read_time_s(text)) == "2027-11-07T06:30:00Z"
+    assert occurrence_text(read_time_s(text)) == "2027-11-07T06:30:00Z"
 
 
 def test_whole_days_keep_their_local_time_and_gaining_a_zone_moves_nothing():
@@ -95,10 +95,10 @@ def test_whole_days_keep_their_local_time_and_gaining_a_zone_moves_nothing():
 def test_a_daily_time_that_the_clocks_skip_or_repeat_fires_once_a_day():
     zone = ZoneInfo("Europe/Berlin")
     rhythm = EveryDays(1, int(datetime(2026, 12, 31, 2, 30, tzinfo=zone).timestamp()), zone)
-    slots = list(islice(rhythm.slots(rhythm.start), 365))
+    slots = list(islice(rhythm.occurrences(rhythm.start), 365))
     assert [datetime.fromtimestamp(slot, zone).timetuple().tm_yday for slot in slots] == list(range(1, 366))
-    assert [next(rhythm.slots(slot)) for slot in slots[:-1]] == slots[1:]
-    assert [next(rhythm.slots(slot - 1)) for slot in slots] == slots
+    assert [next(rhythm.occurrences(slot)) for slot in slots[:-1]] == slots[1:]
+    assert [next(rhythm.occurrences(slot - 1)) for slot in slots] == slots
 
 
 def test_declared_schedules(caplog):

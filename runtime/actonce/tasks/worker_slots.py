@@ -68,7 +68,7 @@ class Pool:
         return max(0, self.size - len(self.runs))
 
 
-class Slots:
+class WorkerSlots:
     """The pools of one replica."""
 
     def __init__(self, world: World, settings: Settings, agent: Agent, *, on_grown: Callable[[], None]) -> None:
@@ -163,7 +163,7 @@ class Slots:
 class ShortageLog:
     """Tells the operator, now and then, that tasks wait only for a slot."""
 
-    def __init__(self, *, world: World, slots: Slots, waiting: Callable[[Pool], int]) -> None:
+    def __init__(self, *, world: World, slots: WorkerSlots, waiting: Callable[[Pool], int]) -> None:
         self._world = world
         self._slots = slots
         self._waiting = waiting
