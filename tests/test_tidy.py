@@ -163,6 +163,9 @@ BLACK_BOX = (
 # Agents that must stay as they were when a release stored their data.
 RELEASED_AGENTS = ("tests/release/release-",)
 
+# Who may write a request handler. The services of doubts/ share their faults with a mail server and a database.
+OWN_HTTP_HANDLERS = ("tests/scripted_server.py", "tests/integrations/doubts/services.py")
+
 # Who may read `ledger.tasks.resident`, which lacks dormant and archived tasks. Paths are below runtime/actonce/.
 RESIDENT_READERS = (
     # Scheduling, and its indexes.
@@ -482,6 +485,15 @@ def imported_tests(root: Path) -> Iterator[str]:
                 yield f"{name}:{line}: imports {imported}; move it out of the test module"
 
 
+def own_http_servers(root: Path) -> Iterator[str]:
+    for name, source in modules(root, ("tests",)):
+        if name in OWN_HTTP_HANDLERS or "BaseHTTPRequestHandler" not in source:
+            continue
+        for line, imported in imports(name, source):
+            if imported.startswith("http.server"):
+                yield f"{name}:{line}: use `ScriptedServer` of tests/scripted_server.py"
+
+
 def agents_without_the_factory(root: Path) -> Iterator[str]:
     """Tests and simulations make their agents with `new_agent`. Other modules may stand for a user's own files."""
     for name, source in modules(root, ("tests",)):
@@ -548,6 +560,7 @@ RULES: tuple[Rule, ...] = (
     private_uses,
     sleeping_tests,
     imported_tests,
+    own_http_servers,
     agents_without_the_factory,
     left_behind,
     old_releases,
@@ -653,6 +666,7 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (imported_tests, {"tests/simulation/a/test_a.py": "from .test_b import x"}, "test_a.py:1: imports"),
     (imported_tests, {"tests/runtime/a/helper.py": "def f():\n    import tests.test_b"}, "helper.py:2: imports"),
     (imported_tests, {"tests/test_a.py": "from tests.simulation.a import test_b"}, "tests.simulation.a.test_b;"),
+    (own_http_servers, {"tests/a.py": "from http.server import BaseHTTPRequestHandler"}, "a.py:1: use"),
     (agents_without_the_factory, {"tests/test_a.py": "from actonce import Agent\nAgent('a')"}, "test_a.py:2: "),
     (agents_without_the_factory, {"tests/simulation/a.py": "import actonce\nactonce.Agent('a')"}, "new_agent"),
     (left_behind, {"crdt/README.md": "see " + "/" + "home/someone/x"}, "a path of one machine"),

@@ -3,33 +3,27 @@
 The API key is the name of the replica that asks.
 """
 
-import contextlib
 import itertools
-import json
 import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from functools import partial
 
 from tests.processes import WAIT_S
+from tests.scripted_server import ScriptedServer, data_event, event_stream
 from tests.starter.provider import without_time
 
 
-class Model(ThreadingHTTPServer):
+class Model(ScriptedServer):
     def __init__(self, replicas):
-        super().__init__(("127.0.0.1", 0), Completion)
-        self.url = f"http://127.0.0.1:{self.server_port}/v1"
+        super().__init__(partial(complete, self.deltas), concurrent=True)
+        self.url += "/v1"
         self.numbers = itertools.count(1)
         self.asked = []
         self._may_finish = {name: threading.Event() for name in replicas}
         self.release(*replicas)
 
-    def __enter__(self):
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-        return self
-
-    def __exit__(self, *_):
+    def close(self):
         self.release(*self._may_finish)
-        self.shutdown()
-        self.server_close()
+        super().close()
 
     def hold(self):
         for event in self._may_finish.values():
@@ -54,17 +48,14 @@ class Model(ThreadingHTTPServer):
             yield {"content": f"{prompt.partition('.')[0]}. It ends."}
 
 
-class Completion(BaseHTTPRequestHandler):
-    def do_POST(self):
-        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        self.send_response(200)
-        self.send_header("Content-Type", "text/event-stream")
-        self.end_headers()
-        with contextlib.suppress(ConnectionError):
-            for delta in self.server.deltas(self.headers["Authorization"].removeprefix("Bearer "), request["messages"]):
-                self.wfile.write(f"data: {json.dumps({'choices': [{'index': 0, 'delta': delta}]})}\n\n".encode())
-            self.wfile.write(b'data: {"choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]}\n\n')
-            self.wfile.write(b"data: [DONE]\n\n")
+def complete(deltas, request):
+    """Stream what `deltas(replica, messages)` yields as a chat completion."""
+    replica = request.headers["Authorization"].removeprefix("Bearer ")
 
-    def log_message(self, *_):
-        pass
+    def events():
+        for delta in deltas(replica, request.json()["messages"]):
+            yield data_event({"choices": [{"index": 0, "delta": delta}]})
+        yield data_event({"choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]})
+        yield b"data: [DONE]\n\n"
+
+    return event_stream(events())

@@ -4,8 +4,6 @@ import contextlib
 import os
 import re
 import shutil
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import httpx
@@ -15,6 +13,7 @@ from tests.deploy.tools import program
 from tests.integrations.node_pages import find_node
 from tests.processes import WAIT_S
 from tests.release.program import ROOT
+from tests.scripted_server import Response, ScriptedServer
 
 from actonce.lab.processes import Child, free_port
 
@@ -40,22 +39,8 @@ def expected():
 @contextlib.contextmanager
 def server(name):
     """Yields the address of a server that answers every request with its name."""
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            self.send_response(200)
-            self.send_header("Reached", name)
-            self.end_headers()
-
-        do_POST = do_PUT = do_DELETE = do_GET
-
-        def log_message(self, *_):
-            pass
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as listener:
-        threading.Thread(target=listener.serve_forever, daemon=True).start()
-        yield f"127.0.0.1:{listener.server_port}"
-        listener.shutdown()
+    with ScriptedServer(lambda request: Response(headers={"Reached": name}), concurrent=True) as listener:
+        yield listener.address
 
 
 def caddy(folder, port, replica, backend):

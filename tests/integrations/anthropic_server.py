@@ -2,33 +2,21 @@
 
 import contextlib
 import json
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from tests.scripted_server import ScriptedServer, data_event, event_stream
 
 
 @contextlib.contextmanager
 def anthropic_server(script):
     """Yields its base URL. `script(request)` returns content blocks and a stop reason; None cuts the stream."""
 
-    class Handler(BaseHTTPRequestHandler):
-        def log_message(self, *_):
-            pass
+    def answer(request):
+        asked = request.json()
+        events = _events(asked, *script(asked))
+        return event_stream(f"event: {event['type']}\n".encode() + data_event(event) for event in events)
 
-        def do_POST(self):
-            request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            events = _events(request, *script(request))
-            self.send_response(200)
-            self.send_header("Content-Type", "text/event-stream")
-            self.end_headers()
-            for event in events:
-                self.wfile.write(f"event: {event['type']}\ndata: {json.dumps(event)}\n\n".encode())
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
+    with ScriptedServer(answer, concurrent=True) as server:
+        yield server.url
 
 
 def _events(request, blocks, stop_reason):

@@ -19,7 +19,8 @@ import threading
 import urllib.parse
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from tests.scripted_server import ScriptedServer, data_event, event_stream, json_response
 
 WAIT_S = 120
 INPUT_TOKENS = 70
@@ -106,23 +107,20 @@ class ModelServer:
         self._holds = []
         self._waiting = defaultdict(deque)
         self._refusals = deque()
-        self._http = ThreadingHTTPServer(("127.0.0.1", 0), _Handler)
-        self._http.owner = self
-        self._thread = threading.Thread(target=self._http.serve_forever, args=(0.02,), daemon=True)
+        self._http = ScriptedServer(self._answer, concurrent=True)
 
     def __enter__(self):
-        self._thread.start()
+        self._http.start()
         return self
 
     def __exit__(self, *_):
         for hold in self._holds:
             hold.drop()
-        self._http.shutdown()
-        self._http.server_close()
+        self._http.close()
 
     def url(self, caller="test"):
         """The base URL for a model client."""
-        return f"http://127.0.0.1:{self._http.server_port}/{caller}/v1"
+        return f"{self._http.url}/{caller}/v1"
 
     def environment(self, caller="test"):
         """Points the OpenAI client and `report` at this server, and turns telemetry off."""
@@ -147,6 +145,30 @@ class ModelServer:
 
     def bodies(self, name):
         return [call.body for call in self.calls if call.name == name]
+
+    def _answer(self, request):
+        _, caller, route = request.path.split("/", 2)
+        if route.startswith("calls/"):
+            name = urllib.parse.unquote(route.removeprefix("calls/"))
+            self._arrive(Call(name=name, caller=caller, body=request.json()))()
+            return json_response({})
+        if route == "v1/chat/completions":
+            return self._complete(caller, request.json())
+        return json_response({"error": {"message": f"this server has no {route}"}}, status=404)
+
+    def _complete(self, caller, request):
+        pause = self._arrive(Call(name=f"model {place_in_turn(request)}", caller=caller, body=request))
+        reply = self._reply(request)
+        if reply.status == 200 and request.get("stream"):
+            return event_stream(_stream(request, reply, pause))
+        pause()
+        if reply.status != 200:
+            return json_response({"error": {"message": "refused", "type": "scripted"}}, reply.status, reply.headers)
+        message = {"role": "assistant", "content": reply.text}
+        if reply.tools:
+            message["tool_calls"] = _tool_calls(reply)
+        choice = {"index": 0, "message": message, "finish_reason": _finish_reason(reply)}
+        return json_response(_envelope(request, "chat.completion") | {"choices": [choice], "usage": _usage()})
 
     def _arrive(self, call):
         """Returns a function that blocks while the call is held."""
@@ -190,83 +212,20 @@ def place_in_turn(request):
     return place
 
 
-class _Handler(BaseHTTPRequestHandler):
-    wbufsize = -1
-    disable_nagle_algorithm = True
-
-    def log_message(self, *_):
-        pass
-
-    def handle(self):
-        with contextlib.suppress(ConnectionError):  # the caller was killed
-            super().handle()
-
-    def finish(self):
-        with contextlib.suppress(ConnectionError):
-            super().finish()
-
-    def do_POST(self):
-        length = int(self.headers["Content-Length"])
-        data = self.rfile.read(length)
-        if len(data) < length:
-            raise ConnectionAbortedError
-        body = json.loads(data)
-        _, caller, route = self.path.split("/", 2)
-        if route.startswith("calls/"):
-            name = urllib.parse.unquote(route.removeprefix("calls/"))
-            self.server.owner._arrive(Call(name=name, caller=caller, body=body))()
-            self._send_json({})
-        elif route == "v1/chat/completions":
-            self._complete(caller, body)
-        else:
-            self._send_json({"error": {"message": f"this server has no {route}"}}, status=404)
-
-    def _complete(self, caller, request):
-        server = self.server.owner
-        pause = server._arrive(Call(name=f"model {place_in_turn(request)}", caller=caller, body=request))
-        reply = server._reply(request)
-        if reply.status == 200 and request.get("stream"):
-            self._stream(request, reply, pause)
-            return
-        pause()
-        if reply.status != 200:
-            self._send_json({"error": {"message": "refused", "type": "scripted"}}, reply.status, reply.headers)
-            return
-        message = {"role": "assistant", "content": reply.text}
-        if reply.tools:
-            message["tool_calls"] = _tool_calls(reply)
-        choice = {"index": 0, "message": message, "finish_reason": _finish_reason(reply)}
-        self._send_json(_envelope(request, "chat.completion") | {"choices": [choice], "usage": _usage()})
-
-    def _stream(self, request, reply, pause):
-        envelope = _envelope(request, "chat.completion.chunk")
-        words = [] if reply.text is None else reply.text.split(" ")
-        deltas = [{"content": word if index == 0 else f" {word}"} for index, word in enumerate(words)]
-        deltas += [{"tool_calls": [{"index": index, **call}]} for index, call in enumerate(_tool_calls(reply))]
-        deltas[0]["role"] = "assistant"
-        self.send_response(200)
-        self.send_header("Content-Type", "text/event-stream")
-        self.end_headers()
-        for index, delta in enumerate(deltas):
-            self._send_event(envelope | {"choices": [{"index": 0, "delta": delta, "finish_reason": None}]})
-            if index == 0:
-                pause()
-        self._send_event(envelope | {"choices": [{"index": 0, "delta": {}, "finish_reason": _finish_reason(reply)}]})
-        if (request.get("stream_options") or {}).get("include_usage"):
-            self._send_event(envelope | {"choices": [], "usage": _usage()})
-        self.wfile.write(b"data: [DONE]\n\n")
-
-    def _send_event(self, value):
-        self.wfile.write(f"data: {json.dumps(value)}\n\n".encode())
-        self.wfile.flush()
-
-    def _send_json(self, value, status=200, headers=None):
-        data = json.dumps(value).encode()
-        self.send_response(status)
-        for name, text in {"Content-Type": "application/json", "Content-Length": len(data), **(headers or {})}.items():
-            self.send_header(name, text)
-        self.end_headers()
-        self.wfile.write(data)
+def _stream(request, reply, pause):
+    envelope = _envelope(request, "chat.completion.chunk")
+    words = [] if reply.text is None else reply.text.split(" ")
+    deltas = [{"content": word if index == 0 else f" {word}"} for index, word in enumerate(words)]
+    deltas += [{"tool_calls": [{"index": index, **call}]} for index, call in enumerate(_tool_calls(reply))]
+    deltas[0]["role"] = "assistant"
+    for index, delta in enumerate(deltas):
+        yield data_event(envelope | {"choices": [{"index": 0, "delta": delta, "finish_reason": None}]})
+        if index == 0:
+            pause()
+    yield data_event(envelope | {"choices": [{"index": 0, "delta": {}, "finish_reason": _finish_reason(reply)}]})
+    if (request.get("stream_options") or {}).get("include_usage"):
+        yield data_event(envelope | {"choices": [], "usage": _usage()})
+    yield b"data: [DONE]\n\n"
 
 
 def _envelope(request, kind):

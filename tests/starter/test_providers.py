@@ -1,14 +1,12 @@
 """A new project chooses its provider, and a spare, in .env. The real SDKs call mocks on the loopback interface."""
 
-import json
 import re
-import threading
 from contextlib import ExitStack
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from tests.integrations.loop.providers import Anthropic, Completions, Gemini, Refusal, Responses
 from tests.marks import require
+from tests.scripted_server import Response, ScriptedServer
 from tests.starter.chatting import Chat
 
 from actonce import ConfigError
@@ -24,19 +22,13 @@ PROVIDERS = {
 }
 
 
-class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
-        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        self.server.mock.headers.append(str(self.headers))
-        status, headers, text = self.server.mock.respond(body)
-        self.send_response(status)
-        for header in headers.items():
-            self.send_header(*header)
-        self.end_headers()
-        self.wfile.write(text.encode())
+def serving(mock):
+    def answer(request):
+        mock.headers.append(str(request.headers))
+        status, headers, text = mock.respond(request.json())
+        return Response(status, headers, text.encode())
 
-    def log_message(self, *_):
-        pass
+    return ScriptedServer(answer, concurrent=True)
 
 
 @pytest.fixture
@@ -45,20 +37,18 @@ def choose(load, monkeypatch):
     require("pydantic_ai")
 
     def choose(provider, prefix="", *, has_own_variables=False):
-        mock, url, key = PROVIDERS[provider]
+        make_mock, url, key = PROVIDERS[provider]
         if has_own_variables:
             url, key = "SPARE_BASE_URL", "SPARE_API_KEY"
-        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
-        server.mock = mock()
-        server.mock.headers = []
-        server.mock.script = lambda chat: chat[-1][1] if chat[-1][0] == "tool" else ("buy", {"item": "tea"})
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        stack.callback(server.shutdown)
+        mock = make_mock()
+        mock.headers = []
+        mock.script = lambda chat: chat[-1][1] if chat[-1][0] == "tool" else ("buy", {"item": "tea"})
+        server = stack.enter_context(serving(mock))
         name = "gpt-6.2-sol" if provider == "openai" else "small"  # that mock plays a model that reasons
-        variables = {url: f"http://127.0.0.1:{server.server_port}", key: f"{prefix}key-123", "no_proxy": "127.0.0.1"}
+        variables = {url: server.url, key: f"{prefix}key-123", "no_proxy": "127.0.0.1"}
         for variable in (variables | {f"{prefix}PROVIDER": provider, f"{prefix}MODEL": name}).items():
             monkeypatch.setenv(*variable)
-        return server.mock
+        return mock
 
     with ExitStack() as stack:
         yield choose

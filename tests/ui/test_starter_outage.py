@@ -20,7 +20,7 @@ def test_the_page_tells_of_an_outage_and_the_answer_follows_once(project, tmp_pa
     require("openai")
     provider = Provider()
     with Site(project, tmp_path) as site:
-        site.callback(provider.server_close)
+        site.callback(provider.close)
         site.open_own_bot(provider.url)
         page.goto(site.url)
         notice = page.get_by_text("The model is unavailable")

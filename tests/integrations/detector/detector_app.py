@@ -8,8 +8,6 @@ FOLDER holds the socket of a PostgreSQL server. Sentry and OpenTelemetry are on,
 import json
 import logging
 import sys
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import django
 import httpx
@@ -25,6 +23,7 @@ from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExport
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from sqlalchemy.ext.asyncio import create_async_engine
+from tests.scripted_server import Response, ScriptedServer
 
 from actonce import Agent
 from actonce.testing import Harness
@@ -35,28 +34,15 @@ ENGINE = f"postgresql+psycopg://postgres@/postgres?host={FOLDER}"
 seen = set()
 
 
-class Server(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def do_GET(self):
-        seen.add(self.path)
-        self.rfile.read(int(self.headers.get("content-length", 0)))
-        body = b"" if "traces" in self.path else b'{"choices": []}'
-        self.send_response(200)
-        self.send_header("content-type", "application/json")
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_POST = do_GET
-
-    def log_message(self, *arguments):
-        pass
+def answer(request):
+    seen.add(request.path)
+    body = b"" if "traces" in request.path else b'{"choices": []}'
+    return Response(200, {"content-type": "application/json", "content-length": len(body)}, body)
 
 
-server = ThreadingHTTPServer(("127.0.0.1", 0), Server)
-threading.Thread(target=server.serve_forever, daemon=True).start()
-URL = f"http://127.0.0.1:{server.server_port}"
+server = ScriptedServer(answer, concurrent=True, keep_alive=True)
+server.start()
+URL = server.url
 
 settings.configure(
     DATABASES={
@@ -64,7 +50,7 @@ settings.configure(
     }
 )
 django.setup()
-sentry_sdk.init(dsn=f"http://key@127.0.0.1:{server.server_port}/1", traces_sample_rate=1.0)
+sentry_sdk.init(dsn=f"http://key@{server.address}/1", traces_sample_rate=1.0)
 provider = TracerProvider()
 provider.add_span_processor(SimpleSpanProcessor(OTLPSpanExporter(f"{URL}/v1/traces")))
 tracer = trace.get_tracer("shop", tracer_provider=provider)

@@ -9,12 +9,11 @@ import json
 import logging
 import os
 import sys
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import openai
 import sentry_sdk
 from sentry_sdk.transport import Transport
+from tests.scripted_server import Response, ScriptedServer
 
 from actonce import Agent
 from actonce.core.user_keys import chat_key, user_prefix
@@ -33,22 +32,15 @@ class Local(Transport):
         sent.extend({"type": item.type, "body": item.get_bytes().decode()} for item in envelope.items)
 
 
-class FailingModel(BaseHTTPRequestHandler):
-    def do_POST(self):
-        request = self.rfile.read(int(self.headers["Content-Length"]))
-        calls.append(json.loads(request)["model"])
-        self.send_response(503)
-        self.end_headers()
-        self.wfile.write(request)  # its error quotes the prompt
-
-    def log_message(self, *_):
-        pass
+def failing_model(request):
+    calls.append(request.json()["model"])
+    return Response(503, body=request.body)  # its error quotes the prompt
 
 
-server = HTTPServer(("127.0.0.1", 0), FailingModel)
-threading.Thread(target=server.serve_forever, daemon=True).start()
-url = f"http://key@127.0.0.1:{server.server_port}"
-model = openai.OpenAI(base_url=f"http://127.0.0.1:{server.server_port}", api_key="test", max_retries=0)
+server = ScriptedServer(failing_model)
+server.start()
+url = f"http://key@{server.address}"
+model = openai.OpenAI(base_url=server.url, api_key="test", max_retries=0)
 
 agent = Agent("bot")
 os.environ["SENTRY_DSN"] = f"{url}/1"

@@ -1,55 +1,42 @@
 """The counting model server with the Responses API beside chat completions. One script serves both."""
 
-import json
 import os
 
 from tests.integrations import model_server
 from tests.integrations.model_server import INPUT_TOKENS, OUTPUT_TOKENS, Call, ModelServer, place_in_turn
+from tests.scripted_server import data_event, event_stream, json_response
 
 
 class ResponsesServer(ModelServer):
     """A request to `/responses` reaches the script, and `calls`, with its input as `messages` too."""
 
-    def __init__(self, script):
-        super().__init__(script)
-        self._http.RequestHandlerClass = _Handler
-
-
-class _Handler(model_server._Handler):
-    def do_POST(self):
-        if not self.path.endswith("/v1/responses"):
-            super().do_POST()
-            return
-        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        request["messages"] = _as_messages(request)
-        server = self.server.owner
-        pause = server._arrive(
-            Call(name=f"model {place_in_turn(request)}", caller=self.path.split("/")[1], body=request)
-        )
-        reply = server._reply(request)
-        if reply.status == 200 and request.get("stream"):
-            self._stream_response(_response(request, reply), reply, pause)
-            return
+    def _answer(self, request):
+        if not request.path.endswith("/v1/responses"):
+            return super()._answer(request)
+        asked = request.json()
+        asked["messages"] = _as_messages(asked)
+        pause = self._arrive(Call(name=f"model {place_in_turn(asked)}", caller=request.path.split("/")[1], body=asked))
+        reply = self._reply(asked)
+        if reply.status == 200 and asked.get("stream"):
+            return event_stream(_stream_response(_response(asked, reply), reply, pause))
         pause()
-        body = _response(request, reply) if reply.status == 200 else {"error": {"message": "refused"}}
-        self._send_json(body, reply.status, reply.headers)
+        body = _response(asked, reply) if reply.status == 200 else {"error": {"message": "refused"}}
+        return json_response(body, reply.status, reply.headers)
 
-    def _stream_response(self, response, reply, pause):
-        words = [] if reply.text is None else reply.text.split(" ")
-        place = {"item_id": response["output"][0]["id"], "output_index": 0, "content_index": 0, "logprobs": []}
-        events = [{"type": "response.created", "response": response | {"output": [], "usage": None}}]
-        for index, word in enumerate(words):
-            events.append({"type": "response.output_text.delta", "delta": f" {word}" if index else word, **place})
-        for index, item in enumerate(response["output"]):
-            events.append({"type": "response.output_item.done", "output_index": index, "item": item})
-        events.append({"type": "response.completed", "response": response})
-        self.send_response(200)
-        self.send_header("Content-Type", "text/event-stream")
-        self.end_headers()
-        for number, event in enumerate(events):
-            self._send_event(event | {"sequence_number": number})
-            if number == 1:
-                pause()
+
+def _stream_response(response, reply, pause):
+    words = [] if reply.text is None else reply.text.split(" ")
+    place = {"item_id": response["output"][0]["id"], "output_index": 0, "content_index": 0, "logprobs": []}
+    events = [{"type": "response.created", "response": response | {"output": [], "usage": None}}]
+    for index, word in enumerate(words):
+        events.append({"type": "response.output_text.delta", "delta": f" {word}" if index else word, **place})
+    for index, item in enumerate(response["output"]):
+        events.append({"type": "response.output_item.done", "output_index": index, "item": item})
+    events.append({"type": "response.completed", "response": response})
+    for number, event in enumerate(events):
+        yield data_event(event | {"sequence_number": number})
+        if number == 1:
+            pause()
 
 
 def _as_messages(request):

@@ -6,15 +6,14 @@ The clients of AWS and Google are large, so the test extra lacks them. The soak 
 import asyncio
 import json
 import socket
-import threading
 import urllib.error
 import urllib.request
 from contextlib import closing, contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import pytest
 from tests.marks import require
+from tests.scripted_server import ScriptedServer
 
 from actonce.core.outage_errors import call_verdict, is_answer_lost, outage_wait_s
 
@@ -35,25 +34,13 @@ def service(*answers):
     """Yield the URL of a server that repeats the last of its answers. Without any, it refuses connections."""
     pending = list(answers)
 
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self):
-            self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            self.wfile.write(pending.pop(0) if len(pending) > 1 else pending[0])
-
-        def do_GET(self):
-            self.do_POST()
-
     if not answers:
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             yield f"http://127.0.0.1:{closed.getsockname()[1]}"
         return
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
+    with ScriptedServer(lambda request: pending.pop(0) if len(pending) > 1 else pending[0]) as server:
+        yield server.url
 
 
 @pytest.fixture(autouse=True)

@@ -3,8 +3,6 @@
 import gzip
 import json
 import os
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import pytest
@@ -12,6 +10,7 @@ from tests.agents import new_agent
 from tests.integrations.anthropic_server import anthropic_server
 from tests.integrations.model_server import NO_TELEMETRY
 from tests.marks import require
+from tests.scripted_server import ScriptedServer, event_stream
 
 from actonce.integrations.metering import WholeStreams
 from actonce.testing import Harness
@@ -90,25 +89,11 @@ def test_other_streams_and_the_providers_own_errors_pass():
 def bodies(monkeypatch):
     """The streams that a local provider has yet to send."""
     bodies = []
-
-    class Handler(BaseHTTPRequestHandler):
-        def log_message(self, *_):
-            pass
-
-        def do_POST(self):
-            self.rfile.read(int(self.headers["Content-Length"]))
-            self.send_response(200)
-            self.send_header("Content-Type", "text/event-stream")
-            self.end_headers()
-            self.wfile.write(bodies.pop(0))
-
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        url = f"http://127.0.0.1:{server.server_port}/v1"
+    with ScriptedServer(lambda request: event_stream([bodies.pop(0)])) as server:
+        url = f"{server.url}/v1"
         for name, value in {"OPENAI_BASE_URL": url, "OPENAI_API_KEY": "unused", **NO_TELEMETRY}.items():
             monkeypatch.setenv(name, value)
-        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         yield bodies
-        server.shutdown()
 
 
 def on_langgraph(api, *, is_sync=False):

@@ -2,13 +2,12 @@
 
 import json
 import socket
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from tests.agents import new_agent
 from tests.integrations.model_server import NO_TELEMETRY, ModelServer, Reply, call_tools, place_in_turn, say
 from tests.marks import require
+from tests.scripted_server import Response, ScriptedServer
 
 import actonce
 from actonce.core.outage_errors import outage_wait_s
@@ -50,23 +49,17 @@ ANSWERS = {
 }
 
 
-class Failing(BaseHTTPRequestHandler):
-    """Gives the answer that the path begins with."""
-
-    def do_POST(self):
-        self.rfile.read(int(self.headers.get("content-length", 0)))
-        name = self.path.split("/")[1]
-        status, body = ANSWERS[name]
-        self.send_response(status)
-        self.send_header("content-type", "text/event-stream" if status == 200 else "application/json")
-        self.send_header("content-length", str(len(body) + (name == "cut")))
-        if name == "busy":
-            self.send_header("retry-after", "600")
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-    def log_message(self, *_):
-        pass
+def failing(request):
+    """Give the answer that the path begins with."""
+    name = request.path.split("/")[1]
+    status, body = ANSWERS[name]
+    headers = {
+        "content-type": "text/event-stream" if status == 200 else "application/json",
+        "content-length": len(body) + (name == "cut"),
+    }
+    if name == "busy":
+        headers["retry-after"] = "600"
+    return Response(status, headers, body.encode())
 
 
 @pytest.fixture(autouse=True)
@@ -78,11 +71,9 @@ def offline(monkeypatch):
 @pytest.fixture(scope="module")
 def url_of():
     """A function from the name of an answer to its base URL. At "closed", a port is reserved but nothing listens."""
-    with ThreadingHTTPServer(("127.0.0.1", 0), Failing) as server, socket.socket() as closed:
+    with ScriptedServer(failing, concurrent=True) as server, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        yield lambda name: f"http://127.0.0.1:{(closed if name == 'closed' else server.socket).getsockname()[1]}/{name}"
-        server.shutdown()
+        yield lambda name: f"http://127.0.0.1:{closed.getsockname()[1] if name == 'closed' else server.port}/{name}"
 
 
 def call_openai(url):

@@ -2,14 +2,13 @@
 
 import subprocess
 import sys
-import threading
 from decimal import Decimal
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 from tests.integrations.steps.completions import COMPLETION
 from tests.marks import require
 from tests.release.program import CURRENT
+from tests.scripted_server import Response, ScriptedServer
 from tests.simulation.replay.deploying import release
 
 from actonce import TaskFailed
@@ -175,21 +174,14 @@ def test_django_saves_a_row_and_evaluates_a_query_set(tmp_path):
     assert printed.strip() == "[400, 1]"
 
 
-class Refusing(BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.send_response(429)
-        self.send_header("Retry-After", "7")
-        self.send_header("Set-Cookie", "session=hush")
-        self.end_headers()
-        self.wfile.write(b'{"error": "slow down"}')
-
-    def log_message(self, *arguments):
-        pass
-
-
 def test_an_error_of_requests_keeps_its_response_without_credentials():
     requests = require("requests")
     stored = []
+    refused = []
+
+    def refuse(request):
+        refused.append(request)
+        return Response(429, {"Retry-After": "7", "Set-Cookie": "session=hush"}, b'{"error": "slow down"}')
 
     def fetch(session):
         session.get(f"{url}?key=hush", headers={"Authorization": "Bearer hush"}, timeout=30).raise_for_status()
@@ -205,12 +197,10 @@ def test_an_error_of_requests_keeps_its_response_without_credentials():
             response = error.response
             return response.status_code, response.reason, response.headers["retry-after"], response.json()
 
-    with HTTPServer(("127.0.0.1", 0), Refusing) as server:
-        url = f"http://127.0.0.1:{server.server_port}/orders"
-        serving = threading.Thread(target=server.handle_request, daemon=True)
-        serving.start()
+    with ScriptedServer(refuse) as server:
+        url = f"{server.url}/orders"
         assert seen_by_each_run(work) == [(429, "Too Many Requests", "7", {"error": "slow down"})] * 2
-        serving.join()
+    assert len(refused) == 1
     assert b"hush" not in stored[0]
 
 

@@ -3,14 +3,13 @@
 import logging
 import re
 import sqlite3
-import threading
 from contextlib import ExitStack, closing, nullcontext
 from functools import cached_property, lru_cache
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 from tests.integrations.steps.completions import COMPLETION
 from tests.marks import require
+from tests.scripted_server import Response, ScriptedServer
 from tests.simulation.replay.deploying import release
 
 from actonce.testing import Harness
@@ -20,16 +19,6 @@ pytestmark = pytest.mark.slow
 PRICES = {}
 
 
-class Greeting(BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.send_response(200)
-        self.send_header("Set-Cookie", "session=hush")
-        self.end_headers()
-
-    def log_message(self, *arguments):
-        pass
-
-
 def httpx_client(stack):
     httpx = require("httpx")
     transport = httpx.MockTransport(lambda request: httpx.Response(200, headers={"Set-Cookie": "session=hush"}))
@@ -37,12 +26,10 @@ def httpx_client(stack):
 
 
 def requests_session(stack):
-    server = stack.enter_context(HTTPServer(("127.0.0.1", 0), Greeting))
-    threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-    stack.callback(server.shutdown)
+    server = stack.enter_context(ScriptedServer(lambda request: Response(headers={"Set-Cookie": "session=hush"})))
     session = stack.enter_context(require("requests").Session())
     session.trust_env = False
-    return session, lambda session: session.get(f"http://127.0.0.1:{server.server_port}", timeout=30)
+    return session, lambda session: session.get(server.url, timeout=30)
 
 
 def openai_client(stack):

@@ -2,11 +2,11 @@
 
 import itertools
 import json
-import threading
 import time
-from http.server import ThreadingHTTPServer
+from functools import partial
 
-from tests.deploy.model import Completion
+from tests.deploy.model import complete
+from tests.scripted_server import ScriptedServer
 from tests.starter.provider import without_time
 
 REMINDER_S = 4
@@ -14,23 +14,13 @@ WORDS = 6
 WORD_S = 0.1
 
 
-class Model(ThreadingHTTPServer):
-    request_queue_size = 64
-
+class Model(ScriptedServer):
     def __init__(self, address):
-        super().__init__((address, 0), Completion)
-        self.url = f"http://{address}:{self.server_port}/v1"
+        super().__init__(partial(complete, self.deltas), host=address, concurrent=True)
+        self.url += "/v1"
         self.requests = {}
         """By their messages."""
         self._calls = itertools.count(1)
-
-    def __enter__(self):
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-        return self
-
-    def __exit__(self, *_):
-        self.shutdown()
-        self.server_close()
 
     def deltas(self, replica, messages):
         asked = next(one["content"] for one in reversed(messages) if one["role"] == "user")

@@ -1,25 +1,21 @@
 """Replicas of `agent.py` on a network that can be cut, and the service that they call."""
 
-import json
-import threading
-from contextlib import ExitStack, contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import contextmanager
 from pathlib import Path
 
 from anyio.from_thread import start_blocking_portal
 from tests.release.program import CURRENT
 from tests.release.rig import NAMES, Rig
+from tests.scripted_server import ScriptedServer, json_response
 
 from actonce.lab.processes import Network
 
 
-class Service(ThreadingHTTPServer):
+class Service(ScriptedServer):
     """Keeps every action, duplicates too. An action is answered with "processing", and its lookup with "succeeded"."""
 
-    request_queue_size = 128
-
     def __init__(self):
-        super().__init__(("127.0.0.1", 0), Handler)
+        super().__init__(self._respond, concurrent=True)
         self.requests = []
         self.actions = []
         self.behaviors = {}
@@ -39,23 +35,13 @@ class Service(ThreadingHTTPServer):
     def saw(self, subject):
         return [action["verb"] for action in self.actions if action["subject"] == subject]
 
-
-class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
-        service = self.server
-        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        if self.path == "/find":
-            status, answer = 200, "succeeded" if service.has_done(request["key"]) else None
-        else:
-            service.requests.append(request)
-            status, answer = service.behaviors.get(request["verb"], service.act)(request), "processing"
-        with suppress(OSError):  # the caller may have been cancelled
-            self.send_response(status)
-            self.end_headers()
-            self.wfile.write(json.dumps(answer).encode())
-
-    def log_message(self, *_):
-        """Print nothing."""
+    def _respond(self, received):
+        request = received.json()
+        if received.path == "/find":
+            return json_response("succeeded" if self.has_done(request["key"]) else None)
+        self.requests.append(request)
+        status = self.behaviors.get(request["verb"], self.act)(request)
+        return json_response("processing", status)
 
 
 class Shop(Rig):
@@ -63,7 +49,7 @@ class Shop(Rig):
         super().__init__(fixtures=Path(__file__).parent, folder=folder)
         self.service = service
         self.network = Network({name: self.address(name) for name in NAMES}, cuttable=NAMES)
-        self.variables["KIT_SERVICE"] = f"http://127.0.0.1:{service.server_port}"
+        self.variables["KIT_SERVICE"] = service.url
         self._portal = portal
 
     def form(self, program=CURRENT, *, has_witness=False):
@@ -102,9 +88,7 @@ class Shop(Rig):
 
 @contextmanager
 def open_shop(folder):
-    with Service() as service, start_blocking_portal() as portal, ExitStack() as stack:
-        threading.Thread(target=service.serve_forever).start()
-        stack.callback(service.shutdown)
+    with Service() as service, start_blocking_portal() as portal:
         shop = Shop(folder, service, portal)
         with portal.wrap_async_context_manager(shop.network), shop:
             yield shop

@@ -5,13 +5,13 @@ import signal
 import subprocess
 import sys
 import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.sdk.trace import TracerProvider
 from tests.agents import new_agent
 from tests.processes import SOURCES, await_voters, replica_of
+from tests.scripted_server import Response, ScriptedServer
 
 from actonce import Replica, SyncClient
 from actonce.cli.telemetry import exporter_names, exporting_spans
@@ -56,12 +56,11 @@ print([name for name in sys.modules if name.startswith("opentelemetry")])
 """
 
 
-class Receiver(ThreadingHTTPServer):
+class Receiver(ScriptedServer):
     """Takes OTLP at /v1/traces, and posts anywhere else."""
 
     def __init__(self):
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+        super().__init__(self._receive, concurrent=True)
         self.spans = []
         self.services = set()
         self.traceparents = []
@@ -74,34 +73,22 @@ class Receiver(ThreadingHTTPServer):
         with self.changed:
             return self.changed.wait_for(lambda: self.named(name), WAIT_S)[0]
 
-
-class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
-        server = self.server
-        length = int(self.headers["content-length"])
-        body = self.rfile.read(length)
-        with server.changed:
-            if self.path != "/v1/traces":
-                server.traceparents.append(self.headers["traceparent"])
-            elif len(body) == length:
-                for batch in ExportTraceServiceRequest.FromString(body).resource_spans:
-                    server.services.add(attribute(batch.resource, "service.name"))
-                    server.spans += [span for scope in batch.scope_spans for span in scope.spans]
-            self.send_response(200)
-            self.send_header("content-length", "0")
-            self.end_headers()
-            server.changed.notify_all()
-
-    def log_message(self, *_):
-        pass
+    def _receive(self, request):
+        with self.changed:
+            if request.path != "/v1/traces":
+                self.traceparents.append(request.headers["traceparent"])
+            else:
+                for batch in ExportTraceServiceRequest.FromString(request.body).resource_spans:
+                    self.services.add(attribute(batch.resource, "service.name"))
+                    self.spans += [span for scope in batch.scope_spans for span in scope.spans]
+            self.changed.notify_all()
+        return Response(headers={"content-length": 0})
 
 
 @pytest.fixture
 def receiver():
     with Receiver() as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
-        server.shutdown()
 
 
 def attribute(holder, name):

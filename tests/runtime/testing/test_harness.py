@@ -9,7 +9,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import pairwise
 from unittest import mock
 
@@ -18,6 +17,7 @@ import httpx
 import pytest
 from tests.agents import new_agent
 from tests.plugins import harness_start
+from tests.scripted_server import Response, ScriptedServer
 
 from actonce import (
     CallableSink,
@@ -276,20 +276,17 @@ def test_the_clock_does_not_jump_while_a_thread_works(run, agent, in_thread):
 
 
 def test_a_handler_may_call_a_local_server(run, agent):
-    class Slow(BaseHTTPRequestHandler):
-        def do_GET(self):
-            work_for(0.2)
-            self.send_response(204)
-            self.end_headers()
+    def slow(request):
+        work_for(0.2)
+        return Response(204)
 
     @agent.task("fetch", retries=0)
     async def fetch(ctx, port):
         async with httpx.AsyncClient(timeout=30, trust_env=False, verify=False) as client:
             return (await client.get(f"http://127.0.0.1:{port}/")).status_code
 
-    with HTTPServer(("127.0.0.1", 0), Slow) as server:
-        threading.Thread(target=server.handle_request, daemon=True).start()
-        assert run(agent).submit("fetch", server.server_port).result() == 204
+    with ScriptedServer(slow) as server:
+        assert run(agent).submit("fetch", server.port).result() == 204
 
 
 def test_a_sync_handler_may_make_steps_in_a_pool(run, agent):

@@ -1,17 +1,16 @@
 """The world outside the bots: a database, a folder, an HTTP service on loopback and the calendar."""
 
-import json
 import os
 import sqlite3
 import tempfile
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
+
+from tests.scripted_server import Request, Response, ScriptedServer, json_response
 
 SCHEMA = """
 create table products (name, price, stock);
@@ -62,41 +61,24 @@ def next_day() -> None:
     time.tzset()
 
 
-class Service(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        self.answer(pages[self.path])
-
-    def do_POST(self) -> None:
-        received.append((self.path, json.loads(self.rfile.read(int(self.headers["Content-Length"])))))
-        self.answer({"id": f"ref-{len(received)}"})
-
-    def answer(self, value: object) -> None:
-        body = json.dumps(value).encode()
-        self.send_response(200)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
+def answer(request: Request) -> Response:
+    if request.method == "GET":
+        return json_response(pages[request.path])
+    received.append((request.path, request.json()))
+    return json_response({"id": f"ref-{len(received)}"})
 
 
 @contextmanager
 def fresh() -> Iterator[None]:
     """Start the service and fill a new folder and database, for one run."""
-    with tempfile.TemporaryDirectory() as path, HTTPServer(("127.0.0.1", 0), Service) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.005,))
-        thread.start()
-        url = f"http://127.0.0.1:{server.server_port}"
+    with tempfile.TemporaryDirectory() as path, ScriptedServer(answer) as server:
         try:
-            with patch.dict(os.environ, BOT_FOLDER=path, BOT_API=url, TZ="WEST+12", no_proxy="127.0.0.1"):
+            with patch.dict(os.environ, BOT_FOLDER=path, BOT_API=server.url, TZ="WEST+12", no_proxy="127.0.0.1"):
                 time.tzset()
                 fill()
                 yield
         finally:
             time.tzset()
-            server.shutdown()
-            thread.join()
 
 
 def fill() -> None:
