@@ -63,7 +63,8 @@ def test_a_held_task_heals_and_a_failed_one_runs_again_from_a_step(tmp_path):
             shop.await_wait(task, "approval")
         assert shop.verdicts("fix") == {}
         for task in TASKS:
-            shop.signal(task, value="confirmed")
+            [question] = shop.get("a", f"/explain/{task}")["waiting_for"]
+            shop.post("a", "/signal", {"task": task, "name": "approval", "value": False, "question": question["id"]})
             shop.await_wait(task, "deploy")  # it now gives other input to a side effect that stays as it was made
             assert shop.run("dead", "retry", task, "--accept-differences").returncode == 0
             assert shop.outcome(task)["result"] == 40
@@ -74,7 +75,7 @@ def test_a_held_task_heals_and_a_failed_one_runs_again_from_a_step(tmp_path):
         "step fraud of order/1": 1,
         "step pack": 1,
         "effect pay 4000": 1,
-        "post heavy/1 is confirmed": 1,
+        "post heavy/1 is False": 1,
         **{f"step price of {task}": 2 for task in TASKS},
         **{f"post {task} {text}": 1 for task in TASKS for text in ("for 4000?", "for 40?", "is True")},
     }
