@@ -101,6 +101,8 @@ async def batch(cluster: Cluster, first: int) -> None:
     cluster.start(names[-1])
     limit_s = RETENTION_S + 8 * FORGET_AFTER_S
     assert await until_all_forgotten(cluster, limit_s), list(all_forgotten(cluster))
+    # A dead letter is never forgotten, but it leaves RAM once the logs have dropped its last entry. That may be later.
+    assert await cluster.until(lambda: not any(engine.ledger.tasks.resident for engine in cluster.live()), limit_s)
 
 
 @pytest.fixture(autouse=True)
