@@ -18,7 +18,8 @@ from actonce.core.values.annotations import field_types, is_model, is_named_tupl
 from actonce.core.values.exact import notes
 from actonce.core.values.exact.classes import model_class
 from actonce.core.values.exact.notes import Items, Named, Note, Own, Pairs, Zoned
-from actonce.core.values.exact.reading import class_named, in_zone, instance_of, options_of, origin_of, read_scalar
+from actonce.core.values.exact.recognition import class_named, options_of, origin_of
+from actonce.core.values.exact.scalars import in_zone, instance_of, read_scalar
 from actonce.core.values.exact.writing import PLAIN_SCALARS, scalar_note
 from actonce.core.values.plain_values import member_order, to_plain
 from actonce.core.values.restoring import MAPPINGS, SEQUENCES, Misfit, build, conforms, item_type

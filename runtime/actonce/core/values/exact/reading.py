@@ -1,27 +1,39 @@
 """Restores a value from its plain form and its notes, without running the checks of its classes again.
 
-Classes come only from the reader's annotation. An instance of any other class is validated like input from outside,
-and so is a field whose declaration has changed since, if its value no longer fits. A field that could not be stored, or
-that lacked its annotated type, comes from a validated copy.
+A step returns `Order(price=1200, due=date(2030, 1, 1))`, whose validator has turned 12 euros into cents. It is stored
+as its *plain form*, `{"price": 1200, "due": "2030-01-01"}`, and as *notes* (`notes.py`), which say that the dict was an
+`Order` and the text a `date`. To validate the plain form in a replay would give a price of 120000. So this module makes
+a blank `Order`, and sets its fields.
+
+**Invariant: a field that was stored exactly, and whose declaration is the same, comes back as it was written.**
+
+Anything else needs the class. It then validates a *copy* of the plain form, and only the field in question is taken
+from that copy. This concerns a field that:
+
+- could not be stored, or lacked its annotated type;
+- the class has gained since;
+- has another declaration now, which its value no longer fits.
+
+Classes come only from the reader's annotation (`recognition.py`). An instance of any other class is validated like
+input from outside. Notes are *trusted* if the agent's own code wrote them, or a caller with all rights. An instance
+from any other sender must pass its checks again (`revalidation.py`).
+
+`_Reader` walks through the value, and has an `_InstanceReader` restore each model in it.
 """
 
 from __future__ import annotations
 
 import copy
 import dataclasses
-import sys
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
-from enum import Enum
 from functools import cached_property
-from typing import Any, TypeVar, Union, get_args, get_origin
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from typing import Any, Union, get_args
 
 import msgspec
 
-from actonce.core.values.annotations import bare, field_types, is_model, is_named_tuple, is_typed_dict, is_union
+from actonce.core.values.annotations import is_model, is_named_tuple, is_typed_dict
 from actonce.core.values.exact import notes
 from actonce.core.values.exact.classes import ModelClass, model_class
 from actonce.core.values.exact.notes import (
@@ -39,13 +51,16 @@ from actonce.core.values.exact.notes import (
     Same,
     Zoned,
 )
+from actonce.core.values.exact.recognition import class_named, options_of, origin_of, recognise, types_by_key
+from actonce.core.values.exact.revalidation import validate_like, validate_unchanged
+from actonce.core.values.exact.scalars import in_zone, instance_of, read_scalar
 from actonce.core.values.plain_values import to_plain
 from actonce.core.values.restoring import MAPPINGS, SEQUENCES, Misfit, build, conforms, item_type
 from actonce_crdt import ValueInvalid
 from actonce_crdt.values import field_path
 
 _MISSING = dataclasses.MISSING
-_CHANGED = "validation would change it, and this sender may not skip validation: send the input as a dict"
+"""Stands for no value, since None is one."""
 
 
 class _NotStored(Misfit):
@@ -53,59 +68,83 @@ class _NotStored(Misfit):
 
 
 def read_notes(plain: Any, found: notes.Notes, annotation: Any, path: str, *, is_trusted: bool) -> Any:
-    """The value of this type that a plain form and the notes on its models stand for.
+    """Return the value of this type that a plain form and the notes on its models stand for.
+
+    Args:
+        path: what the value is called in an error, such as "result".
 
     Raises:
-        Misfit: they stand for none.
+        Misfit: they stand for no such value.
     """
-    is_input = is_trusted and bool(found.additions.with_defaults)
-    if is_input:
+    # A payload that has left out some fields also carries the notes of the instance that was first made of it. Reading
+    # those gives every run the same defaults, even if a default is a new id or the current time.
+    is_raw_input = is_trusted and bool(found.additions.with_defaults)
+    if is_raw_input:
         found = notes.unpack_notes(found.additions.with_defaults)
-    if found.root is None:
+    if found.root is None:  # the writer had no model, so there is nothing that validation would convert twice
         return build(plain, annotation, path)
-    value = _Reader(found, is_trusted=is_trusted, is_input=is_input).read(found.root, plain, [annotation], path)
+    reader = _Reader(found, is_trusted=is_trusted, is_raw_input=is_raw_input)
+    value = reader.read(found.root, plain, [annotation], path)
+    # Outside of models, the annotation alone decides what a part becomes, as the tuple in `tuple[Order, date]`.
     return value if conforms(value, annotation) else build(value, annotation, path)
 
 
 class _Reader:
-    def __init__(self, found: notes.Notes, *, is_trusted: bool, is_input: bool) -> None:
-        self.is_input = is_input
-        """The plain form is what a caller has sent, and the notes are those of the instance that was made of it."""
-        self._keeps_subclasses = found.additions.has_subclass
+    """Walks through the parts of one value, and through their notes beside them."""
+
+    def __init__(self, found: notes.Notes, *, is_trusted: bool, is_raw_input: bool) -> None:
+        self.is_trusted = is_trusted
+        self.is_raw_input = is_raw_input
+        """The plain form is what a caller has sent, and the notes are those of the instance that was made of it.
+
+        That plain form has never been validated, so validation is allowed to change it.
+        """
         self.outlines = found.outlines
         self.mistyped = frozenset(found.mistyped)
-        self.is_trusted = is_trusted
         self.instances: dict[int, Any] = {}
+        """The instances that were begun so far, by their `Model.number`, to which a `Same` note refers."""
+        self._keeps_subclasses = found.additions.has_subclass
         self._is_exact = True
+        """False once a part has stayed plain. See `read_and_judge`."""
         self._depth = 0
         """How many models enclose the present part."""
 
-    def read_whole(self, note: Note, plain: Any, annotation: Any, path: str) -> tuple[Any, bool]:
-        """`read`, and False if a part stayed plain because the annotation does not name its class."""
-        outer = self._is_exact
+    def read_and_judge(self, note: Note, plain: Any, annotation: Any, path: str) -> tuple[Any, bool]:
+        """Return what `read` does, and whether it is exact.
+
+        It is not if a part of it stayed plain, because the annotation does not name that part's class.
+        """
+        was_exact = self._is_exact
         self._is_exact = True
-        found = self.read(note, plain, [annotation], path), self._is_exact
-        self._is_exact = outer
-        return found
+        value = self.read(note, plain, [annotation], path)
+        is_exact = self._is_exact
+        self._is_exact = was_exact  # the caller deals with the verdict, so the enclosing part stays as it was
+        return value, is_exact
 
     def read(self, note: Note, plain: Any, annotations: list[Any], path: str) -> Any:
-        """One part as it was written. `annotations` are those that it may have, and serve only to find classes."""
+        """Return one part as it was written. `annotations` are those that it may have, and only serve to find classes.
+
+        Raises:
+            Misfit: the part cannot be restored.
+        """
+        is_in_model = self._depth > 0  # elsewhere, a scalar is left to the annotation and to `leaves.py`
         match note:
             case None:
                 return plain
             case Model():
-                return self._model(note, plain, options_of(annotations), path)
+                return self._read_model(note, plain, options_of(annotations), path)
             case Items():
-                return self._sequence(note, plain, options_of(annotations), path)
+                return self._read_sequence(note, plain, options_of(annotations), path)
             case Pairs():
-                return self._mapping(note, plain, options_of(annotations), path)
-            case Own() if self._depth or self.is_input:
+                return self._read_mapping(note, plain, options_of(annotations), path)
+            case Own() if is_in_model or self.is_raw_input:
                 return self.read(note.note, note.plain, annotations, path)
-            case int() if self._depth:
+            case int() if is_in_model:
                 return read_scalar(notes.SCALARS[note], plain, path)
-            case Zoned() if self._depth:
-                return in_zone(build(plain, datetime, path), note) if self.is_trusted else build(plain, datetime, path)
-            case Named() if self._depth and (cls := class_named(note.name, options_of(annotations))) is not None:
+            case Zoned() if is_in_model:
+                moment = build(plain, datetime, path)
+                return in_zone(moment, note) if self.is_trusted else moment  # the zone's name selects a file
+            case Named() if is_in_model and (cls := class_named(note.name, options_of(annotations))) is not None:
                 return instance_of(cls, plain, path)
             case Same() if self.is_trusted and note.number in self.instances:
                 return self.instances[note.number]
@@ -114,58 +153,73 @@ class _Reader:
         self._is_exact = False
         return plain
 
-    def _sequence(self, note: Items, plain: Any, options: list[Any], path: str) -> Any:
+    def _read_sequence(self, note: Items, plain: Any, options: list[Any], path: str) -> Any:
         parts = notes.parts_of(plain, len(note.items))
-        options = [one for one in options if origin_of(one) in SEQUENCES or is_named_tuple(origin_of(one))]
-        items = [
-            part if one is None else self.read(one, part, [item_type(x, at) for x in options], f"{path}[{at}]")
-            for at, (one, part) in enumerate(zip(note.items, parts, strict=True))
-        ]
+        sequence_types = [one for one in options if origin_of(one) in SEQUENCES or is_named_tuple(origin_of(one))]
+        items = []
+        for index, (item_note, part) in enumerate(zip(note.items, parts, strict=True)):
+            if item_note is None:  # most items have no note, so spare them the search for their types
+                items.append(part)
+            else:
+                item_types = [item_type(sequence_type, index) for sequence_type in sequence_types]
+                items.append(self.read(item_note, part, item_types, f"{path}[{index}]"))
+
         if note.maxlen is not None:
             return deque(items, note.maxlen)
         if isinstance(note.kind, int):
             return notes.SEQUENCES[note.kind](items)
-        cls = class_named(note.kind, options)
-        return tuple.__new__(cls if cls is not None and len(cls._fields) == len(items) else tuple, items)
+        # It was a named tuple. If the annotation no longer has that class with as many fields, it is a plain tuple.
+        cls = class_named(note.kind, sequence_types)
+        still_fits = cls is not None and len(cls._fields) == len(items)
+        return tuple.__new__(cls if still_fits else tuple, items)
 
-    def _mapping(self, note: Pairs, plain: Any, options: list[Any], path: str) -> Any:
-        arguments = [(*get_args(one), Any, Any) for one in options if origin_of(one) in MAPPINGS]
-        by_key = [_types_by_key(one) for one in options if is_typed_dict(origin_of(one)) or is_model(one)]
+    def _read_mapping(self, note: Pairs, plain: Any, options: list[Any], path: str) -> Any:
+        # The padding gives a bare `dict` and a `Counter[str]` a type for their keys and one for their items.
+        type_arguments = [(*get_args(one), Any, Any) for one in options if origin_of(one) in MAPPINGS]
+        key_types = [arguments[0] for arguments in type_arguments]
+        types_of_any_item = [arguments[1] for arguments in type_arguments]
+        typed_keys = [types_by_key(one) for one in options if is_typed_dict(origin_of(one)) or is_model(one)]
+
         pairs = notes.pairs_of(plain, len(note.items))
-        found = {}
+        items = {}
         for key_note, item_note, (plain_key, part) in zip(note.keys, note.items, pairs, strict=True):
-            key = self.read(key_note, plain_key, [one[0] for one in arguments], path)
-            annotations = [one[1] for one in arguments] + [one[key] for one in by_key if key in one]
-            found[key] = self.read(item_note, part, annotations, field_path(path, plain_key or str(key)))
+            key = self.read(key_note, plain_key, key_types, path)
+            item_types = types_of_any_item + [types[key] for types in typed_keys if key in types]
+            items[key] = self.read(item_note, part, item_types, field_path(path, plain_key or str(key)))
         cls = notes.MAPPINGS[note.kind]
-        return defaultdict(notes.FACTORIES[note.factory], found) if cls is defaultdict else cls(found)
+        return defaultdict(notes.FACTORIES[note.factory], items) if cls is defaultdict else cls(items)
 
-    def _model(self, note: Model, plain: Any, options: list[Any], path: str) -> Any:
+    def _read_model(self, note: Model, plain: Any, options: list[Any], path: str) -> Any:
         outline = self.outlines[note.outline]
-        models = [one for one in options if is_model(one)]
-        with_subclasses = self.is_trusted and (self._depth > 0 or self._keeps_subclasses)
-        annotation = _recognise(outline, models, with_subclasses=with_subclasses)
-        if annotation is None and not models:
+        models = [option for option in options if is_model(option)]
+        is_outermost = self._depth == 0
+        # Release 0.9.0 makes an outermost instance into the annotated base, so newer notes must ask for the subclass.
+        with_subclasses = self.is_trusted and (not is_outermost or self._keeps_subclasses)
+        annotation = recognise(outline, models, with_subclasses=with_subclasses)
+
+        if annotation is None and not models:  # the reader asks for no model, as with `Any` or `dict`
             self._is_exact = False
             return plain
-        if annotation is None:
+        if annotation is None:  # it asks for another model, whose checks this value has never passed
             converted = build(plain, Union[tuple(options)], path)  # noqa: UP007 - made at run time
-            with suppress(AttributeError):
+            with suppress(AttributeError):  # only pydantic knows which fields were set
                 converted.model_fields_set.difference_update(_unset_names(note, outline))
             return converted
-        model = model_class(origin_of(annotation))
-        if not model.can_be_blank:
-            return build(plain, annotation, path) if self.is_input else _validate_unchanged(annotation, plain, path)
+        if not model_class(origin_of(annotation)).can_be_blank:
+            return build(plain, annotation, path) if self.is_raw_input else validate_unchanged(annotation, plain, path)
+
         self._depth += 1
         try:
-            made = _Instance(self, note, plain, annotation, path).restore()
+            instance = _InstanceReader(self, note, plain, annotation, path).restore()
         finally:
             self._depth -= 1
-        return made if self.is_trusted or self._depth else _validate_like(made, annotation, plain, path)
+        if is_outermost and not self.is_trusted:  # this validates the instances inside it too
+            return validate_like(instance, annotation, plain, path)
+        return instance
 
 
-class _Instance:
-    """Restores one instance of a class that was recognised."""
+class _InstanceReader:
+    """Restores one instance of a class that was recognised. That class may have changed since it was written."""
 
     def __init__(self, reader: _Reader, note: Model, plain: Any, annotation: Any, path: str) -> None:
         self._reader = reader
@@ -174,289 +228,211 @@ class _Instance:
         self._annotation = annotation
         self._path = path
         self._outline = reader.outlines[note.outline]
+        """The class as the writer had it."""
         self._model: ModelClass = model_class(origin_of(annotation))
-        self._types = self._model.types if annotation is self._model.cls else self._model.field_types(annotation)
-        self._validated: Any = _MISSING
+        """The class as it is now."""
+        is_bare_class = annotation is self._model.cls  # and not one with type arguments, such as `Page[Order]`
+        self._types = self._model.types if is_bare_class else self._model.field_types(annotation)
+        self._copy: Any = _MISSING
+        """The result of `_validated_copy`, once it was needed."""
+
         # An attribute that only the class can make, such as a lock or the state of an ORM, may refer to its instance.
-        is_derived = reader.is_trusted and Derived() in note.attributes.values()
-        self._made = reader.instances[note.number] = self._validate() if is_derived else self._model.blank()
+        # It cannot move to a blank instance then, so the stored fields are written over those of the validated copy.
+        has_derived_attribute = reader.is_trusted and Derived() in note.attributes.values()
+        self._instance = self._validated_copy() if has_derived_attribute else self._model.blank()
+        reader.instances[note.number] = self._instance  # before its fields are read, since they may refer back to it
 
     def restore(self) -> Any:
+        """Fill the instance with its fields, its extras and its attributes, and return it."""
         model = self._model
-        note = self._note
-        stored = {field.name: (field, one) for field, one in zip(self._outline.fields, note.fields, strict=True)}
-        known = self._plain if type(self._plain) is dict else {}
+        stored_fields = zip(self._outline.fields, self._note.fields, strict=True)
+        stored = {field.name: (field, note) for field, note in stored_fields}
         for name in model.fields:
-            value = self._field(*stored[name]) if name in stored else self._new_field(name)
+            value = self._read_field(*stored[name]) if name in stored else self._make_new_field(name)
             if value is not _MISSING:
-                model.set_field(self._made, name, value)
-        if model.allows_extras:
-            for key in (key for key in note.extras if key not in model.fields or key in stored):
-                self._extra(key, known.get(key))
-        if model.is_pydantic:
-            self._made.model_fields_set.difference_update(_unset_names(note, self._outline))
-        if self._reader.is_trusted:
-            self._attributes()
-        return self._made
+                model.set_field(self._instance, name, value)
 
-    def _field(self, field: Field, note: Note) -> Any:
-        """One that the plain form lacks and the notes cannot give is left out, as if the class had gained it since."""
+        if model.allows_extras:
+            plain_by_key = self._plain if type(self._plain) is dict else {}
+            for key in self._note.extras:
+                has_become_field = key in model.fields and key not in stored
+                if not has_become_field:
+                    self._restore_extra(key, plain_by_key.get(key))
+        if model.is_pydantic:
+            self._instance.model_fields_set.difference_update(_unset_names(self._note, self._outline))
+        if self._reader.is_trusted:  # no check covers private attributes, so no other sender may set them
+            self._restore_attributes()
+        return self._instance
+
+    # Fields
+
+    def _read_field(self, field: Field, note: Note) -> Any:
+        """Return the value of a field that the writer's class had too.
+
+        If the plain form lacks it and the notes cannot give it, it is made as if the class had gained it since.
+        """
         try:
-            value = self._stored_field(field, note)
+            value = self._stored_value(field, note)
         except Misfit as misfit:
             was_not_stored = isinstance(misfit, _NotStored) or isinstance(note, Derived)
-            if not was_not_stored or notes.part_of(self._plain, field) is not None:
+            is_excluded = notes.part_of(self._plain, field) is None
+            if not (was_not_stored and is_excluded):
                 raise
             try:
-                return self._new_field(field.name)
+                return self._make_new_field(field.name)
             except Misfit:
                 raise _NotStored(misfit.path, f"{misfit.reason}, and the excluded field has no default") from None
         if self._model.is_pydantic:
-            self._made.model_fields_set.add(field.name)
+            self._instance.model_fields_set.add(field.name)  # `restore` takes out those that were unset
         return value
 
-    def _stored_field(self, field: Field, note: Note) -> Any:
+    def _stored_value(self, field: Field, note: Note) -> Any:
+        """Return what was stored for a field, converted if it does not fit the field as it is declared now."""
         name = field.name
         annotation = self._types.get(name, Any)
         part = notes.part_of(self._plain, field)
-        is_unchanged = self._model.validates and field.declaration == self._model.fields[name].declaration
-        is_mistyped = is_unchanged and (self._note.number, name) in self._reader.mistyped
-        if note is None and not is_mistyped and (is_unchanged or type(part) is annotation):
+        # A validator may have returned anything, so a value that has passed this very declaration need not fit it.
+        has_passed_declaration = self._model.validates and field.declaration == self._model.fields[name].declaration
+        is_mistyped = has_passed_declaration and (self._note.number, name) in self._reader.mistyped
+
+        # Most fields equal their plain form.
+        if note is None and not is_mistyped and (has_passed_declaration or type(part) is annotation):
             return part
-        place = f"{self._path}.{name}"
+        path = f"{self._path}.{name}"
         if isinstance(note, Absent):
             return _MISSING
         if isinstance(note, Derived):
-            return self._derived(getattr(self._validate(), name), field, place)
-        instances = len(self._reader.instances)
-        value, is_exact = self._reader.read_whole(note, part, annotation, place)
+            return self._field_of_copy(field, path)
+
+        instances_before = len(self._reader.instances)
+        value, is_exact = self._reader.read_and_judge(note, part, annotation, path)
+
+        # The value got into the field without validation, as through `model_copy`. It gets its type now, if it can.
         if is_mistyped:
             with suppress(Misfit, ValueInvalid):
-                if conforms(validated := self._validated_field(field, value), annotation):
-                    has_instances = len(self._reader.instances) > instances  # the copy has validated those twice
-                    return build(value, annotation, place) if has_instances else validated
-        may_make_it = self._reader.is_input or (part is not None and self._model.has_hooks)
-        if not is_exact and may_make_it:  # a hook or a default may know the class
+                validated = self._validate_field(field, value)
+                if conforms(validated, annotation):
+                    # The copy has validated any instances in the value a second time, so convert only around those.
+                    holds_instances = len(self._reader.instances) > instances_before
+                    return build(value, annotation, path) if holds_instances else validated
+
+        # The annotation does not name the class of some part, but a hook or a default of the model may know it.
+        model_may_make_it = self._reader.is_raw_input or (part is not None and self._model.has_hooks)
+        if not is_exact and model_may_make_it:
             with suppress(Misfit):
-                return self._derived(getattr(self._validate(), name), field, place)
-        if is_unchanged or value is msgspec.UNSET or (value is None and self._model.default(name) is None):
+                return self._field_of_copy(field, path)
+
+        if has_passed_declaration or value is msgspec.UNSET:
             return value
-        if conforms(value, annotation):
+        is_default_of_none = value is None and self._model.default(name) is None  # as in `name: str = None`
+        if is_default_of_none or conforms(value, annotation):
             return value
-        return self._validated_field(field, value) if self._model.validates else build(value, annotation, place)
+        # The value does not fit, as after a deploy has changed the field's type.
+        return self._validate_field(field, value) if self._model.validates else build(value, annotation, path)
 
-    def _validated_field(self, field: Field, value: Any) -> Any:
-        """What validation makes of the value. That of an excluded field is first added to the plain form."""
-        if type(self._plain) is not dict or notes.part_of(self._plain, field) is not None:
-            return getattr(self._validate(), field.name)
-        key = field.name if field.name in self._plain else field.alias or field.name
-        plain = self._plain | {key: to_plain(value, self._path, in_model=True)}
-        return getattr(self._build(plain), field.name)
+    def _make_new_field(self, name: str) -> Any:
+        """Return the value of a field that the class has gained since.
 
-    def _derived(self, value: Any, field: Field, place: str) -> Any:
-        """Accept a value that validation made, if it still has the stored plain form."""
-        part = notes.part_of(self._plain, field)
-        if part is not None and not self._reader.is_input and part != notes.part_of(self._validated_form, field):
-            raise Misfit(place, "it can be restored only by validating it again, and that changes it")
-        return value
-
-    def _new_field(self, name: str) -> Any:
-        """The class has gained it since, and may compute it, or read it under an earlier name."""
+        Validation comes before the default, because the class may compute the field, or read it under an earlier name.
+        """
         try:
-            validated = self._validate()
+            validated = self._validated_copy()
         except Misfit:
             if (default := self._model.default(name)) is _MISSING:
                 raise
             return default
         if self._model.is_pydantic and name in validated.model_fields_set:
-            self._made.model_fields_set.add(name)
+            self._instance.model_fields_set.add(name)
         return getattr(validated, name, _MISSING)
 
-    def _extra(self, key: str, part: Any) -> None:
+    # Extras and attributes
+
+    def _restore_extra(self, key: str, part: Any) -> None:
+        """Restore an item that a pydantic model has kept although it has no field for it."""
         note = self._note.extras[key]
-        place = f"{self._path}.{key}"
+        path = f"{self._path}.{key}"
         if isinstance(note, Derived):
-            value = self._derived(self._validate().__pydantic_extra__[key], Field(key, "", 0), place)
+            value = self._validated_copy().__pydantic_extra__[key]
+            self._check_unchanged(Field(name=key, alias="", declaration=0), path)
         else:
-            annotation = (Any, *get_args(self._types.get("__pydantic_extra__")))[-1]
-            value, _ = self._reader.read_whole(note, part, annotation, place)
-        self._made.__pydantic_extra__[key] = value
-        self._made.model_fields_set.add(key)
+            # A model may declare the type of its extras, as `__pydantic_extra__: dict[str, date]`.
+            type_arguments = get_args(self._types.get("__pydantic_extra__"))
+            annotation = type_arguments[-1] if type_arguments else Any
+            value, _ = self._reader.read_and_judge(note, part, annotation, path)
+        self._instance.__pydantic_extra__[key] = value
+        self._instance.model_fields_set.add(key)
 
-    def _attributes(self) -> None:
-        """Those that could not be stored, and those that changed code would set, come from a validated copy."""
+    def _restore_attributes(self) -> None:
+        """Restore what the instance held besides its fields. That is only in the notes, and never in the plain form."""
         model = self._model
-        restored = {}
+        attributes = {}
         for name, note in self._note.attributes.items():
-            value, is_exact = self._reader.read_whole(note, None, self._types.get(name, Any), f"{self._path}.{name}")
+            annotation = self._types.get(name, Any)
+            value, is_exact = self._reader.read_and_judge(note, None, annotation, f"{self._path}.{name}")
             if is_exact:
-                restored[name] = value
-        if len(restored) < len(self._note.attributes):
-            restored = model.attributes(self._validate()) | restored
-        elif self._outline.checks != model.outline.checks:
-            with suppress(Misfit):
-                restored = model.attributes(self._validate()) | restored
-        for name, value in restored.items():
-            if name not in model.fields:
-                model.set_field(self._made, name, value)
+                attributes[name] = value
 
-    def _validate(self) -> Any:
+        some_are_lost = len(attributes) < len(self._note.attributes)
+        has_other_code = self._outline.checks != model.outline.checks
+        if some_are_lost:
+            attributes = model.attributes(self._validated_copy()) | attributes
+        elif has_other_code:  # it may set further attributes, but the instance is not refused for lack of them
+            with suppress(Misfit):
+                attributes = model.attributes(self._validated_copy()) | attributes
+
+        for name, value in attributes.items():
+            if name not in model.fields:  # a deploy may have made it a field
+                model.set_field(self._instance, name, value)
+
+    # What only the class can make
+
+    def _validated_copy(self) -> Any:
         """The instance that the class makes of the plain form. Only the parts that notes cannot give are taken."""
-        if self._validated is _MISSING:
-            self._validated = self._build(self._plain)
-        return self._validated
+        if self._copy is _MISSING:
+            self._copy = self._validate(self._plain)
+        return self._copy
+
+    def _field_of_copy(self, field: Field, path: str) -> Any:
+        """Return a field of the validated copy, provided that validation has not changed its plain form."""
+        value = getattr(self._validated_copy(), field.name)
+        self._check_unchanged(field, path)
+        return value
+
+    def _check_unchanged(self, field: Field, path: str) -> None:
+        """Raise `Misfit` if a second validation gives this field another plain form than the stored one."""
+        part = notes.part_of(self._plain, field)
+        was_validated_before = part is not None and not self._reader.is_raw_input
+        if was_validated_before and part != notes.part_of(self._plain_form_after_validation, field):
+            raise Misfit(path, "it can be restored only by validating it again, and that changes it")
 
     @cached_property
-    def _validated_form(self) -> Any:
-        """Of another instance, since serializing may use up an iterator."""
-        return to_plain(self._build(self._plain), self._path)
+    def _plain_form_after_validation(self) -> Any:
+        """It comes from a further instance, since serializing may use up an iterator in the validated copy."""
+        return to_plain(self._validate(self._plain), self._path)
 
-    def _build(self, plain: Any) -> Any:
-        given = copy.deepcopy(plain)
-        if self._reader.is_input:
+    def _validate_field(self, field: Field, value: Any) -> Any:
+        """Return what validation makes of a field's value."""
+        is_excluded = type(self._plain) is dict and notes.part_of(self._plain, field) is None
+        if not is_excluded:
+            return getattr(self._validated_copy(), field.name)
+        # The validated copy has not seen this value, so validate a plain form that holds it.
+        key = field.name if field.name in self._plain else field.alias or field.name
+        completed = self._plain | {key: to_plain(value, self._path, in_model=True)}
+        return getattr(self._validate(completed), field.name)
+
+    def _validate(self, plain: Any) -> Any:
+        """Make a new instance of a plain form, with all the checks of its class."""
+        given = copy.deepcopy(plain)  # a validator may change what it gets
+        if self._reader.is_raw_input:
             return build(given, self._annotation, self._path)
+        # The class may require a field that its plain form excludes. Such a field is stored in an `Own` note.
         for field, note in zip(self._outline.fields, self._note.fields, strict=True):
-            if isinstance(note, Own) and type(given) is dict and not given.keys() & {field.name, field.alias}:
-                given[field.alias or field.name] = copy.deepcopy(note.plain)  # it is excluded
+            if isinstance(note, Own) and type(given) is dict and given.keys().isdisjoint({field.name, field.alias}):
+                given[field.alias or field.name] = copy.deepcopy(note.plain)
         return build(given, self._annotation, self._path)
 
 
-# Finding classes
-
-
-def origin_of(annotation: Any) -> Any:
-    """The class of an annotation, such as `list` for `list[int]`."""
-    return get_origin(annotation) or annotation
-
-
-def options_of(annotations: Any) -> list[Any]:
-    """The annotations, with the members of unions in their place."""
-    found = []
-    for annotation in map(bare, annotations):
-        if is_union(annotation):
-            found += options_of(get_args(annotation))
-        elif isinstance(annotation, TypeVar):
-            found += options_of([annotation.__bound__] if annotation.__bound__ else annotation.__constraints__)
-        else:
-            found.append(annotation)
-    return found
-
-
-def _types_by_key(annotation: Any) -> Mapping[str, Any]:
-    """The annotations of a dict's items, if it stands for this TypedDict or model."""
-    if not is_model(annotation):
-        return field_types(annotation)
-    model = model_class(origin_of(annotation))
-    types = model.field_types(annotation)
-    return {key: types.get(name, Any) for name, field in model.fields.items() for key in (name, field.alias)}
-
-
-def class_named(name: str, options: list[Any]) -> Any:
-    """The class of this name among the annotations, or None."""
-    classes = (one for option in options for one in (origin_of(option), *map(type, get_args(option))))  # of a `Literal`
-    return next((cls for cls in classes if isinstance(cls, type) and cls.__name__ == name), None)
-
-
-def _recognise(outline: Outline, models: list[Any], *, with_subclasses: bool) -> Any:
-    """The annotation of the class that wrote this outline, perhaps renamed or moved, or else of its nearest base."""
-    outlines = [(one, model_class(origin_of(one)).outline) for one in models]
-    bases = [(outline.lineage.index(its.lineage[0]), one) for one, its in outlines if _is_base(its, outline)]
-    if bases:
-        distance, base = min(bases, key=lambda pair: pair[0])
-        if distance and with_subclasses:
-            loaded = (cls for cls in _subclasses(origin_of(base)) if cls.__name__ == outline.name)
-            return next((cls for cls in loaded if model_class(cls).outline.lineage == outline.lineage), base)
-        return base
-    twins = [(one, its) for one, its in outlines if (its.checks, its.fields) == (outline.checks, outline.fields)]
-    twins = [(one, its) for one, its in twins if its.name == outline.name] or twins
-    return twins[0][0] if len(twins) == 1 else None
-
-
-def _is_base(base: Outline, outline: Outline) -> bool:
-    return bool(base.lineage) and base.lineage[0] in outline.lineage
-
-
-def _subclasses(cls: type) -> Iterator[type]:
-    direct: list[type] = type.__subclasses__(cls)
-    for one in direct:
-        yield one
-        yield from _subclasses(one)
-
-
-# Single values
-
-
-def read_scalar(cls: type, plain: Any, path: str) -> Any:
-    """The instance of one of `notes.SCALARS` that a plain form stands for."""
-    if cls is msgspec.UnsetType:
-        return msgspec.UNSET
-    return cls(plain) if cls.__module__ == "ipaddress" else build(plain, cls, path)
-
-
-def in_zone(moment: datetime, note: Zoned) -> datetime:
-    """The moment keeps only its offset if this machine lacks the zone, or has other rules for it."""
-    with suppress(ZoneInfoNotFoundError):
-        zoned = moment.replace(tzinfo=ZoneInfo(note.zone), fold=note.fold)
-        if zoned.utcoffset() == moment.utcoffset():
-            return zoned
-    return moment
-
-
-def instance_of(cls: Any, plain: Any, path: str) -> Any:
-    """The instance of a class that a `Named` note refers to."""
-    if issubclass(cls, Enum):
-        members = (member for member in cls if to_plain(member, path, in_model=True) == plain)
-        member = next(members, None) if not isinstance(plain, int) else None
-        return build(plain, cls, path) if member is None else member
-    if issubclass(cls, type(plain)):
-        return type(plain).__new__(cls, plain)
-    return sys.modules["pydantic"].TypeAdapter(cls).validate_python(plain)
-
-
 def _unset_names(note: Model, outline: Outline) -> set[str]:
+    """The fields and extras that pydantic did not count as set. `Model.unset` has a bit for each, in this order."""
     names = [*(field.name for field in outline.fields), *note.extras]
     return {name for index, name in enumerate(names) if note.unset >> index & 1}
-
-
-# Instances that must pass their checks again
-
-
-def _validate_unchanged(annotation: Any, plain: Any, path: str) -> Any:
-    validated = build(copy.deepcopy(plain), annotation, path)
-    _confirm(plain, to_plain(validated, path), path, reason="its class would convert it a second time")
-    return validated
-
-
-def _validate_like(made: Any, annotation: Any, plain: Any, path: str) -> Any:
-    """A validated instance that equals `made`."""
-    model = model_class(type(made))
-    given = copy.deepcopy(plain)
-    for name, value in model.field_values(made).items():
-        is_excluded = type(given) is dict and model.is_pydantic and model.cls.model_fields[name].exclude
-        if is_excluded and (value is not None or name in made.model_fields_set):
-            given[model.fields[name].alias or name] = copy.deepcopy(value)
-    validated = build(given, annotation, path)
-    _confirm(made, validated, path, reason=_CHANGED)
-    return validated
-
-
-def _confirm(sent: Any, validated: Any, path: str, *, reason: str) -> None:
-    """Raise `Misfit` where the two differ, and mark the fields of `validated` as unset that are so in `sent`."""
-    if is_model(type(sent)) and type(validated) is type(sent):
-        model = model_class(type(sent))
-        values = model.field_values(validated)
-        for name, value in model.field_values(sent).items():
-            _confirm(value, values.get(name), f"{path}.{name}", reason=reason)
-        if model.is_pydantic:
-            _confirm(sent.__pydantic_extra__, validated.__pydantic_extra__, path, reason=reason)
-            validated.model_fields_set.intersection_update(sent.model_fields_set)
-    elif isinstance(sent, Mapping) and isinstance(validated, Mapping) and sent.keys() == validated.keys():
-        for key, value in sent.items():
-            _confirm(value, validated[key], field_path(path, str(key)), reason=reason)
-    elif isinstance(sent, list | tuple | deque) and isinstance(validated, list | tuple | deque):
-        if len(sent) != len(validated):
-            raise Misfit(path, reason)
-        for at, (one, other) in enumerate(zip(sent, validated, strict=True)):
-            _confirm(one, other, f"{path}[{at}]", reason=reason)
-    elif sent != validated and to_plain(sent, path, in_model=True) != validated:
-        raise Misfit(path, reason)
