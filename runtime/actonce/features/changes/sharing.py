@@ -18,7 +18,7 @@ from actonce.features.changes.encoding import module_name
 from actonce.features.changes.layers import Layers
 from actonce.features.changes.objects import COLLECTIONS, Kind, add_app_package, is_of_app, kind_of, package_of
 from actonce.features.changes.paths import Node
-from actonce.features.changes.undo import Write, note_write, undo_writes
+from actonce.features.changes.undo import Write, remember_write, undo_writes
 from actonce.features.replay.identity import captured
 from actonce.model.run import Run
 
@@ -145,7 +145,7 @@ class Shared:
             return
         holder = entry.parent.value
         if isinstance(holder, dict) and (self._at_start.content(holder) or {}).get(entry.key) is None:
-            note_write(entry.value, run, write)
+            remember_write(entry.value, run, write)
 
     def claim(self, value: object) -> bool:
         """The attempt has this object in its state. Returns whether no other has had it, and it is not older."""

@@ -1,8 +1,19 @@
 """The handler side of `ctx.schedule`, `ctx.unschedule` and `ctx.schedules`.
 
-Each call is a small step, unless a step encloses it. A step's function may run twice, so a change also leaves a note,
-which is found by the step, the schedule's name and the number of changes to it before. A rerun repeats no change
-until it makes a different one.
+A call in the handler itself is a small step, so a replay gets its recorded answer. A call inside another step, such as
+that of a model's tool, belongs to that step.
+
+**Invariant: if a step's function runs again, it repeats no change to a schedule until it makes a different one.**
+
+Suppose that a step schedules "digest" for 9:00, and its replica dies before the step is recorded. The user then deletes
+"digest", and the step's function runs again on another replica. It must not bring the schedule back. So each change is
+written together with a note, whose subject has two parts:
+
+- The *position* stands for the step, the schedule's name, and the number of the step's changes to that schedule.
+- The *content* stands for the arguments of all those changes.
+
+If the latest note at a position has the same content, the call only returns that note's answer (`changes.py`). If the
+rerun asks for 10:00 instead, the content differs, so this change is made, and so is each later one to that schedule.
 """
 
 from __future__ import annotations
@@ -28,8 +39,8 @@ from actonce.model.home_only import SCHEDULES
 from actonce.tasks.children import check_run
 from actonce.tasks.values import check_reads
 
-Note = Callable[[str], None]
-"""Writes more about the schedule with this id, in the update that creates it."""
+StoreSender = Callable[[str], None]
+"""Stores which user of a messenger has asked for the schedule with this id, so that its reminders can reach them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,22 +53,29 @@ class ScheduleServices(ThreadBridge):
 
 
 class ScheduleCalls:
-    """Those of one attempt. Each is documented at its namesake in `Context`."""
+    """The calls of one attempt of a handler. Each is documented at its namesake in `Context`."""
 
     def __init__(
-        self, services: ScheduleServices, steps: StepRunner, get_note: Callable[[], Awaitable[Note | None]]
+        self,
+        services: ScheduleServices,
+        steps: StepRunner,
+        prepare_sender: Callable[[], Awaitable[StoreSender | None]],
     ) -> None:
-        self._get_note = get_note
+        """
+        Args:
+            prepare_sender: returns None unless the task works for a user of a messenger.
+        """
+        self._prepare_sender = prepare_sender
         self._services = services
         self._steps = steps
         self._run = steps.run
         self._conversation = steps.run.conversation
-        self._made: dict[str, dict[str, list[str]]] = defaultdict(dict)
-        """Step -> a schedule's name -> the digests of the step's changes to it."""
+        self._changes_by_step: dict[str, dict[str, list[str]]] = defaultdict(dict)
+        """A step's label -> a schedule's name -> the `Change.arguments` of the step's changes to it, oldest first."""
 
     def restart(self, step: str) -> None:
-        """The step's function is called again."""
-        self._made.pop(step, None)
+        """Count a step's changes from the beginning, because a retry calls its function again."""
+        self._changes_by_step.pop(step, None)
 
     def schedule(self, given: Arguments, key: object) -> Coroutine[Any, Any, Any]:
         def prepare() -> Change:
@@ -77,48 +95,77 @@ class ScheduleCalls:
             self._check_home()
             return conversation_schedules(self._services.memory, self._conversation)
 
-        return read() if inside.get() or skippable.get() else self._as_step(Step("ctx.schedules"), read)
+        # An enclosing step records its own result. In code that a replay may skip, a step would need a key.
+        if inside.get() or skippable.get():
+            return read()
+        return self._as_step(Step("ctx.schedules"), read)
 
     def _declare(self, call: str, name: object, key: object, prepare: Callable[[], Change]) -> Coroutine[Any, Any, Any]:
-        """The arguments are checked inside the step, so a replay does not judge them by a later time or agent."""
+        """Return the coroutine that makes a change, as a part of the enclosing step or else as a step of its own.
+
+        Args:
+            call: the public method, such as "ctx.schedule".
+            name: the schedule's name as the handler gave it. It has not been checked yet.
+            prepare: checks the arguments. It runs inside the step, so a replay does not judge them again, by a later
+                time or by a changed agent.
+        """
         if key is None:
             check_has_position(call)
-        what = f"{call} {digest(repr(name), size=6)}"
+        step_name = f"{call} {digest(repr(name), size=6)}"
 
         async def perform() -> Any:
-            return await self._make(inside.get() or "", prepare)
+            own_step = inside.get() or ""
+            return await self._make(own_step, prepare)
 
-        step = inside.get()
-        return self._make(step, prepare) if step else self._as_step(Step(what, key=key), perform)
+        if enclosing_step := inside.get():
+            return self._make(enclosing_step, prepare)
+        return self._as_step(Step(step_name, key=key), perform)
 
     def _check_home(self) -> None:
+        """Refuse the call outside the home cell, unless the schedule belongs to a conversation and so lives with it."""
         if not self._conversation:
             self._run.check_home(SCHEDULES)
 
     def _as_step(self, step: Step, function: Callable[[], Coroutine[Any, Any, Any]]) -> Coroutine[Any, Any, Any]:
-        return self._steps.perform(self._steps.declare(step, function, (), {}, is_draw=True))
+        """Record the function's result. Like a reading of the clock, it stays out of later steps' fingerprints."""
+        declared = self._steps.declare(step, function, args=(), kwargs={}, is_draw=True)
+        return self._steps.perform(declared)
 
     async def _make(self, step: str, prepare: Callable[[], Change]) -> Any:
+        """Make a change unless an earlier run of this step has made it. Returns its answer in both cases."""
         services = self._services
+        # A handler may have caught the error of a diverged replay or of a failed read. It must not act after that.
         self._steps.replay.check()
         check_reads(self._run)
         self._check_home()
         change = prepare()
-        made = self._made[step].setdefault(change.name, [])
-        made.append(change.arguments)
-        number = len(made)
-        subject = f"{digest(step, change.name, number)} {digest(made)}"
-        if change.arguments and (note := await self._get_note()) is not None:
-            change = change._replace(apply=partial(_create, change, note))
+
+        changes_so_far = self._changes_by_step[step].setdefault(change.name, [])
+        changes_so_far.append(change.arguments)
+        number = len(changes_so_far)
+        position = digest(step, change.name, number)
+        content = digest(changes_so_far)
+        subject = f"{position} {content}"
+
+        is_creation = bool(change.arguments)
+        if is_creation and (store_sender := await self._prepare_sender()) is not None:
+            change = change._replace(apply=partial(_create_with_sender, change, store_sender))
+
+        # The answer comes when the other replicas have read the change, which is not the handler's own time.
         with self._steps.deadline.for_others(self._steps.services.gate, self._run):
             answer: Any = await services.ask(partial(services.changes.make_once, self._run, step, subject, change))
-        if isinstance(answer, Exception) and len(made) == number:  # a rerun need not make the same mistake
-            made.pop()
+
+        # A rerun need not make the same mistake, so a refused change gives up its position. It cannot do so if a
+        # parallel call has taken the next one meanwhile.
+        is_still_latest = len(changes_so_far) == number
+        if isinstance(answer, Exception) and is_still_latest:
+            changes_so_far.pop()
         check_run(self._run)
         return raise_if_error(answer)
 
 
-def _create(change: Change, note: Note, schedules: Schedules) -> Any:
+def _create_with_sender(change: Change, store_sender: StoreSender, schedules: Schedules) -> Any:
+    """Create a schedule and store its sender in one update, so that no replica has the schedule without the sender."""
     answer = change.apply(schedules)
-    note(change.schedule)
+    store_sender(change.schedule)
     return answer
