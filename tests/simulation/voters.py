@@ -72,7 +72,7 @@ class Voters(Lab):
 
     async def cancel(self, task, on):
         told = []
-        self.engine(on).endings.cancel(task, told.append)
+        self.engine(on).cancelling.cancel(task, told.append)
         await self.sure(lambda: told, 15)
         return told[0]
 

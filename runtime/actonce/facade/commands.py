@@ -17,6 +17,7 @@ from actonce.features.conversations.deletion import Deleted
 from actonce.features.conversations.taking import check_not_merged
 from actonce.features.conversations.titles import is_indexed, title_writes
 from actonce.features.effects.keys import effect_of
+from actonce.features.endings.retry_checks import check_children_not_cancelled, check_not_undone
 from actonce.features.memory.edits import MemoryEdit, plan_edit
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
 from actonce.features.schedules.changes import Reply, creation, deletion, pausing
@@ -132,11 +133,11 @@ class Commands:
 
     def cancel(self, task: str, reply: CancelReply) -> None:
         """Cancel a task. Replies as `Handle.cancel` returns, or with `EndingUnknown`."""
-        self._engine.endings.cancel(task, reply)
+        self._engine.cancelling.cancel(task, reply)
 
     def write_cancellation(self, task: str) -> Callable[[CancelReply], None]:
         """Cancel a task, and return a function that awaits the reply of `cancel`."""
-        return self._engine.endings.write_cancellation(task)
+        return self._engine.cancelling.write_cancellation(task)
 
     def signal(
         self,
@@ -174,8 +175,8 @@ class Commands:
         self._engine.commands.retryable(task)
         check_not_merged(self._engine.ledger, task)
         if not accepts_differences:
-            self._engine.endings.check_not_undone(task)
-            self._engine.endings.check_children_not_cancelled(task)
+            check_not_undone(self._engine.ledger, task)
+            check_children_not_cancelled(self._engine.ledger, task)
 
     def plan_rewind(self, task: str, request: RewindRequest) -> Rewind:
         """What `rewind` would do now. It changes nothing."""

@@ -444,12 +444,12 @@ class Cluster:
         node = self.nodes[name]
         if node.world is None or node.engine is None or task not in node.engine.ledger.tasks:
             return
-        orders = node.engine.endings
+        cancelling = node.engine.cancelling
 
         def answered(word: str | ActonceError) -> None:
             self.history.sometimes[word if isinstance(word, str) else "ending unknown"] += 1
 
-        node.world.guard(lambda: orders.cancel(task, answered))
+        node.world.guard(lambda: cancelling.cancel(task, answered))
 
     def signal(
         self,

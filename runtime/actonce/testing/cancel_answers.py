@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from actonce.core.errors import ActonceError
-from actonce.features.endings.service import Endings
+from actonce.features.endings.cancelling import Cancelling
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.tasks.cancel_answers import CancelReply, state_after
@@ -57,16 +57,16 @@ class CancelAnswerCheck:
 
 
 @dataclass(frozen=True, slots=True)
-class WatchedEndings:
-    """The `Endings` of one run. It passes on the answers that the handler gets."""
+class WatchedCancelling:
+    """The `Cancelling` of one run. It passes on the answers that the handler gets."""
 
-    endings: Endings
+    cancelling: Cancelling
     run: Run
     on_answer: Callable[[str, str], None]
 
     def write_cancellation(self, task: str) -> Callable[[CancelReply], None]:
-        """As `Endings.write_cancellation`."""
-        answer = self.endings.write_cancellation(task)
+        """As `Cancelling.write_cancellation`."""
+        answer = self.cancelling.write_cancellation(task)
         return lambda reply: answer(partial(self._answered, task, reply))
 
     def _answered(self, task: str, reply: CancelReply, state: str | ActonceError) -> None:
@@ -75,4 +75,4 @@ class WatchedEndings:
         reply(state)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self.endings, name)
+        return getattr(self.cancelling, name)

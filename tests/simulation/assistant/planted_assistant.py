@@ -3,7 +3,7 @@
 from tests.simulation.assistant import assisting
 
 from actonce.features.conversations import messages, taking, taking_api
-from actonce.features.endings import service
+from actonce.features.endings import hook_ids
 from actonce.features.streams import readers
 from actonce.tasks import cancellations, verdicts
 from actonce.tasks.claiming import concurrency
@@ -44,7 +44,7 @@ def children_stay(patch):
 
 def each_outcome_has_its_own_hook(patch):
     numbers = iter(range(100))
-    patch.setattr(service, "child_key", lambda task, retry: f"{task}>{next(numbers)}")
+    patch.setattr(hook_ids, "child_key", lambda task, retry: f"{task}>{next(numbers)}")
 
 
 def no_hook_is_obsolete(patch):

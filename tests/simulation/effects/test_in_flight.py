@@ -59,7 +59,7 @@ class Trips(Lab):
         await self.form()
         self.put(kind, depth)
         await self.sure(lambda: self.seen)
-        self.engine("a").endings.cancel(f"{kind}/k", nothing)
+        self.engine("a").cancelling.cancel(f"{kind}/k", nothing)
         await asyncio.sleep(0.1)
         return self
 

@@ -239,7 +239,7 @@ async def a_cancellation_behind_a_proposed_success_is_told_so():
     shop = await Shop(write).open()
     task, proceed = await shop.stall(write)
     answers = []
-    shop.engine("b").endings.cancel(task, answers.append)
+    shop.engine("b").cancelling.cancel(task, answers.append)
     await shop.lapse(0.2)
     proceed()
     await shop.settle()

@@ -81,7 +81,7 @@ def test_an_outcome_that_waits_to_be_proposed_does_not_outrun_its_cancellation()
         await asyncio.sleep(0.01)
         answers = {}
         for task in tasks:
-            lab.engine("b").endings.cancel(task, partial(answers.__setitem__, task))
+            lab.engine("b").cancelling.cancel(task, partial(answers.__setitem__, task))
         endings = await endings_of(lab, tasks)
         await lab.sure(lambda: len(answers) == len(tasks))
         assert [answers[task] for task in tasks] == endings
@@ -108,7 +108,7 @@ def test_an_ending_is_not_told_before_it_is_on_disk():
         lab.put("book")
         await lab.sure(lambda: lab.engine("a").ledger.task("book/k").done)
         answers = []
-        lab.engine("a").endings.cancel("book/k", answers.append)
+        lab.engine("a").cancelling.cancel("book/k", answers.append)
         await asyncio.sleep(COMMIT_S / 2)
         disk = lab.nodes["a"].disk
         del disk.rows[disk.synced :]  # the power fails
@@ -140,7 +140,7 @@ async def a_message_is_cancelled_as_a_turn_gets_it(get, delay_s):
     await asyncio.sleep(delay_s)
     answers = []
     other = min(set("abc") - {lab.state("say/first").claim.author})
-    lab.engine(other).endings.cancel("say/second", answers.append)
+    lab.engine(other).cancelling.cancel("say/second", answers.append)
     [ending] = await endings_of(lab, ["say/second"])
     await lab.sure(lambda: answers)
     return answers[0], ending
