@@ -22,7 +22,7 @@ from actonce.core.errors import ConfigError, NonRetryable, PayloadInvalid, Steps
 from actonce.core.naming import Key, key_text
 from actonce.features.steps.functions import skippable
 from actonce.features.steps.options import Step, ValueStep
-from actonce.features.waits.specs import Until
+from actonce.features.waits.deadlines import Until
 from actonce.storage.open_tasks import task_digest
 
 OPTIONS_MAX = 25

@@ -8,8 +8,8 @@ from actonce.core.json_text import digest
 from actonce.engine.handler import adapter_api
 from actonce.features.chats.operator_approvals import OPERATOR_APPROVAL
 from actonce.features.steps.options import ValueStep, keyed_name
+from actonce.features.waits.deadlines import check_deadline
 from actonce.features.waits.questions import DEFAULT_QUESTION
-from actonce.features.waits.specs import check_deadline
 from actonce.loop.tools import EXPIRED, Unanswered, denials, running_tool
 
 STAFF_ASKED = "I have asked our staff to approve this."

@@ -27,7 +27,8 @@ from actonce.features.steps.coroutines import Coroutines
 from actonce.features.steps.functions import run_from_thread
 from actonce.features.steps.options import Step
 from actonce.features.waits.api import SyncWaitRunner
-from actonce.features.waits.specs import Until, WaitSpec
+from actonce.features.waits.deadlines import Until
+from actonce.features.waits.specs import WaitSpec
 from actonce.model.run import Run
 
 _Args = ParamSpec("_Args")

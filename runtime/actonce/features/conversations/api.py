@@ -13,7 +13,8 @@ from actonce.features.conversations.senders import is_of_channel
 from actonce.features.conversations.taking import Taking
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.scopes import scope_of
-from actonce.features.waits.specs import Until, WaitSpec
+from actonce.features.waits.deadlines import Until
+from actonce.features.waits.specs import WaitSpec
 from actonce.model.agent import Agent
 from actonce.model.conversations import split_conversation
 from actonce.model.run import Run

@@ -22,7 +22,8 @@ from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.functions import latest
 from actonce.features.steps.options import Step
 from actonce.features.steps.threads import USES_THREAD
-from actonce.features.waits.specs import Until, WaitSpec
+from actonce.features.waits.deadlines import Until
+from actonce.features.waits.specs import WaitSpec
 from actonce.features.waits.terms import Expected
 from actonce.server.process.messages import Function
 from actonce_crdt import Json, unpack_value
