@@ -81,7 +81,7 @@ def facts(claims: Claims) -> tuple[Any, ...]:
     runs_not = (list(executor._retries), list(executor._due))
     timed = sorted(ready._timers), dict(ready._far)
     waiting = (list(ready._ready.items()), timed, [(on, list(who)) for on, who in ready._on.items()])
-    barred = {kind: dict(queue._ready) for kind, queue in claims._barred.items()}
+    barred = {kind: dict(queue._ready) for kind, queue in claims._queues.barred.items()}
     return [dict(one) for one in own], barred, runs, runs_not, waiting, claims._ledger.next_clock
 
 
