@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from actonce.core.world import World, nothing
 from actonce.tasks.poison.trials import Trials
 from actonce.tasks.readiness import Place, Readiness
-from actonce.tasks.slots import Pool
+from actonce.tasks.worker_slots import Pool
 
 
 class ReadyQueues:
