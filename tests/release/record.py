@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.release.rig import LARGE_VALUE, NAMES, RELEASE_FOLDERS, WAIT_S, Rig
 
-RELEASED = (*(f"format-{number}" for number in range(1, 8)), *(folder.name for folder in RELEASE_FOLDERS))
+RELEASED = (*(f"format-{number}" for number in range(1, 9)), *(folder.name for folder in RELEASE_FOLDERS))
 RECORDED = ("data.tar.gz", "expected.json", "export.actonce")
 OWN_FACTS = ("quota", "marks")
 """The facts that differ from replica to replica."""
@@ -45,6 +45,15 @@ def leave_attributes_and_calls(rig):
     rig.until("the race", lambda: rig.get("a", "/explain/race/1")["waiting_for"])
 
 
+def leave_work_of_version_8(rig):
+    """Leave a failure that has kept a write, a task that waits for its rate, and a child that ends with its parent."""
+    rig.outcome(rig.submit("withdraw/1")["task"])
+    rig.outcome(rig.submit("page/first", "ada")["task"])
+    rig.submit("page/second", "ada")
+    rig.submit("trip/1")
+    rig.until("the child's wait", lambda: (rig.get("a", "/explain/hotel/trip/1>%231") or {}).get("waiting_for"))
+
+
 def run_workload(rig):
     """Leave finished, failed, paused, delayed, cancelled, erased, half-done and in-doubt tasks, and an archive."""
     rig.start("a", "--new", "--roster=a,b,c", KIT_MAKING="1")
@@ -66,6 +75,7 @@ def run_workload(rig):
     rig.post("a", "/erasures/talk/bo", {})
     rig.until("the erasure", lambda: not rig.get("a", "/erasures/talk/bo")["pending"])
     leave_attributes_and_calls(rig)
+    leave_work_of_version_8(rig)
     for name in NAMES:
         rig.outcome(rig.submit(f"bulk/{name}", LARGE_VALUE, at=name)["task"])
     rig.post("b", "/control", {"mode": "pause", "kind": "paused", "reason": "kept for later"})

@@ -10,6 +10,7 @@ import pytest
 from tests.marks import first_is_quick, others_soak
 from tests.release.rig import FORMATS, NAMES
 
+from actonce.features.effects.keys import NAMED_KEYS_VERSION
 from actonce_crdt import VERSION
 
 POLL_WITH_STORED_CURSOR = 'poll {"page": 3}'
@@ -40,9 +41,15 @@ def assert_contains(where, wanted, found):
     assert list(differences(where, wanted, found)) == []
 
 
+def key_of_post(rig, task, *, is_stored):
+    """The idempotency key has the agent's name, unless its task was stored before format 8."""
+    is_older = is_stored and FORMATS.index(rig.fixtures) + 1 < NAMED_KEYS_VERSION
+    return f"{task}/#1" if is_older else f"kit/{task}/#1"
+
+
 def assert_work_continues(rig, wanted, *, replayed=()):
     rig.wait_for_route("/readyz")
-    resumed = ["one then", {"id": "half/1/#1"}, "two then", "three now"]
+    resumed = ["one then", {"id": key_of_post(rig, "half/1", is_stored=True)}, "two then", "three now"]
     assert rig.finish("half/1") == resumed  # its replay gives a finished post another text
     rig.until("a poll", lambda: any(line.startswith("poll") for line in rig.trace()))
     tasks = {task: row for task, row in wanted["tasks"].items() if task != "half/1"}
@@ -87,7 +94,7 @@ def assert_held_work_finishes(rig, stored_memory):
 def assert_only_new_work_ran(rig, stored_tasks, replayed):
     due = Counter(["step three", "run remember/ibis", *(f"run {task}" for task in replayed)])
     for task, body in (("guarded/new", "new"), ("paused/1", "paused"), ("reply/after", "after")):
-        key = f"{task}/#1" if task in stored_tasks else f"kit/{task}/#1"
+        key = key_of_post(rig, task, is_stored=task in stored_tasks)
         due.update([f"run {task}", f'post {key} "{body}"'])
 
     def is_new_occurrence(line):
