@@ -14,7 +14,6 @@ from tests.simulation.planted import ConnectingSink
 
 from actonce.core.ownership import Member
 from actonce.engine.context import Context
-from actonce.guards import roster
 from actonce.guards.electorate import Electorate
 from actonce.guards.majority import Majority
 from actonce.guards.roster import Version
@@ -196,12 +195,6 @@ def read_taken_for_kept(patch: Patch) -> None:
 
 
 # The roster
-
-
-def closed_forgotten(patch: Patch) -> None:
-    """A voter that accepted the next roster goes on granting and vouching under the last one. Not found: see
-    `test_majority`."""
-    patch.setattr(roster, "closed", lambda rosters, version: frozenset())
 
 
 def journal_id_kept(patch: Patch) -> None:

@@ -3,20 +3,8 @@
 Most of these run with the ownership rules switched off (`planted_majority.ownership_off`): then any replica claims any
 task at any time, and what keeps two from acting is the guard alone. With them on, few of the faults would ever show.
 
-One rule has no fault in the table, since taking it out shows nowhere: *closed voters* (`Electorate.closed`), of which
-`planted_majority.closed_forgotten` takes all four uses away. Why that is so, as far as an argument goes (a is the old
-holder, x a voter, "active" and "accept" are entries of x's log, which everybody reads in its order):
-
-- Whoever knows that x accepted n + 2 has read before that x is active in n + 1, hence adopted n + 1. So only voters
-  that accepted n + 1, not yet known to be decided, are ever closed; and all that a counts for its claim is under n.
-- *Under n + 1* any majority shares an x with the one that a counts on. x grants a's task under n + 1 to somebody else
-  only when it has read no heartbeat of a for a lease, so a's contact with x has ended; and what x kept or granted of
-  a's before, it knows.
-- *Under n + 2 and later* that x accepted n + 2 after it was active in n + 1. What it granted, kept or answered for a
-  came before a read that it was active, so before it accepted; whoever is active in n + 2 has read what x had read when
-  it accepted, and waits for a lease from its adoption before it grants anything over a.
-
-That is no proof, so the rule stays: it costs nothing. (Without `adoption_not_waited`'s rule the third step fails.)
+One rule has no fault in the table, since no simulation has missed it: *closed voters* (`Electorate.closed`). The model
+in `models/handover.py` shows why it is needed.
 """
 
 from __future__ import annotations
