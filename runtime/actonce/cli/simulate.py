@@ -85,7 +85,7 @@ RARE_MEANINGS = {
     "--partition",
     metavar="DURATION",
     help="Longest partition, such as 10s. The default, 1.3s, is below the failover timeout, so nothing may be "
-    "duplicated. In a longer partition each side acts once.",
+    "duplicated. In a longer one, each side acts once on kinds without a guard.",
 )
 @click.option("--eager-archive", is_flag=True, help="Archive tasks moments after they finish, to exercise the archive.")
 @click.option(

@@ -154,7 +154,7 @@ class NatsLocks:
         async def create(copies: int) -> None:
             config = KeyValueConfig(
                 bucket=self._address.folder,
-                description="Who holds which task of which Actonce agent",
+                description="The tie-breaker's registers of Actonce agents",
                 history=1,
                 ttl=None if self._permanent else RETENTION_S,
                 replicas=copies,

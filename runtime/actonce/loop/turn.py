@@ -141,8 +141,8 @@ async def run_turn(
             without tools may run at the same time. The `approve` of an aside's tool still asks.
 
     A finished tool call never runs again, so a deploy may change or remove its tool. Its writes to memory are kept, and
-    count when the turn succeeds. Its changes to Python variables are not kept, and a strict test fails if a side effect
-    follows one.
+    count as the handler's own do. Its changes to Python variables are not kept, and a strict test fails if a side
+    effect follows one.
 
     With `returns`, the model may use its tools first, and then answers by calling the tool `final_answer`. If one of
     your tools has that name, it is `final_answer_2`. An invalid answer goes back to the model with its errors, and an

@@ -47,8 +47,8 @@ def read_history(client: Any, kind: str | Callable[..., Any], key: object, *, na
 async def import_history(load: Callable[[], Any], *, name: str = DEFAULT_NAME) -> None:
     """Begin the conversation's history with messages from elsewhere. Call it in every turn, before the run.
 
-    A sync handler writes `ctx.from_thread(import_history, load)`. If you delete the conversation, its next turn imports
-    the messages again. After an erasure, it does not.
+    A sync handler writes `ctx.from_thread(import_history, load)`. If the conversation expires, its next turn imports
+    the messages again. After a deletion or an erasure, it does not.
 
     Args:
         load: sync or async, and returns `ModelMessage` objects, their JSON text or None. It is not called once a turn
