@@ -24,6 +24,8 @@ class StepLog(Protocol):
     """Reads and writes step records. See `Ledger`."""
 
     name: str
+    next_clock: int
+    durable_clock: int
 
     @property
     def state(self) -> StepRecords: ...

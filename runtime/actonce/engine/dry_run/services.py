@@ -90,6 +90,8 @@ class _FrozenSteps:
 
     def __init__(self, ledger: StepLog, runs: dict[str, Run]) -> None:
         self.name = ledger.name
+        self.next_clock = 0  # it writes nothing
+        self.durable_clock = 0
         self.task = ledger.task
         self.state = self
         self.effects: dict[str, EffectState] = {}

@@ -24,6 +24,7 @@ from actonce.tasks.claiming.sleepers import Sleepers
 from actonce.tasks.executor import Executor
 from actonce.tasks.intake.inbox import Inbox
 from actonce.tasks.intake.submissions import Intake
+from actonce.tasks.replication.acknowledgements import Acknowledgements
 from actonce.tasks.turns.queues import TurnQueues
 from actonce.tasks.values import Values
 from actonce_crdt import parse_ref, unpack_value
@@ -47,6 +48,7 @@ class CellServices(ThreadBridge):
     signals: Signals
     memory: Memory
     inbox: Inbox
+    acknowledgements: Acknowledgements
     turns: TurnQueues
     contact: Contact
     tokens: Tokens

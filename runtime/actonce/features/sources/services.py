@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from actonce.features.cells.services import CellServices
 from actonce.features.conversations.service import Conversations
 from actonce.features.sources.polls import Polls
-from actonce.tasks.replication.acknowledgements import Acknowledgements
 from actonce.tasks.replication.barrier import ReplicationBarrier
 
 
@@ -18,7 +17,6 @@ class SourceServices(CellServices):
 
     polls: Polls
     conversations: Conversations
-    acknowledgements: Acknowledgements
     barrier: ReplicationBarrier
     ignored: dict[str, Counter[str]] = field(default_factory=dict)
     """How many items each source has ignored in this process, by reason."""
