@@ -20,7 +20,7 @@ from .entries import Done, Intent, Receipt, Record, Step, Task
 from .facts import Count
 from .history.entries import Proposal
 from .memory.entries import MemoryWrite
-from .values import has_notes, sorted_digest, sorted_form
+from .values import has_type_notes, sorted_digest, sorted_form
 from .waits.entries import Signal
 
 BLOB_DIGEST_BYTES: Final = 32
@@ -131,7 +131,7 @@ def same_value(one: bytes, other: bytes) -> bool:
     """Whether two value fields stand for the same value, inline or as a reference, with dicts in any order."""
     if one == other:
         return True
-    may_be_same = value_size(one) == value_size(other) or _may_have_notes(one) or _may_have_notes(other)
+    may_be_same = value_size(one) == value_size(other) or _may_have_type_notes(one) or _may_have_type_notes(other)
     return may_be_same and value_digest(one) == value_digest(other)
 
 
@@ -142,7 +142,7 @@ def distinct_writes(writes: Iterable[MemoryWrite]) -> list[MemoryWrite]:
         by_bytes.setdefault(write.value, write)
     if len(by_bytes) < 2:
         return list(by_bytes.values())
-    if len(set(map(value_size, by_bytes))) == len(by_bytes) and not any(map(_may_have_notes, by_bytes)):
+    if len(set(map(value_size, by_bytes))) == len(by_bytes) and not any(map(_may_have_type_notes, by_bytes)):
         return list(by_bytes.values())
     by_identity: dict[bytes, MemoryWrite] = {}
     for stored, write in by_bytes.items():
@@ -150,10 +150,10 @@ def distinct_writes(writes: Iterable[MemoryWrite]) -> list[MemoryWrite]:
     return list(by_identity.values())
 
 
-def _may_have_notes(stored: bytes) -> bool:
+def _may_have_type_notes(stored: bytes) -> bool:
     """Notes count towards a value's size, so equal values may then differ in it."""
     ref = parse_ref(stored)
-    return has_notes(stored) if ref is None else bool(ref.sorted_digest)
+    return has_type_notes(stored) if ref is None else bool(ref.sorted_digest)
 
 
 def value_digest(stored: bytes) -> bytes:

@@ -299,7 +299,7 @@ class TextDocument:
         deltas: list[TextDelta] = []
         for update in updates:
             deltas.append(self._updates.parse(update))
-            self._note(deltas[-1])
+            self._add_blocks(deltas[-1])
         self._refresh(names)
         made = merge_text_updates(deltas)
         self._count(made)
@@ -324,7 +324,7 @@ class TextDocument:
         if not delta:
             return []
         try:
-            names = self._note(delta)
+            names = self._add_blocks(delta)
             self._doc.apply_update(delta.update)
         except BaseException as error:
             # As in `Document`: a panic is a BaseException, and may have left half of the update.
@@ -338,7 +338,7 @@ class TextDocument:
         self._count(delta)
         return sorted(names - flags)
 
-    def _note(self, delta: TextDelta) -> set[str]:
+    def _add_blocks(self, delta: TextDelta) -> set[str]:
         """Record the blocks of a change, and return the names of their roots."""
         self._updates.take(delta)
         names = set()

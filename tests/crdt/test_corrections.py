@@ -18,7 +18,7 @@ from actonce_crdt import (
     encode,
     losing_writes,
 )
-from actonce_crdt.memory.clears import WRITERS_MAX, Writers, join_clears, lift_clear, lift_clears, note_writer
+from actonce_crdt.memory.clears import WRITERS_MAX, Writers, include_writer, join_clears, lift_clear, lift_clears
 from actonce_crdt.memory.spans import count_below, span, union
 from actonce_crdt.memory.state import lift_tallies, lift_writes
 
@@ -55,7 +55,7 @@ def test_many_authors_share_a_stamp_and_stay_covered() -> None:
     writes = [memory_write(f"n{number}", number + 1) for number in range(2 * WRITERS_MAX)]
     writers: Writers = {}
     for write in writes:
-        note_writer(writers, write)
+        include_writer(writers, write)
     assert len(writers) <= WRITERS_MAX + 1
     others = writers.pop("")
     state = lift_clear(Clear("x:k\0", 1, "a", tuple(sorted(writers.items())), others, "", ""))

@@ -89,7 +89,7 @@ def includes(a: Clear, b: Clear) -> bool:
     return all(stamp <= max(a.others, seen.get(author, 0)) for author, stamp in b.seen)
 
 
-def note_writer(writers: Writers, record: MemoryWrite | Tally | Clear) -> None:
+def include_writer(writers: Writers, record: MemoryWrite | Tally | Clear) -> None:
     """Raise `writers` to include this write and everything that it replaces."""
     if not isinstance(record, Tally):
         for author, stamp in record.seen:

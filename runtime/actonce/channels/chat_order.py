@@ -20,9 +20,9 @@ class ChatOrder:
         self._sink = sink
         self._chats: dict[str, list[int]] = {}
         """The ids in each chat since its latest post began, in order."""
-        ledger.progressed.subscribe(self._note_posts)
+        ledger.progressed.subscribe(self._observe_posts)
 
-    def note(self, chat: str, message: str) -> None:
+    def observe(self, chat: str, message: str) -> None:
         """A message of the bot or of a user."""
         ids = self._ids(chat)
         if message.isdecimal() and int(message) not in ids:
@@ -40,14 +40,14 @@ class ChatOrder:
             del self._chats[next(iter(self._chats))]
         return ids
 
-    def _note_posts(self, keys: list[str]) -> None:
+    def _observe_posts(self, keys: list[str]) -> None:
         for key in keys:
             effect = self._ledger.state.effects.get(key)
             if effect is None or effect.intent is None or effect.intent.sink != self._sink:
                 continue
             match _inline(effect.intent.body if effect.receipt is None else effect.receipt.receipt):
                 case {"chat": str(chat), "id": str(post)} if effect.receipt is not None:
-                    self.note(chat, post)
+                    self.observe(chat, post)
                 case {"chat": str() | int() as chat}:  # it may be sent, and never get a receipt
                     self._ids(str(chat)).clear()
 

@@ -184,7 +184,7 @@ class Follower:
     def disconnected(self) -> None:
         self._is_connected = False
 
-    def note_activity(self, place: Place, at_s: float) -> None:
+    def observe_activity(self, place: Place, at_s: float) -> None:
         """The service says that a place has a message of this time."""
         self._remember(place, at_s)
         if self.is_following and at_s >= self._gap_start_s and place not in self._caught_up:

@@ -103,7 +103,7 @@ class TypedAnswers:
         if self._kind not in services.kept:
             services.kept[self._kind] = ChatOrder(services.ledger, self._kind)
         for item in chain.from_iterable(chats):
-            services.kept[self._kind].note(item.payload.chat, item.payload.id)
+            services.kept[self._kind].observe(item.payload.chat, item.payload.id)
         done()
 
     async def _handle_chat(self, ctx: SourceContext, items: list[Item]) -> None:

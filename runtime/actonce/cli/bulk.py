@@ -57,7 +57,7 @@ def apply_to_selected(
 
     with explaining_refusals():
         refs = client.run(
-            bulk.select_refs(client.session, action, query, all=everything, note_damage=client.note_damage)
+            bulk.select_refs(client.session, action, query, all=everything, warn_of_damage=client.warn_of_damage)
         )
     try:
         client.run(bulk.apply(client.session, action, refs, show, **options))

@@ -41,7 +41,7 @@ def resolve_selected(
     """Print each resolved effect on stdout, and the question, the progress and what was left out on stderr."""
     purpose = "skipped" if skipped else "doubts"
     with explaining_refusals():
-        selected = client.run(bulk.select(client.session, purpose, query, note_damage=client.note_damage))
+        selected = client.run(bulk.select(client.session, purpose, query, warn_of_damage=client.warn_of_damage))
     if not selected:
         nothing = "no skipped effect is unresolved" if skipped else "no effect is in doubt"
         click.echo(nothing + "".join(f" for {option} {name!r}" for option, name in query.items()), err=True)

@@ -76,7 +76,7 @@ def call(
     """
     parsed = parse_json(value, "VALUE")
     client = Client(at, secret_file)
-    _note_other_names(client, task, name)
+    _warn_of_other_names(client, task, name)
     if key is None:
         key = client.router.network.new_key()
     facts = {"task": task, "name": name, "key": key}
@@ -92,7 +92,7 @@ def call(
         click.echo(visible_json(result))
 
 
-def _note_other_names(client: Client, task: str, name: str) -> None:
+def _warn_of_other_names(client: Client, task: str, name: str) -> None:
     """A misspelt name would otherwise wait in silence until the task ends."""
     awaited = awaited_names(client, task, AWAITS_CALL)
     if awaited and name not in awaited:

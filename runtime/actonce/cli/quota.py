@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from actonce.cli.all_cells import note_other_cells
+from actonce.cli.all_cells import warn_of_other_cells
 from actonce.cli.client import Client
 from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines, print_rows
@@ -43,7 +43,7 @@ def quota(found: bool, at: str, secret_file: Path | None, as_json: bool) -> None
         Client(one_address(at, "quota --found"), secret_file).post("/quota/found", {})
     client = Client(at, secret_file)
     facts = client.get("/quota")
-    note_other_cells(client)
+    warn_of_other_cells(client)
     if as_json:
         print_json(facts)
         return

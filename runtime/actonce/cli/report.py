@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from actonce.cli.all_cells import note_other_cells
+from actonce.cli.all_cells import warn_of_other_cells
 from actonce.cli.client import Client
 from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_lines
@@ -34,7 +34,7 @@ def report(at: str, secret_file: Path | None, as_json: bool) -> None:
     """
     client = Client(at, secret_file)
     found = client.report()
-    note_other_cells(client)
+    warn_of_other_cells(client)
     if as_json:
         click.echo(canonical(found))
     else:

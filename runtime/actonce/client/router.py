@@ -217,7 +217,7 @@ class Router:
 
     def report(self, failure: NoAnswer) -> None:
         """Note a failure that came after the answer had begun."""
-        self._note_failure(next(one for one in self._replicas if one.address == failure.address), failure)
+        self._observe_failure(next(one for one in self._replicas if one.address == failure.address), failure)
 
     def _begin(self, request: Request, *, deadline: float, task_exists: bool) -> _Call:
         now = self.network.now()
@@ -276,17 +276,17 @@ class Router:
         try:
             if is_probe:  # short, because all other calls wait for its verdict
                 await self._exchange.ask(address, ALIVE, patience_s=min(patience_s, BREAKER_S_MAX))
-                self._note_success(replica)
+                self._observe_success(replica)
             if now >= call.unknown_since + call.lag_s:
                 health = (await self._exchange.ask(address, READY, patience_s=patience_s)).value
                 caught_up = health["ready"] is True or health.get("acting") is True
             answer = await self._exchange.ask(address, request, patience_s=patience_s)
         except NoAnswer as failure:
-            self._note_failure(replica, failure)
+            self._observe_failure(replica, failure)
             self._after_failure(call, failure, patience_s=patience_s)
             return None
         except Refusal as refusal:
-            self._note_success(replica)
+            self._observe_success(replica)
             self._after_refusal(call, refusal, caught_up=caught_up)
             return None
         except BaseException:
@@ -294,7 +294,7 @@ class Router:
                 with self.network.lock:
                     replica.breaker.left()
             raise
-        self._note_success(replica)
+        self._observe_success(replica)
         replica.name = answer.headers.get(REPLICA_HEADER, replica.name)
         if version := _LAYOUT_VERSION.fullmatch(answer.headers.get(LAYOUT_HEADER, "")):
             self.layout_version = max(self.layout_version, (int(version[1]), int(version[2])))
@@ -340,11 +340,11 @@ class Router:
         if not call.request.repeatable and not (isinstance(problem, Refusal) and problem.invites_repeat):
             call.verdict = problem
 
-    def _note_success(self, replica: _Replica) -> None:
+    def _observe_success(self, replica: _Replica) -> None:
         with self.network.lock:
             replica.breaker.succeeded()
 
-    def _note_failure(self, replica: _Replica, failure: NoAnswer) -> None:
+    def _observe_failure(self, replica: _Replica, failure: NoAnswer) -> None:
         with self.network.lock:
             replica.breaker.failed(self.network.now(), str(failure))
             replica.failure = failure

@@ -24,7 +24,7 @@ _kept: list[object] = []
 """The handlers whose end cannot be watched. They are kept alive, so that no other object gets their id."""
 
 
-def note_handler(handler: Callable[..., Any], kind: str) -> None:
+def register_handler(handler: Callable[..., Any], kind: str) -> None:
     """Let this handler stand for this kind."""
     identity = _identity(handler)
     if identity not in _kinds:

@@ -358,7 +358,7 @@ class Commands:
         recover(ledger=engine.ledger, membership=engine.membership, electorate=engine.electorate, lost=lost, now=now)
         if lacks_actions:  # in the same update as the roster, so no task starts without it
             engine.restores.mark(0.0)
-        engine.note(f"an operator recovered the roster without {', '.join(lost) or 'a predecessor'}")
+        engine.tell_operator(f"an operator recovered the roster without {', '.join(lost) or 'a predecessor'}")
         engine.acknowledgements.when_kept(engine.ledger.next_clock, lambda: reply(None))
 
     def retire_replica(

@@ -41,14 +41,14 @@ class Availability:
         sessions: Mapping[str, PeerSession],
         kinds: Callable[[], Collection[str]],
         is_guarded: Callable[[str], bool],
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._membership = membership
         self._electorate = electorate
         self._sessions = sessions
         self._kinds = kinds
         self._is_guarded = is_guarded
-        self._note = note
+        self._tell_operator = tell_operator
 
     def may_resume_with(self, peers: Collection[Peer]) -> bool:
         """Whether these peers know all that we need. Without any, our roster might be that of an old copy of a disk."""
@@ -66,7 +66,7 @@ class Availability:
             return
         answering = [other for other in membership.peers.values() if other is not peer and now - other.echoed < late_s]
         if any(map(self._is_guarded, self._kinds())) and self._is_majority_with(answering):
-            self._note(f"{peer.member.name} sends but does not receive: it counts as silent until it answers")
+            self._tell_operator(f"{peer.member.name} sends but does not receive: it counts as silent until it answers")
             peer.unanswered_s = 0.0
             self._sessions[peer.member.name].held = []
 
@@ -78,7 +78,7 @@ class Availability:
         quiet = membership.quiet_members(LAG_HEARTBEATS * membership.settings.heartbeat_s)
         for peer in lagging:
             if peer.member in quiet and self._can_do_without(peer, quiet):
-                self._note(f"{peer.member.name} is silent and may lag: the majority goes on without it")
+                self._tell_operator(f"{peer.member.name} is silent and may lag: the majority goes on without it")
                 membership.leave_behind(peer)
 
     def _can_do_without(self, peer: Peer, quiet: Collection[Member]) -> bool:

@@ -76,14 +76,14 @@ class TieBreaker:
         ledger: Ledger,
         membership: Membership,
         electorate: Electorate,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._locks = locks
         self._ledger = ledger
         self._membership = membership
         self._electorate = electorate
-        self._note = note
+        self._tell_operator = tell_operator
         self.where = locks.where
         self.answers = False
         """Whether the last check of the service has succeeded."""
@@ -255,7 +255,7 @@ class TieBreaker:
         self._found = (version, Found.CLOSED)
         accepted = self._accepted(version)
         if accepted is not None and value == _value(accepted.voters) and self._electorate.me in accepted.voters:
-            self._note("the tie-breaker lets this replica go on without the other voter")
+            self._tell_operator("the tie-breaker lets this replica go on without the other voter")
             self._electorate.impose(Version(version.number + 1, accepted.voters))
 
     # Outside a pair

@@ -34,7 +34,7 @@ class _UsageField:
     next_pause: int = 1
     """Both count answered requests."""
 
-    def note_answer(self, *, had_field: bool) -> None:
+    def observe_answer(self, *, had_field: bool) -> None:
         if had_field:
             self.is_taken = True
             self.pause_left = 0
@@ -43,7 +43,7 @@ class _UsageField:
             if not self.pause_left:
                 self.next_pause *= PAUSE_GROWTH
 
-    def note_error(self, error: APIStatusError, *, had_field: bool) -> None:
+    def observe_error(self, error: APIStatusError, *, had_field: bool) -> None:
         if not had_field:  # so the field is not to blame
             self.pause_left = 0
         elif "stream_options" in error.message or "include_usage" in error.message:
@@ -87,7 +87,7 @@ async def send(
         try:
             async with Meter(request.quota, prompt_chars=size(messages) if counts_tokens else 0) as meter:
                 chunks = await _post(client, body)
-                usage_field.note_answer(had_field="stream_options" in body)
+                usage_field.observe_answer(had_field="stream_options" in body)
                 if counts_tokens:  # which come last
                     return await read_stream(ctx, chunks, meter, model)
             return await read_stream(ctx, chunks, meter, model)
@@ -95,7 +95,7 @@ async def send(
             if error.code == "tool_use_failed":  # Groq checks a call's arguments itself
                 raise BadCall(error.message) from error
             if isinstance(error, APIStatusError):  # an error within a stream comes too late to be about the field
-                usage_field.note_error(error, had_field="stream_options" in body)
+                usage_field.observe_error(error, had_field="stream_options" in body)
             amended = _amend(body, error, usage_field)
             if amended == body:
                 raise Refused(error, notice_for(error)) from error

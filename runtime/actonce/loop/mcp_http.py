@@ -138,20 +138,20 @@ async def _transport(url: str, *, auth: Any = None, http_client: Any = None, **o
             http_client = httpx2.AsyncClient(timeout=TIMEOUT, auth=auth, mounts=direct_mounts(url))
             await stack.enter_async_context(http_client)
         hooks = http_client.event_hooks
-        if _note_request not in hooks["request"]:  # a program may share its HTTP client among all turns
-            hooks["request"].append(_note_request)
-            hooks["response"].insert(0, _note_response)  # first, since the program's own hook may raise
+        if _observe_request not in hooks["request"]:  # a program may share its HTTP client among all turns
+            hooks["request"].append(_observe_request)
+            hooks["response"].insert(0, _observe_response)  # first, since the program's own hook may raise
         options["keep_open_on_network_error"] = True  # so that an error belongs to one request
         yield await stack.enter_async_context(streamable_http_client(url, http_client=http_client, **options))
 
 
-async def _note_request(request: httpx2.Request) -> None:
+async def _observe_request(request: httpx2.Request) -> None:
     posts = _watching.get()
     if posts is not None and request.method == "POST":
         posts.sent.append(_Post(request))
 
 
-async def _note_response(response: httpx2.Response) -> None:
+async def _observe_response(response: httpx2.Response) -> None:
     posts = _watching.get()
     if posts is None:
         return

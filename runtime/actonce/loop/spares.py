@@ -100,7 +100,7 @@ class Spares:
             try:
                 said = await request(self._model)
             except Exception as error:
-                if self.asked is None or self.asked in failed_late or not _note_late_failure(self.asked, error):
+                if self.asked is None or self.asked in failed_late or not _observe_late_failure(self.asked, error):
                     raise
                 failed_late.append(self.asked)
                 adapter_api.withdraw_events(ctx)
@@ -191,7 +191,7 @@ class Spares:
                 )
 
 
-def _note_late_failure(member: Member, error: Exception) -> bool:
+def _observe_late_failure(member: Member, error: Exception) -> bool:
     """Note a failure that came too late for the `FallbackModel`, or in a class that it ignores. False for any other."""
     if isinstance(member.failure, errors.ModelAPIError) and not member.has_begun:
         return False

@@ -84,14 +84,14 @@ class Bootstrap:
         discovery: Discovery,
         recovered: Recovered,
         expect: int | None,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._ledger = ledger
         self._membership = membership
         self._sessions = sessions
         self._discovery = discovery
-        self._note = note
+        self._tell_operator = tell_operator
         self._name = membership.me.name
         self._journal = recovered.journal_id
         self.expect = expect or 0
@@ -264,7 +264,7 @@ class Bootstrap:
 
     def _accept(self, proposal: Proposal | None, founders: tuple[Founder, ...]) -> None:
         if proposal is not None and proposal.founders == founders:
-            self._note(f"accepts {', '.join(proposal.names)} as the first members of a new mesh")
+            self._tell_operator(f"accepts {', '.join(proposal.names)} as the first members of a new mesh")
             self._store(Acceptance(proposal))
 
     def _is_abandoned(self, proposal: Proposal, present: Mapping[str, Candidacy]) -> bool:
@@ -292,7 +292,7 @@ class Bootstrap:
         assert self._stored.proposal is not None
         if not self.founders:
             self.founders = self._stored.proposal.founders
-            self._note(f"bootstraps a new mesh with {', '.join(self._stored.proposal.names)}")
+            self._tell_operator(f"bootstraps a new mesh with {', '.join(self._stored.proposal.names)}")
             self._membership.permit_founding(self._world.now())
 
 

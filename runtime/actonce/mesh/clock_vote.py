@@ -25,11 +25,13 @@ TOLERANCE_S = 5.0
 class ClockVote:
     """Compares the host's clock of one replica with those of its peers."""
 
-    def __init__(self, *, world: World, membership: Membership, ledger: Ledger, note: Callable[[str], None]) -> None:
+    def __init__(
+        self, *, world: World, membership: Membership, ledger: Ledger, tell_operator: Callable[[str], None]
+    ) -> None:
         self._world = world
         self._membership = membership
         self._ledger = ledger
-        self._note = note
+        self._tell_operator = tell_operator
         self._host_base = world.host_wall() - world.now()
         self._stepped_at = -math.inf
         self._agreed_base = -math.inf
@@ -62,7 +64,9 @@ class ClockVote:
         for peer in peers:
             peer.has_wrong_clock = peer.wall_s - peer.wall_at not in agreeing
         if own not in agreeing and world.wall_base is None:
-            self._note(f"the local clock is off by {own - median:+.0f} s, so the time of the other replicas counts")
+            self._tell_operator(
+                f"the local clock is off by {own - median:+.0f} s, so the time of the other replicas counts"
+            )
         world.wall_base = None if own in agreeing else median
 
     def _judge_witnesses(self, peers: list[Peer], now: float) -> None:

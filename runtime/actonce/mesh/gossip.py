@@ -119,7 +119,7 @@ class Gossip:
         archive_sync: ArchiveSync,
         *,
         versions: Versions,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._settings = settings
@@ -128,7 +128,7 @@ class Gossip:
         self._membership = membership
         self.versions = versions
         self.archive_sync = archive_sync
-        self._note = note
+        self._tell_operator = tell_operator
         self.peer_silent: Event[[str]] = Event()
         """The named peer does not answer; emitted at each heartbeat."""
         self.view_announced: Event[[]] = Event()
@@ -185,7 +185,7 @@ class Gossip:
             send=self._send,
             refuse=self._refuse,
             arrived=self._arrived,
-            note=note,
+            tell_operator=tell_operator,
         )
         self.guarded_push = GuardedPush(world=world, ledger=ledger, sessions=self.sessions, peers=membership.peers)
         self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer, self._stated)
@@ -660,5 +660,5 @@ class Gossip:
     def _refuse(self, session: PeerSession, reason: str) -> None:
         """Bytes that no correct replica sends: count, say so, and drop the link. Anti-entropy starts over."""
         self.counts["refused"] += 1
-        self._note(f"refused a message of {session.link.peer.name}: {reason}")
+        self._tell_operator(f"refused a message of {session.link.peer.name}: {reason}")
         session.link.close(goodbye=False)

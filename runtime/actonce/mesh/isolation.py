@@ -28,11 +28,13 @@ QUIET_SHARE = 0.5
 class Isolation:
     """Tells `Membership` whether this replica is isolated."""
 
-    def __init__(self, *, world: World, membership: Membership, routes: Routes, note: Callable[[str], None]) -> None:
+    def __init__(
+        self, *, world: World, membership: Membership, routes: Routes, tell_operator: Callable[[str], None]
+    ) -> None:
         self._world = world
         self._membership = membership
         self._routes = routes
-        self._note = note
+        self._tell_operator = tell_operator
         self._linked_directly: set[str] = set()
         """The peers whose latest link did not run through the broker."""
 
@@ -46,7 +48,7 @@ class Isolation:
         self._linked_directly = direct | ((self._linked_directly - links.keys()) & self._membership.peers.keys())
         isolated = bool(broker.problem) and (not direct or self._misses_a_brokered_member())
         if isolated != self._membership.isolated:
-            self._note(f"isolated from the broker: {broker.problem}" if isolated else "no longer isolated")
+            self._tell_operator(f"isolated from the broker: {broker.problem}" if isolated else "no longer isolated")
             self._membership.set_isolated(isolated, self._world.now())
 
     def _misses_a_brokered_member(self) -> bool:

@@ -106,7 +106,7 @@ class Routes:
     me: Identity
     above: Receiver
     """`Gossip`."""
-    note: Callable[[str], None]
+    tell_operator: Callable[[str], None]
     direct: dict[str, Link] = field(default_factory=dict)
     used: dict[str, Link] = field(default_factory=dict)
     """The link to each peer that `above` knows: a direct or a relayed one."""
@@ -156,7 +156,7 @@ class Routes:
         try:
             envelope = open_envelope(data)
         except MessageInvalid as error:
-            self.note(f"refused an envelope of {link.peer.name}: {error}")
+            self.tell_operator(f"refused an envelope of {link.peer.name}: {error}")
             link.close(goodbye=False)
             return
         if envelope.target != self.me.name:
@@ -271,9 +271,9 @@ class Routes:
         else:
             self._trials.pop(name, None)
         if isinstance(link, RelayedLink):
-            self.note(f"reaches {name} through {link.via.peer.name}")
+            self.tell_operator(f"reaches {name} through {link.via.peer.name}")
         elif isinstance(old, RelayedLink):
-            self.note(f"reaches {name} directly again")
+            self.tell_operator(f"reaches {name} directly again")
         self.used[name] = link
         self.above.link_up(link)
 

@@ -101,7 +101,7 @@ class StateTransfer:
         send: Callable[[PeerSession, Message], bool],
         refuse: Callable[[PeerSession, str], None],
         arrived: Callable[[PeerSession, Message], None],
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         """
         Args:
@@ -116,7 +116,7 @@ class StateTransfer:
         self.send = send
         self.refuse = refuse
         self._arrived = arrived
-        self._note = note
+        self._tell_operator = tell_operator
         self._kept: dict[tuple[int, type[Message]], _Kept] = {}
         """By the client id of who asked: another process of its name remembers no part of it."""
         self._coming: dict[bytes, _Coming] = {}
@@ -223,12 +223,12 @@ class StateTransfer:
             return
         if coming is not None:
             session.counts["state_transfers_resumed"] += 1
-            self._note(f"resuming at {len(coming.data):,} of {size:,} bytes from {session.name}")
+            self._tell_operator(f"resuming at {len(coming.data):,} of {size:,} bytes from {session.name}")
             coming.session = session
             coming.heard = now
         else:
             session.counts["state_transfers"] += 1
-            self._note(f"fetching {size:,} bytes from {session.name}")
+            self._tell_operator(f"fetching {size:,} bytes from {session.name}")
             others = {one.digest: one for one in self._coming.values() if one.session.name != session.name}
             # Who did not keep to what it offered before, must show first that it does: nobody waits for it meanwhile.
             count = FIRST_BYTES if len(others) == len(self._coming) else LEAST_BYTES

@@ -35,13 +35,13 @@ class Views:
         gate: Gate,
         *,
         patient_s: float,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._membership = membership
         self._gossip = gossip
         self._gate = gate
-        self._note = note
+        self._tell_operator = tell_operator
         self.progressed: Event[[]] = Event()
         """A view reached the disk or a peer's death was established, which may let us act."""
         self.failed: Event[[ActonceError]] = Event()
@@ -118,7 +118,7 @@ class Views:
             self._membership.denied_at = self._world.now()
         if self.denials.get(address) != reason:  # it is dialed, and says so, again and again
             self.denials[address] = reason
-            self._note(f"{address} refused us: {reason}")
+            self._tell_operator(f"{address} refused us: {reason}")
         # The newcomer gives way. A working replica does not stop because its name was taken elsewhere. Nor does one
         # whose journal replaces a damaged one: peers will soon give up its previous process.
         me = self._membership.me

@@ -108,7 +108,7 @@ class OutcomeWitness:
         ledger = engine.ledger
         checked: dict[int, int] = {}
 
-        def note_outcome(keys: list[str]) -> None:
+        def observe_outcome(keys: list[str]) -> None:
             record = ledger.state.get((ledger.client_id, ledger.next_clock - 1))
             state = ledger.tasks.resident.get(record.key) if record is not None else None
             written = self._written.setdefault(ledger.client_id, [])
@@ -129,7 +129,7 @@ class OutcomeWitness:
                         self._failures.append(f"{engine.me.name}: vouches for the outcome of {task} and lacks it")
                 checked[client] = clock
 
-        ledger.changed.subscribe(note_outcome)
+        ledger.changed.subscribe(observe_outcome)
         ledger.integrated.subscribe(lambda update, clients: check(clients))
         check(list(self._written))
 

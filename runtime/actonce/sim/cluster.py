@@ -466,7 +466,7 @@ class Cluster:
         replies: list[bool | ActonceError] = []
         if node.world is not None and node.engine is not None:
             signals = node.engine.signals
-            packed = pack_payload("the value", value, with_notes=True)
+            packed = pack_payload("the value", value, with_type_notes=True)
             send = partial(signals.send, task=task, name=signal, value=packed, key=key, question=question)
             node.world.guard(lambda: send(reply=replies.append))
         return replies

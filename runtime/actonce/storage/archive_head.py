@@ -12,7 +12,7 @@ from actonce.core.archive import ArchiveRow, OpenTask, RowFlag
 from actonce.storage.archive_rows import OPEN, RowInvalid, is_task_key, read_contents, subject
 from actonce.storage.refusals import count_refusals
 from actonce_crdt import ERASED, MOVED, Clear, Erase, MemoryWrite, Tally, cleared_name
-from actonce_crdt.memory.clears import OTHERS, join_writers, note_writer
+from actonce_crdt.memory.clears import OTHERS, include_writer, join_writers
 
 FINGERPRINT_MODULUS = 1 << 63
 
@@ -102,7 +102,7 @@ class ArchiveHead(Struct):
         with suppress(RowInvalid):
             for record in read_contents(row.data).records:
                 if isinstance(record, MemoryWrite | Tally | Clear):
-                    note_writer(self.writers, record)
+                    include_writer(self.writers, record)
                 elif isinstance(record, Erase):
                     self.has_erasures = True
                     self.erased = join_writers(self.erased, {OTHERS: record.until, **dict(record.acted)})

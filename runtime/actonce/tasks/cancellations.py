@@ -55,11 +55,11 @@ class Cancellations:
             if parent := attached_to(state):
                 self._parents[key] = parent
                 self._children.setdefault(parent, {})[key] = None
-                self._note_orphans(parent, [key])
+                self._observe_orphans(parent, [key])
             elif key in self._parents:
                 self._detach(key)
             if key in self._children:
-                self._note_orphans(key, self._children[key])
+                self._observe_orphans(key, self._children[key])
             if state is not None and state.done is not None and not state.done.ok:
                 self._search_if_cancelled(key)
 
@@ -90,7 +90,7 @@ class Cancellations:
                 del self._searches[parent]
         self._ledger.announce_loaded()
 
-    def _note_orphans(self, parent: str, children: Iterable[str]) -> None:
+    def _observe_orphans(self, parent: str, children: Iterable[str]) -> None:
         if cancels_children(self._ledger.task(parent)):
             self._orphans.update(dict.fromkeys(children))
         elif self._orphans:  # an operator may have retried the parent before these were cancelled

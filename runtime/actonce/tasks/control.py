@@ -70,7 +70,7 @@ class Control:
         claims: Claims,
         acknowledgements: Acknowledgements,
         controls: ActiveControls,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._settings = settings
@@ -81,7 +81,7 @@ class Control:
         self._executor = executor
         self._claims = claims
         self._acknowledgements = acknowledgements
-        self._note = note
+        self._tell_operator = tell_operator
         self.standing = controls
         """The commands in force."""
         self._me = membership.me.name
@@ -231,9 +231,9 @@ class Control:
             now = self._world.now()
             self._cut_at = {stop: self._cut_at.get(stop, now + self._settings.drain_s) for stop in stops}
             for switch in self.standing.all:
-                self._note(describe(switch))
+                self._tell_operator(describe(switch))
             if not self.standing.all:
-                self._note("no order is in force any more")
+                self._tell_operator("no order is in force any more")
             self._claims.controls_changed()
         self.pump()
 

@@ -27,7 +27,7 @@ class CancelAnswerCheck:
         self._endings: dict[str, str] = {}
         self._retried: set[str] = set()
 
-    def note_entry(self, record: Record) -> None:
+    def observe_entry(self, record: Record) -> None:
         """Follow an entry that a replica has written."""
         if isinstance(record, Task):  # its key may be that of a task that has expired
             self._kinds[record.key] = record.kind
@@ -38,7 +38,7 @@ class CancelAnswerCheck:
         elif isinstance(record, Reopen):
             self._retried.add(record.key)
 
-    def note_answer(self, task: str, answer: str) -> None:
+    def observe_answer(self, task: str, answer: str) -> None:
         """A handler has got this answer."""
         self._answers.setdefault(task, answer)
 

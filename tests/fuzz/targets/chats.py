@@ -81,7 +81,7 @@ class Follower:
         assert all(one.name.isprintable() and "/" not in one.name for one in message.attachments)
         self.is_used = True
 
-    def note_activity(self, place, at_s):
+    def observe_activity(self, place, at_s):
         assert isinstance(place.chat, str)
         assert 0 <= at_s < 2**40
         self.is_used = True

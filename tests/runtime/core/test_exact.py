@@ -23,7 +23,7 @@ from actonce.core.errors import PayloadInvalid
 from actonce.core.values.exact.notes import distrust, without_hidden
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
-from actonce_crdt import BlobRef, add_notes, notes_of, same_value, unpack_value, without_notes
+from actonce_crdt import BlobRef, add_type_notes, same_value, type_notes_of, unpack_value, without_type_notes
 
 from .generated_models import Generator, anatomy
 
@@ -60,12 +60,12 @@ class Bill:
 
 
 def pack(value):
-    return pack_payload("the value", value, with_notes=True)
+    return pack_payload("the value", value, with_type_notes=True)
 
 
 def back(value, annotation=None, *, edit=lambda notes: notes):
     packed = pack(value)
-    packed = add_notes(without_notes(packed), edit(notes_of(packed)))
+    packed = add_type_notes(without_type_notes(packed), edit(type_notes_of(packed)))
     return unpack_typed(packed, annotation or type(value), what="the value")
 
 
@@ -78,7 +78,7 @@ def test_generated_values_come_back_equal_and_keep_their_plain_form():
     for seed in range(150):
         annotation, value = Generator(seed).case()
         assert anatomy(back(value, annotation)) == anatomy(value), f"seed {seed}"
-        assert without_notes(pack(value)) == pack_payload("the value", value), f"seed {seed}"
+        assert without_type_notes(pack(value)) == pack_payload("the value", value), f"seed {seed}"
 
 
 def test_stored_notes_stay_readable():
@@ -97,7 +97,7 @@ def test_stored_notes_stay_readable():
 
 def test_plain_values_have_no_notes():
     for value in ({"a": [1, (2,)]}, "2026-01-02", None):
-        assert not notes_of(pack(value))
+        assert not type_notes_of(pack(value))
 
 
 def test_notes_take_no_part_in_comparisons():
@@ -378,7 +378,7 @@ def test_a_replay_gets_what_release_0_3_0_gave_the_first_run():
         "ad9704000192c0c002808082a6616d6f756e74a135a46e6f7465c0"
     )
     assert unpack_typed(packed, Charge, what="the value").amount == "5"
-    assert notes_of(pack(Charge(amount=5))) == notes_of(packed), "signals are compared by their notes"
+    assert type_notes_of(pack(Charge(amount=5))) == type_notes_of(packed), "signals are compared by their notes"
 
 
 # Deploys
@@ -444,7 +444,7 @@ def test_an_untrusted_instance_must_pass_its_checks():
 
 
 def test_malformed_notes_are_refused():
-    notes = notes_of(pack(Bill([Charge(amount=5)])))
+    notes = type_notes_of(pack(Bill([Charge(amount=5)])))
     for end in range(1, len(notes)):
         with pytest.raises(PayloadInvalid, match="cannot be restored"):
             back(Bill([]), edit=lambda _, end=end: notes[:end])
@@ -453,7 +453,7 @@ def test_malformed_notes_are_refused():
 def test_notes_for_a_reader_without_all_rights_hide_what_the_plain_form_hides():
     profile = Profile(name="Ada", hash="hunter2")
     profile._visits = 3
-    assert b"hunter2" not in without_hidden(notes_of(pack(profile)))
+    assert b"hunter2" not in without_hidden(type_notes_of(pack(profile)))
     found = back([profile, Charge(amount=5)], list[Profile | Charge], edit=without_hidden)
     assert (found[0].hash, found[0]._visits, found[1]) == ("", 0, Charge(amount=5))
     assert found[0].model_dump(exclude_unset=True) == {"name": "Ada"}

@@ -40,7 +40,7 @@ class Replica:
             last=self.last,
             new=self.new,
             now=self.now,
-            note=self.notes.append,
+            tell_operator=self.notes.append,
         )
         self.it.view_changed.subscribe(self.stored)
         self.it.unsettled.subscribe(self.unsettle)

@@ -103,5 +103,5 @@ def test_an_outage_does_not_spend_the_users_day(error, times, heard):
 
 
 def test_a_counted_outage_is_caught(bug_patch):
-    bug_patch.setattr(Spend, "_note_outage", lambda *_, **__: None)
+    bug_patch.setattr(Spend, "_observe_outage", lambda *_, **__: None)
     assert heard_after(*[status(503)] * 3) == [YOURS]

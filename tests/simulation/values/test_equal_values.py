@@ -24,7 +24,7 @@ from actonce.core.values.typed import restore, unpack_typed
 from actonce.engine.handler import adapter_api
 from actonce.tasks.intake.inbox import Inbox
 from actonce.testing import Harness
-from actonce_crdt import notes_of, pack_value, unpack_value
+from actonce_crdt import pack_value, type_notes_of, unpack_value
 
 PRICE = Decimal("12.50")
 ID = UUID(int=7)
@@ -222,8 +222,8 @@ def test_a_result_without_a_model_in_its_annotation_stores_no_excluded_field():
 
 
 def test_a_caller_without_all_rights_gets_the_leaves():
-    packed = pack_payload("the result", Charge(Price=PRICE), with_notes=True)
-    found = restore(unpack_value(packed), None, what="the result", notes=without_hidden(notes_of(packed)))
+    packed = pack_payload("the result", Charge(Price=PRICE), with_type_notes=True)
+    found = restore(unpack_value(packed), None, what="the result", notes=without_hidden(type_notes_of(packed)))
     assert found["Price"] == PRICE
 
 
@@ -316,8 +316,8 @@ def test_the_result_of_a_services_client_keeps_its_decimals():
 
 
 def test_what_an_earlier_release_has_stored_reads_the_same():
-    assert as_in_release_0_9(pack_payload("the value", PRICE, with_notes=True)) == pack_value("12.50")
-    stored = as_in_release_0_9(pack_payload("the value", Offer(PRICE, extra=Status.PAID), with_notes=True))
+    assert as_in_release_0_9(pack_payload("the value", PRICE, with_type_notes=True)) == pack_value("12.50")
+    stored = as_in_release_0_9(pack_payload("the value", Offer(PRICE, extra=Status.PAID), with_type_notes=True))
     assert unpack_typed(stored, None, what="the value") == unpack_value(stored)
     assert unpack_typed(stored, Quote, what="the value") == Quote(PRICE, extra="paid")
     assert unpack_typed(pack_value([1, 2]), tuple[int, int], what="the value", is_legacy=True) == [1, 2]

@@ -12,11 +12,11 @@ from tests.runtime.server.exact_agent import Change, Charge
 
 from actonce import Step
 from actonce.core.values import payloads
-from actonce.core.values.exact.notes import NO_NOTES
+from actonce.core.values.exact.notes import NO_TYPE_NOTES
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.testing import Harness
-from actonce_crdt import decode, has_notes, parse_ref, parse_update
+from actonce_crdt import decode, has_type_notes, parse_ref, parse_update
 from actonce_crdt.blobs import VALUE_FIELDS
 
 
@@ -61,7 +61,7 @@ def test_generated_values_pass_a_step_and_its_replay(seeds):
 
 
 def test_the_check_notices_values_without_notes(bug_patch):
-    bug_patch.setattr(payloads, "write_notes", lambda value, plain: NO_NOTES)
+    bug_patch.setattr(payloads, "write_type_notes", lambda value, plain: NO_TYPE_NOTES)
     with pytest.raises(AssertionError):
         check_step_and_replay(range(10))
 
@@ -117,7 +117,7 @@ def values_with_notes(size):
         lab = Lab(agent, "ab")
         await lab.form()
         engine = lab.engine("a")
-        packed = pack_payload("the payload", change, with_notes=True)
+        packed = pack_payload("the payload", change, with_type_notes=True)
         for key in range(6):  # some run on each replica
             engine.intake.submit("echo", packed, str(key), lambda answer: None)
             await lab.lapse(0.2)
@@ -129,7 +129,7 @@ def values_with_notes(size):
             for record in map(decode, chain.entries):
                 stored = VALUE_FIELDS[type(record)](record) if type(record) in VALUE_FIELDS else b""
                 ref = parse_ref(stored)
-                if has_notes(stored if ref is None else lab.world(record.author).blobs.read(ref.digest)):
+                if has_type_notes(stored if ref is None else lab.world(record.author).blobs.read(ref.digest)):
                     found.add(type(record).__name__)
         return found
 

@@ -21,10 +21,10 @@ from actonce import Json, PayloadInvalid, TaskFailed
 from actonce.core.values import payloads
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import Packed, unpack_payload
-from actonce.server.http.msgpack_body import with_notes
+from actonce.server.http.msgpack_body import with_type_notes
 from actonce.tasks.intake.inbox import Inbox
 from actonce.testing import Harness
-from actonce_crdt import notes_of, unpack_value
+from actonce_crdt import type_notes_of, unpack_value
 
 ID = UUID(int=7)
 numbers = itertools.count()
@@ -308,7 +308,7 @@ def test_an_item_and_each_occurrence_get_defaults_of_their_own():
 
 def test_a_sender_without_all_rights_cannot_skip_validation_with_fixed_defaults():
     cheap = pack_payload("the payload", {"euros": 1}, fits=Order)
-    sent = with_notes("the payload", {**unpack_value(cheap), "euros": 5}, notes_of(cheap), is_trusted=False)
+    sent = with_type_notes("the payload", {**unpack_value(cheap), "euros": 5}, type_notes_of(cheap), is_trusted=False)
     assert isinstance(sent, Packed)
     order = unpack_payload(pack_payload("the payload", sent, fits=Order), Order)
     assert order.euros == 500

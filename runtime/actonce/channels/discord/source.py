@@ -86,10 +86,10 @@ class DiscordSource:
         if not found:
             return []
         chat = await client.get_channel(place.chat)  # a history has no guild ids
-        self._note_threads([chat])
+        self._remember_threads([chat])
         guild = chat.get("guild_id")
         if guild is not None and guild not in self._roles and any(raw.get("mention_roles") for raw in found):
-            self._note_roles(guild, await client.get_roles(guild))
+            self._remember_roles(guild, await client.get_roles(guild))
         is_direct = chat["type"] == DIRECT_CHAT
         return [message for raw in found if (message := self._read(raw, is_direct=is_direct)) is not None]
 
@@ -105,34 +105,34 @@ class DiscordSource:
             case "RESUMED", _:
                 follower.connected(is_resumed=True)
             case "GUILD_CREATE", dict():
-                self._note_roles(str(data.get("id")), data.get("roles"))
-                self._note_threads(data.get("threads"))
+                self._remember_roles(str(data.get("id")), data.get("roles"))
+                self._remember_threads(data.get("threads"))
                 for place, at_s in _activity(data):
-                    follower.note_activity(place, at_s)
+                    follower.observe_activity(place, at_s)
             case "MESSAGE_CREATE", dict():
                 message = self._read(data, is_direct="guild_id" not in data)
                 if message is not None:
                     follower.heard(message)
             case "THREAD_CREATE" | "THREAD_UPDATE", _:
-                self._note_threads([data])
+                self._remember_threads([data])
             case "THREAD_LIST_SYNC", {"threads": threads}:
-                self._note_threads(threads)
+                self._remember_threads(threads)
             case "THREAD_DELETE", {"id": str(thread)}:
                 self._parents.pop(thread, None)
             case "GUILD_ROLE_CREATE", {"guild_id": str(guild), "role": role}:
-                self._note_roles(guild, [role])
+                self._remember_roles(guild, [role])
             case "INTERACTION_CREATE", dict() if click := self._read_click(data):
                 follower.start_soon(self._handle_click, click, 0.0 if follower.is_following else STANDBY_DELAY_S)
             case "INTERACTION_CREATE" | "MESSAGE_UPDATE" | "MESSAGE_DELETE", _:
                 self.reception.ignore(f"event {name}")
 
-    def _note_roles(self, guild: str, roles: object) -> None:
+    def _remember_roles(self, guild: str, roles: object) -> None:
         for role in roles if isinstance(roles, list) else ():
             match role:
                 case {"id": str(key), "tags": {"bot_id": self._user}}:
                     self._roles[guild] = key
 
-    def _note_threads(self, chats: object) -> None:
+    def _remember_threads(self, chats: object) -> None:
         for chat in chats if isinstance(chats, list) else ():
             match chat:
                 case {"id": str(thread), "parent_id": str(parent), "type": int(kind)} if kind in THREADS:

@@ -84,7 +84,7 @@ class SlackSource:
         client = WebClient(self.api, self._token)
         pages = read_history(client, place, after_s=after_s, until_s=until_s, is_patient=True)
         history = [raw async for raw in pages]
-        self._note_start(place, history)
+        self._remember_start(place, history)
         found = [self._read(raw, place.chat) for raw in history]
         # A thread's history always has its parent, and a chat's has the replies that were also sent to the chat.
         return [one for one in found if one is not None and one.thread == place.thread]
@@ -97,13 +97,13 @@ class SlackSource:
                 with suppress(SinkError):
                     client = WebClient(self.api, self._token)
                     page = await client.conversations_replies(channel=place.chat, ts=place.thread, oldest="0", limit=1)
-                    self._note_start(place, page["messages"])
+                    self._remember_start(place, page["messages"])
         return [
             one if start is None else replace(one, raw=one.raw | {THREAD_START: asdict(start)})
             for one, start in zip(messages, map(self._starts.get, places), strict=True)
         ]
 
-    def _note_start(self, place: Place, history: list[dict[str, Any]]) -> None:
+    def _remember_start(self, place: Place, history: list[dict[str, Any]]) -> None:
         for raw in history:
             if place.thread is not None and raw.get("ts") == place.thread:
                 with self.reception.reading(raw):

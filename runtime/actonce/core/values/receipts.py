@@ -12,18 +12,25 @@ from typing import Any
 from actonce.core.errors import PayloadInvalid, told
 from actonce.core.values.annotations import is_model
 from actonce.core.values.exact.leaves import EnumNeedsType
-from actonce.core.values.exact.notes import Additions, Named, Notes, pack_notes, unpack_notes, without_additions
+from actonce.core.values.exact.notes import (
+    Additions,
+    Named,
+    TypeNotes,
+    pack_type_notes,
+    unpack_type_notes,
+    without_additions,
+)
 from actonce.core.values.payloads import PACKED_NONE, pack_payload
 from actonce.core.values.typed import Packed, unpack_typed
 from actonce.core.values.unknown import UnknownResult
-from actonce_crdt import add_notes, has_notes, notes_of, unpack_value, without_notes
+from actonce_crdt import add_type_notes, has_type_notes, type_notes_of, unpack_value, without_type_notes
 
-FIELDS_NOTE = pack_notes(Notes([], Named("Fields")))
+FIELDS_NOTE = pack_type_notes(TypeNotes([], Named("Fields")))
 """Marks a stored value whose dicts are read as `Fields`."""
 
-UNSTORABLE = add_notes(PACKED_NONE, pack_notes(Notes([], Named("Unstorable"))))
+UNSTORABLE = add_type_notes(PACKED_NONE, pack_type_notes(TypeNotes([], Named("Unstorable"))))
 """The receipt of an effect whose result cannot be stored."""
-UNSUPPLIED = add_notes(PACKED_NONE, pack_notes(Notes([], Named("Unsupplied"))))
+UNSUPPLIED = add_type_notes(PACKED_NONE, pack_type_notes(TypeNotes([], Named("Unsupplied"))))
 """Stands for the receipt of an effect that an operator has confirmed without a result."""
 NOT_STORED = "effect %s is done, but its result is unknown, and raises if it is used: %s; return an id, or plain data"
 
@@ -58,8 +65,10 @@ def pack_objects(receipt: object, *, is_legacy: bool) -> Packed:
     except Exception as error:  # `to_dict` is the client's code
         raise PayloadInvalid(f"the receipt cannot be stored: {told(error)}") from None
     packed = pack_payload("the receipt", plain, with_leaves=not is_legacy)
-    additions = unpack_notes(notes_of(packed)).additions if has_notes(packed) else Additions()
-    return Packed(add_notes(without_notes(packed), pack_notes(Notes([], Named("Fields"), additions=additions))))
+    additions = unpack_type_notes(type_notes_of(packed)).additions if has_type_notes(packed) else Additions()
+    return Packed(
+        add_type_notes(without_type_notes(packed), pack_type_notes(TypeNotes([], Named("Fields"), additions=additions)))
+    )
 
 
 def is_unknown(packed: bytes) -> bool:
@@ -83,7 +92,7 @@ def unpack_receipt(packed: bytes, annotation: Any, *, what: str, is_legacy: bool
             raise
         # A handler may well ignore the result, and a model needs only its plain form.
         return UnknownResult(f"the side effect has happened, but {error}", unpack_value(packed))
-    return _to_fields(value) if without_additions(notes_of(packed)) == FIELDS_NOTE else value
+    return _to_fields(value) if without_additions(type_notes_of(packed)) == FIELDS_NOTE else value
 
 
 def _to_dicts(value: Any) -> Any:

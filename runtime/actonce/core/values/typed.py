@@ -38,11 +38,11 @@ from actonce.core.values.annotations import (
     written_annotations,
 )
 from actonce.core.values.exact.leaves import EnumNeedsType, LeafReader
-from actonce.core.values.exact.notes import NO_NOTES, Additions, is_trusted, unpack_notes
-from actonce.core.values.exact.reading import read_notes
+from actonce.core.values.exact.notes import NO_TYPE_NOTES, Additions, is_trusted, unpack_type_notes
+from actonce.core.values.exact.reading import read_type_notes
 from actonce.core.values.plain_values import to_plain
 from actonce.core.values.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build, conforms
-from actonce_crdt import Json, ValueInvalid, has_notes, notes_of, unpack_value
+from actonce_crdt import Json, ValueInvalid, has_type_notes, type_notes_of, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
@@ -125,9 +125,9 @@ def unpack_typed(packed: bytes, annotation: Any, *, what: str, is_legacy: bool =
     """`restore` for a packed value, with its notes."""
     if annotation is Packed:
         return Packed(packed)
-    if annotation is None and not has_notes(packed):
+    if annotation is None and not has_type_notes(packed):
         return unpack_value(packed)
-    return restore(unpack_value(packed), annotation, what=what, notes=notes_of(packed), is_legacy=is_legacy)
+    return restore(unpack_value(packed), annotation, what=what, notes=type_notes_of(packed), is_legacy=is_legacy)
 
 
 def unpack_payload(packed: bytes, annotation: Any, *, is_legacy: bool = False, what: str = "the payload") -> Any:
@@ -170,7 +170,7 @@ def restore(value: Any, annotation: Any, *, what: str, notes: bytes = b"", is_le
         return value
     path = root_name(what)
     try:
-        value = _with_notes(value, notes, annotation, path, how=how, is_legacy=is_legacy)
+        value = _with_type_notes(value, notes, annotation, path, how=how, is_legacy=is_legacy)
     except EnumNeedsType as refusal:
         raise PayloadInvalid(f"{what} needs a type: {refusal}") from refusal
     except Misfit as misfit:
@@ -183,18 +183,18 @@ def restore(value: Any, annotation: Any, *, what: str, notes: bytes = b"", is_le
     return value
 
 
-def _with_notes(plain: Any, notes: bytes, annotation: Any, path: str, *, how: Treatment, is_legacy: bool) -> Any:
+def _with_type_notes(plain: Any, notes: bytes, annotation: Any, path: str, *, how: Treatment, is_legacy: bool) -> Any:
     """Make the models that the annotation names, and then put back the leaves that are still plain."""
     if is_legacy and how is not Treatment.ENFORCED:
         return plain
-    found = unpack_notes(notes) if notes else NO_NOTES
+    found = unpack_type_notes(notes) if notes else NO_TYPE_NOTES
     if is_legacy:
         found = msgspec.structs.replace(found, additions=Additions())
     leaves = found.additions.leaves
     value = plain
     if how is Treatment.ENFORCED:
         given = plain if leaves is None else copy.deepcopy(plain)  # a validator may change what it gets
-        value = read_notes(given, found, annotation, path, is_trusted=is_trusted(notes))
+        value = read_type_notes(given, found, annotation, path, is_trusted=is_trusted(notes))
     annotations = [Any if annotation is None else annotation]
     return LeafReader(is_trusted=is_trusted(notes)).read(leaves, value, plain, annotations, path)
 

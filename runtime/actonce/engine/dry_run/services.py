@@ -270,7 +270,7 @@ def dry_services(
     gate = Gate(engine.world.now)  # always open, and separate from the follower's own gate
     gate.until = math.inf
     values = _Values(world=world, blobs=engine.blobs, gate=gate, executor=engine.executor, quorums=engine.quorums)
-    steps = Steps(ledger=ledger, membership=engine.membership, barrier=barrier, note=nothing)
+    steps = Steps(ledger=ledger, membership=engine.membership, barrier=barrier, tell_operator=nothing)
     waits = Waits(
         world=engine.world,
         settings=engine.settings,

@@ -13,7 +13,7 @@ from actonce.engine.handler.context_calls import Calls
 from actonce.engine.handler.eager import eager
 from actonce.features.steps.substeps import note_action
 
-_pack_answer = partial(pack_payload, "the answer", with_notes=True)
+_pack_answer = partial(pack_payload, "the answer", with_type_notes=True)
 
 
 class IncomingCall:

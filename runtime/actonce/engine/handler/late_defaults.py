@@ -12,7 +12,7 @@ from actonce.core.values.typed import has_model
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.options import Step
 from actonce.model.run import Run
-from actonce_crdt import add_notes, notes_of, parse_ref, without_notes
+from actonce_crdt import add_type_notes, parse_ref, type_notes_of, without_type_notes
 
 
 def may_lack_defaults(run: Run) -> bool:
@@ -34,7 +34,7 @@ async def with_defaults(steps: StepRunner, packed: bytes) -> bytes:
         return packed
 
     async def record() -> bytes:
-        return notes_of(fixed)
+        return type_notes_of(fixed)
 
     notes: bytes = await steps.perform(steps.declare(Step("ctx.defaults"), record, (), {}, is_draw=True))
-    return add_notes(without_notes(packed), notes)
+    return add_type_notes(without_type_notes(packed), notes)

@@ -48,7 +48,7 @@ from actonce_crdt import (
     read_note,
     stamp_wall_s,
     value_size,
-    without_notes,
+    without_type_notes,
 )
 
 EVENTS_MAX = 1_000
@@ -294,7 +294,7 @@ def _event(record: Record, event_type: str, name: str | None, *, whole: bool) ->
         if whole or event["value_bytes"] <= VALUE_BYTES_MAX:
             event["value"] = show_value(stored)
             if isinstance(record, Step) and record.name.startswith((*MAY_TAKE_MESSAGE, TAKE, FAILURES)):
-                event["value"] = _without_notes(event["value"])
+                event["value"] = _without_type_notes(event["value"])
     return event
 
 
@@ -317,11 +317,11 @@ def _add_diagnosis(event: TimelineEvent, diagnosis: Diagnosis, *, whole: bool) -
         event["interrupted"] = True
 
 
-def _without_notes(value: object) -> object:
+def _without_type_notes(value: object) -> object:
     """Strip the notes from the packed payloads that a step has returned as messages: they may hold excluded fields."""
     if isinstance(value, list):
-        return [_without_notes(item) for item in value]
-    return without_notes(value) if isinstance(value, bytes) else value
+        return [_without_type_notes(item) for item in value]
+    return without_type_notes(value) if isinstance(value, bytes) else value
 
 
 def _event_id(record: Record) -> str:

@@ -137,7 +137,7 @@ class Shared:
         items = (one for holder, one in pairwise(way) if kind_of(holder.value) in COLLECTIONS)
         return next((one for one in items if kind_of(one.value) is Kind.OBJECT), None)
 
-    def note_write(self, way: list[Node], write: Write) -> None:
+    def remember_write(self, way: list[Node], write: Write) -> None:
         """Keep a replay's write for `undo_writes`, if it is to an object under a new key of a global dict."""
         run = self._attempt()
         entry = next(filter(None, (self._entry_of(node.value) for node in way)), None)

@@ -171,7 +171,7 @@ class Snapshot:
         classes = [type(node.value) for node in self.layers.node(change.target).way()]
         return change.action != "buffer" and (any(map(is_mail, classes)) or self.is_registered(change))
 
-    def note_write(self, change: Change, is_made: Callable[[], bool]) -> None:
+    def remember_write(self, change: Change, is_made: Callable[[], bool]) -> None:
         """Note how to undo a loaded change, in case its object turns out to be shared."""
         target, action, key, _, _ = change
         old = self.layers.content(target)
@@ -181,7 +181,7 @@ class Snapshot:
             inverse = Change(target, "replace", key, old[key:])
         else:
             inverse = Change(target, "set" if key in old else "delete", key, old.get(key))
-        self.shared.note_write(self.layers.node(target).way(), Write(change.place, is_made, inverse.apply))
+        self.shared.remember_write(self.layers.node(target).way(), Write(change.place, is_made, inverse.apply))
 
     def _outlives_run(self, value: object) -> bool:
         return value in self.shared or not self.shared.claim(value)

@@ -21,7 +21,7 @@ from actonce.features.chats.activity import is_action
 from actonce.features.chats.events import as_text
 from actonce.features.endings.past_effects import outcome_of
 from actonce.features.waits.questions import FIELD_CHARS_MAX, bounded
-from actonce_crdt import EffectState, Note, Step, pack_value, parse_ref, read_note, unpack_value, without_notes
+from actonce_crdt import EffectState, Note, Step, pack_value, parse_ref, read_note, unpack_value, without_type_notes
 
 NOT_RUN = "This call was not carried out."
 ACTED = "The turn ended during this call, after an action of it had been carried out."
@@ -160,5 +160,5 @@ def receipt_of(call: ToolCall, effects: Sequence[EffectState]) -> Any:
     for effect in effects:
         is_tool = effect.intent is not None and effect.intent.sink == SINK_PREFIX + call.noted.name
         if is_tool and _is_of(call.noted, effect) and effect.receipt and parse_ref(effect.receipt.receipt) is None:
-            return unpack_value(without_notes(effect.receipt.receipt))
+            return unpack_value(without_type_notes(effect.receipt.receipt))
     return None

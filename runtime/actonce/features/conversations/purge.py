@@ -35,7 +35,7 @@ class Purge:
         texts: Texts,
         blobs: Blobs,
         chats: Mapping[str, ChatSpec],
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._ledger = ledger
@@ -43,7 +43,7 @@ class Purge:
         self._texts = texts
         self._blobs = blobs
         self._chats = chats
-        self._note = note
+        self._tell_operator = tell_operator
         self._last_purge_s = 0.0
         self._batch_ends_at: float | None = None
         self._steps: Iterator[None] | None = None
@@ -135,7 +135,7 @@ class Purge:
             yield
 
     def _pause(self, reason: str) -> Iterator[None]:
-        self._note(f"cannot finish an erasure, and tries again in {RETRY_S:g} s: {reason}")
+        self._tell_operator(f"cannot finish an erasure, and tries again in {RETRY_S:g} s: {reason}")
         until = self._world.now() + RETRY_S
         while self._world.now() < until:
             yield

@@ -13,7 +13,7 @@ from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack
 from actonce.features.memory.service import Memory, Value, pack_memory
 from actonce.model.run import Run
 from actonce.model.writes import Put
-from actonce_crdt import ClearState, Json, Lost, MemoryWrite, PlaceState, notes_of, parse_place, place, same_value
+from actonce_crdt import ClearState, Json, Lost, MemoryWrite, PlaceState, parse_place, place, same_value, type_notes_of
 
 POLL_S = 0.2
 UNKNOWN_S = 10.0
@@ -57,7 +57,7 @@ async def resolve(
     conflict = Conflict(name, field, tuple(memory.to_value(write, run) for write in values))
     packed = pack_memory(await merge(conflict))
     chosen = next((write for write in values if same_value(write.value, packed)), None)
-    if chosen is not None and notes_of(packed) == notes_of(pack_memory(memory.to_value(chosen, run).value)):
+    if chosen is not None and type_notes_of(packed) == type_notes_of(pack_memory(memory.to_value(chosen, run).value)):
         packed = memory.load(chosen.value, run)  # the function sees a model as a dict, and its choice stays a model
     ends = [write.expires_ms for write in live.values(now_ms)]
     seen = seen_by(dispute, memory.store.place_state(dispute.place))

@@ -112,7 +112,7 @@ class Spend:
         if notice is not None:
             self._report_limit(notice, everything)
 
-    def _note_outage(self, *, is_unserved: bool) -> None:
+    def _observe_outage(self, *, is_unserved: bool) -> None:
         """Note that an outage has ended the block. A call that was served in part may be billed, so it is not free."""
         self._met_outage = True
         if self._pool.spec.limit_per_user and self._waits_outages_out and is_unserved and self._used is self._amounts:
@@ -243,7 +243,7 @@ class Spending:
         assert self._spend is not None
         self._run.quotas_in_use.remove(self._pool.spec.name)
         if error is not None and is_outage(error):
-            self._spend._note_outage(is_unserved=is_unserved(error))
+            self._spend._observe_outage(is_unserved=is_unserved(error))
         spent = self._spend._end(error, self._unsent)
         if self._charge is not None and self._spend._met_outage:
             self._services.tell(partial(self._charge.correct, 0))

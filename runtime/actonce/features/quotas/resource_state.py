@@ -187,10 +187,12 @@ class ResourceState:
 class SteadyWallClock:
     """A wall clock that ignores jumps unless they persist, so that a jump renews no budget."""
 
-    def __init__(self, wall: Callable[[], float], now: Callable[[], float], note: Callable[[str], None]) -> None:
+    def __init__(
+        self, wall: Callable[[], float], now: Callable[[], float], tell_operator: Callable[[str], None]
+    ) -> None:
         self._wall = wall
         self._now = now
-        self._note = note
+        self._tell_operator = tell_operator
         self._last = wall()
         self._at = now()
         self._since = self._at
@@ -210,7 +212,7 @@ class SteadyWallClock:
             self.jumped_s = 0.0
         else:
             if not self.jumped_s:
-                self._note(f"the wall clock jumped by {off_s:.0f} s: calendar budgets go on by the old one")
+                self._tell_operator(f"the wall clock jumped by {off_s:.0f} s: calendar budgets go on by the old one")
             self.jumped_s = off_s
             told = expected
         self._last = told

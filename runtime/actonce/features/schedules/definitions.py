@@ -123,14 +123,16 @@ def _group(spec: TaskSpec, payload: bytes) -> str:
         raise ScheduleInvalid(str(error)) from None
 
 
-def pack_scheduled(payload: object, *, fits: Any = None, with_notes: bool = False) -> bytes:
+def pack_scheduled(payload: object, *, fits: Any = None, with_type_notes: bool = False) -> bytes:
     """As `pack_payload`, with the limit and the error of a schedule. Each occurrence gets its own defaults.
 
-    With `with_notes` it is only packed on its way from a worker process, and is checked later.
+    With `with_type_notes` it is only packed on its way from a worker process, and is checked later.
     """
     try:
-        packed = pack_payload("the payload", payload, with_notes=with_notes or has_model(fits), with_leaves=True)
-        if not with_notes:
+        packed = pack_payload(
+            "the payload", payload, with_type_notes=with_type_notes or has_model(fits), with_leaves=True
+        )
+        if not with_type_notes:
             unpack_payload(packed, fits)
     except (PayloadInvalid, PayloadTooLarge) as error:
         raise ScheduleInvalid(str(error)) from None

@@ -70,7 +70,7 @@ class Meter:
         """From now on record how far these replicas differ. None of them may ever have restarted."""
         self._watched = engines
         for name in engines:
-            self._note_progress(name)
+            self._observe_progress(name)
         self._compare()
 
     def begin_heal(self) -> None:
@@ -90,10 +90,10 @@ class Meter:
 
     def _observe(self, name: str) -> None:
         if self._watched[name].ledger.digest != self._digests[name]:
-            self._note_progress(name)
+            self._observe_progress(name)
             self._compare()
 
-    def _note_progress(self, name: str) -> None:
+    def _observe_progress(self, name: str) -> None:
         ledger = self._watched[name].ledger
         self._digests[name] = ledger.digest
         self._written[name] = ledger.document.next_clock

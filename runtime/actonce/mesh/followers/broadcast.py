@@ -132,7 +132,7 @@ class Broadcast:
             if missing is not None and mine.get(client, 0) >= missing.clock:
                 del self.missing[client]
             if source in self.neighbours:
-                self._note(self.neighbours[source].told, client, mine.get(client, 0))
+                self._remember_clock(self.neighbours[source].told, client, mine.get(client, 0))
         return [name for name, neighbour in self.neighbours.items() if neighbour.eager and name != source]
 
     # Messages from neighbours
@@ -169,9 +169,9 @@ class Broadcast:
         if neighbour is None:
             return
         for client, clock in clocks.items():
-            self._note(neighbour.told, client, clock)
+            self._remember_clock(neighbour.told, client, clock)
             if clock > mine.get(client, 0):
-                self._note(neighbour.claims, client, clock)
+                self._remember_clock(neighbour.claims, client, clock)
                 missing = self.missing.get(client)
                 if missing is not None:
                     missing.clock = max(missing.clock, clock)
@@ -292,6 +292,6 @@ class Broadcast:
         neighbour.eager = neighbour.feeds = False
         neighbour.told = dict(mine)
 
-    def _note(self, clocks: dict[int, int], client: int, clock: int) -> None:
+    def _remember_clock(self, clocks: dict[int, int], client: int, clock: int) -> None:
         if client in clocks or len(clocks) < CLAIMS_MAX:
             clocks[client] = max(clock, clocks.get(client, 0))

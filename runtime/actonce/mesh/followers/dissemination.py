@@ -56,7 +56,7 @@ class Dissemination:
         ledger: Ledger,
         membership: Membership,
         gossip: Gossip,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         """
         Args:
@@ -69,7 +69,7 @@ class Dissemination:
         self._membership = membership
         self._gossip = gossip
         self._archive_sync = gossip.archive_sync
-        self._note = note
+        self._tell_operator = tell_operator
         self.denied: Event[[str, str]] = Event()
         """The replica at this address refused us for this reason."""
         self.blob_message: Event[[PeerSession, BlobMessage]] = Event()
@@ -91,7 +91,7 @@ class Dissemination:
             send=self._send_on,
             refuse=self._refuse,
             arrived=self._arrived,
-            note=note,
+            tell_operator=tell_operator,
         )
         self.text_sync = TextSync(world, settings, ledger, gossip.text_sync.texts, self.transfer)
         self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer, self._stated)
@@ -391,5 +391,5 @@ class Dissemination:
 
     def _refuse(self, session: PeerSession, reason: str) -> None:
         self.counts["refused"] += 1
-        self._note(f"refused a message of {session.name}: {reason}")
+        self._tell_operator(f"refused a message of {session.name}: {reason}")
         session.link.close(goodbye=False)

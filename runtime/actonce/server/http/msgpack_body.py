@@ -9,7 +9,7 @@ from actonce.core.http_protocol import MSGPACK
 from actonce.core.values.exact.notes import distrust, without_hidden
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import Packed
-from actonce_crdt import add_notes, notes_of, unpack_value
+from actonce_crdt import add_type_notes, type_notes_of, unpack_value
 from actonce_crdt.packing import pack_extended, unpack_extended
 from actonce_transports import HttpRequest, HttpResponse
 
@@ -34,7 +34,7 @@ def parse_msgpack(body: bytes) -> Any:
         raise PayloadInvalid(f"the body is not msgpack: {error}") from None
 
 
-def with_notes(what: str, value: object, notes: object, *, is_trusted: bool) -> object:
+def with_type_notes(what: str, value: object, notes: object, *, is_trusted: bool) -> object:
     """A value of a request with the notes that `Client` sent along. JSON has no bytes, and so cannot carry any.
 
     Args:
@@ -42,13 +42,13 @@ def with_notes(what: str, value: object, notes: object, *, is_trusted: bool) -> 
     """
     if not isinstance(notes, bytes) or not notes:
         return value
-    return Packed(add_notes(pack_payload(what, value), notes if is_trusted else distrust(notes)))
+    return Packed(add_type_notes(pack_payload(what, value), notes if is_trusted else distrust(notes)))
 
 
-def result_body(task: str, packed: bytes, *, ok: bool, wants_notes: bool, is_trusted: bool) -> dict[str, object]:
+def result_body(task: str, packed: bytes, *, ok: bool, wants_type_notes: bool, is_trusted: bool) -> dict[str, object]:
     """The answer of `GET /result`. Only a caller with all rights learns what the plain form leaves out."""
     body = {"task": task, "ok": ok, "result": unpack_value(packed)}
-    if wants_notes and (notes := notes_of(packed)):
+    if wants_type_notes and (notes := type_notes_of(packed)):
         body["notes"] = notes if is_trusted else without_hidden(notes)
     return body
 

@@ -32,7 +32,7 @@ from actonce.server.process.messages import Ended, Function, Mode, Request, Retu
 from actonce.server.process.operations import Operations
 from actonce.server.process.pool import WorkerPool
 from actonce.server.process.target import Target
-from actonce_crdt import has_notes, unpack_value
+from actonce_crdt import has_type_notes, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
@@ -392,7 +392,7 @@ class ProcessAttempt:
         finally:
             del self._invocations[number]
         if answer.error is None:
-            return Packed(answer.value) if has_notes(answer.value) else unpack_value(answer.value)
+            return Packed(answer.value) if has_type_notes(answer.value) else unpack_value(answer.value)
         error = self._errors.receive(answer.error)
         self._retried[id(error)] = answer.wants_retry
         raise error

@@ -54,7 +54,7 @@ class WorkerSpending(Spending):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is not None and is_outage(error):
-            self._link.notify("spend", self._number, "_note_outage", is_unserved=is_unserved(error))
+            self._link.notify("spend", self._number, "_observe_outage", is_unserved=is_unserved(error))
         self._link.notify(
             "exit_quota", self._number, failed=error is not None, is_unsent=isinstance(error, self._unsent)
         )

@@ -123,7 +123,7 @@ class _Worker:
         self.send(messages.Began())
         try:
             with continuing_trace(begin.trace):
-                result = pack_payload("the result", await _call_handler(link, begin, spec, hooks), with_notes=True)
+                result = pack_payload("the result", await _call_handler(link, begin, spec, hooks), with_type_notes=True)
         except BaseException as error:
             link.close()
             return _failure(link.errors, error, is_reusable=link.is_idle)

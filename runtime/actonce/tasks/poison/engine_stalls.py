@@ -82,7 +82,7 @@ class EngineStalls:
         ledger: Ledger,
         membership: Membership,
         broadcast: Callable[[Stalled], None],
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._settings = settings
@@ -90,7 +90,7 @@ class EngineStalls:
         self._ledger = ledger
         self._membership = membership
         self._broadcast = broadcast
-        self._note = note
+        self._tell_operator = tell_operator
         self._status = StallsStatus(count=0, seconds=0.0, longest_s=0.0, gil=0, task=None)
         self._ticked = math.inf
         self._late_ticks: list[tuple[float, float]] = []
@@ -146,7 +146,7 @@ class EngineStalls:
             self._membership.is_overloaded = False
         elif self.lost_s >= window_s and not self._membership.is_overloaded:
             self._membership.is_overloaded = True
-            self._note(f"this replica is overloaded: its engine has lost {self.lost_s:.1f} s")
+            self._tell_operator(f"this replica is overloaded: its engine has lost {self.lost_s:.1f} s")
 
     def beat(self) -> None:
         """Repeat recent reports, and forget the tasks that are over or no longer suspected."""
@@ -210,7 +210,7 @@ class EngineStalls:
         return is_new
 
     def _warn(self, name: str, text: str, held_s: float) -> None:
-        self._note(text)
+        self._tell_operator(text)
         if held_s >= self._takeover_s:
             self._warnings[name] = (self._world.now(), text)
 

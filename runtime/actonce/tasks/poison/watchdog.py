@@ -45,14 +45,14 @@ class Watchdog:
         membership: Membership,
         electorate: Electorate,
         executor: Executor,
-        note: Callable[[str], None],
+        tell_operator: Callable[[str], None],
     ) -> None:
         self._world = world
         self._settings = settings
         self._membership = membership
         self._electorate = electorate
         self._executor = executor
-        self._note = note
+        self._tell_operator = tell_operator
         self._pace = Pace(membership=membership, can_do_without_us=self._can_do_without_us)
         self._ticked = world.now()
         self._slow_commits_s = 0.0
@@ -106,7 +106,7 @@ class Watchdog:
             if reading:  # `|` on flags costs six calls
                 condition |= reading
         if condition != membership.condition:
-            self._note(f"this replica {describe(condition)}")
+            self._tell_operator(f"this replica {describe(condition)}")
             membership.report(condition, now)
             self._executor.set_blocked(Condition.LOOP_BLOCKED in condition)
         membership.has_quick_disk = not (self._slow_commits_s or self._slow_blob_s)

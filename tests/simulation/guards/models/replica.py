@@ -75,7 +75,9 @@ class Replica:
             peers={peer.member.name: peer for peer in peers},
             proved=set(),
         )
-        self.electorate = Electorate(self.world, self.ledger, self.membership, journal, (), needed=True, note=nothing)
+        self.electorate = Electorate(
+            self.world, self.ledger, self.membership, journal, (), needed=True, tell_operator=nothing
+        )
         self.electorate.changed()
         self.voting = Voting(self.world, self.ledger, self.membership, self.electorate, is_guarded=lambda kind: True)
 

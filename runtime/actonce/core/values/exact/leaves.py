@@ -17,7 +17,7 @@ from typing import Any, get_args
 from actonce.core.values.annotations import field_types, is_model, is_named_tuple, is_typed_dict
 from actonce.core.values.exact import notes
 from actonce.core.values.exact.classes import model_class
-from actonce.core.values.exact.notes import Items, Named, Note, Own, Pairs, Zoned
+from actonce.core.values.exact.notes import Items, Named, Own, Pairs, TypeNote, Zoned
 from actonce.core.values.exact.recognition import class_named, options_of, origin_of
 from actonce.core.values.exact.scalars import in_zone, instance_of, read_scalar
 from actonce.core.values.exact.writing import PLAIN_SCALARS, scalar_note
@@ -34,7 +34,7 @@ class EnumNeedsType(Misfit):
     """The value holds a member of an enum that the reader's annotation does not name."""
 
 
-def find_leaves(value: Any, plain: Any) -> Note:
+def find_leaves(value: Any, plain: Any) -> TypeNote:
     """The note of a value whose unpacked plain form is `plain`. None if it has no leaves."""
     if type(value) in PLAIN_SCALARS:
         return None
@@ -50,7 +50,7 @@ def find_leaves(value: Any, plain: Any) -> Note:
     return None if isinstance(note, Own) else note  # a model's serializer has chosen another form
 
 
-def _find_in_model(instance: Any, plain: Any) -> Note:
+def _find_in_model(instance: Any, plain: Any) -> TypeNote:
     model = model_class(type(instance))
     if any(field.alias == notes.ROOT for field in model.outline.fields):
         return find_leaves(instance.root, plain)
@@ -64,7 +64,7 @@ def _find_in_model(instance: Any, plain: Any) -> Note:
     return _find_in_mapping({key: by_key.get(key) for key in plain}, plain)
 
 
-def _find_in_mapping(value: Mapping[Any, Any], plain: Any) -> Note:
+def _find_in_mapping(value: Mapping[Any, Any], plain: Any) -> TypeNote:
     if type(plain) is not dict or len(plain) != len(value):
         return None
     keys = [Own(key) if type(key) is float else find_leaves(key, name) for key, name in zip(value, plain, strict=True)]
@@ -72,7 +72,7 @@ def _find_in_mapping(value: Mapping[Any, Any], plain: Any) -> Note:
     return None if all(note is None for note in (*keys, *items)) else Pairs(0, keys, items)
 
 
-def _find_in_collection(value: Any, plain: Any) -> Note:
+def _find_in_collection(value: Any, plain: Any) -> TypeNote:
     if type(plain) is not list or len(plain) != len(value):
         return None
     kind = _LIST
@@ -94,7 +94,7 @@ class LeafReader:
     def __init__(self, *, is_trusted: bool) -> None:
         self._is_trusted = is_trusted
 
-    def read(self, note: Note, value: Any, plain: Any, annotations: list[Any], path: str) -> Any:
+    def read(self, note: TypeNote, value: Any, plain: Any, annotations: list[Any], path: str) -> Any:
         """Return `value`, which was read from `plain`, with its leaves. `annotations` are those that it may have.
 
         Raises:
@@ -112,7 +112,7 @@ class LeafReader:
         is_still_plain = type(value) is type(plain) and value == plain
         return self._read_leaf(note, plain, options, path) if is_still_plain else value
 
-    def _read_leaf(self, note: Note, plain: Any, options: list[Any], path: str) -> Any:
+    def _read_leaf(self, note: TypeNote, plain: Any, options: list[Any], path: str) -> Any:
         match note:
             case Named():
                 return _read_member(note.name, plain, options, path)

@@ -1,6 +1,7 @@
-"""The format of notes. It is stored, so numbers and tags never change, and a struct gains fields only at its end.
+"""The format of type notes. It is stored, so numbers and tags never change, and a struct gains fields only at its end.
 
-A note says how a part of a value differs from the same part of its plain form. None says that it does not.
+A *type note* says how a part of a value differs from the same part of its plain form. None says that it does not. The
+HTTP API and this package call them "notes" for short. Elsewhere, a note is an entry: see `actonce_crdt.step`.
 """
 
 from __future__ import annotations
@@ -33,88 +34,88 @@ _TRUSTED = b"\x00"
 _UNTRUSTED = b"\x01"
 
 
-class _Note(msgspec.Struct, array_like=True, frozen=True):
+class _TypeNote(msgspec.Struct, array_like=True, frozen=True):
     pass
 
 
-class Own(_Note, frozen=True, tag=0):
+class Own(_TypeNote, frozen=True, tag=0):
     """The plain form lacks this part, or a serializer changed it. `plain` takes its place."""
 
     plain: Any
-    note: Note = None
+    note: TypeNote = None
 
 
-class Named(_Note, frozen=True, tag=1):
+class Named(_TypeNote, frozen=True, tag=1):
     """An instance of the class of this name in the annotation, such as an enum or a URL."""
 
     name: str
 
 
-class Items(_Note, frozen=True, tag=2):
+class Items(_TypeNote, frozen=True, tag=2):
     """One of `SEQUENCES`, or the named tuple of this name."""
 
     kind: int | str
-    items: list[Note]
+    items: list[TypeNote]
     maxlen: int | None = None
     """Of a deque."""
 
 
-class Pairs(_Note, frozen=True, tag=3):
+class Pairs(_TypeNote, frozen=True, tag=3):
     """One of `MAPPINGS`, in the order of the plain dict."""
 
     kind: int
-    keys: list[Note]
-    items: list[Note]
+    keys: list[TypeNote]
+    items: list[TypeNote]
     factory: int = 0
     """Of a defaultdict: one of `FACTORIES`."""
 
 
-class Model(_Note, frozen=True, tag=4):
+class Model(_TypeNote, frozen=True, tag=4):
     """An instance of a model."""
 
     outline: int
-    """The index of its class in `Notes.outlines`."""
+    """The index of its class in `TypeNotes.outlines`."""
     number: int
-    fields: list[Note]
+    fields: list[TypeNote]
     """In the order of the outline."""
     unset: int
     """A bit for each field, and then each extra, that pydantic does not count as set."""
-    extras: dict[str, Note]
-    attributes: dict[str, Note]
+    extras: dict[str, TypeNote]
+    attributes: dict[str, TypeNote]
     """Those that are no fields, such as private ones."""
 
 
-class Same(_Note, frozen=True, tag=5):
+class Same(_TypeNote, frozen=True, tag=5):
     """An attribute or an excluded field refers to the `Model` of this number, as to its parent."""
 
     number: int
 
 
-class Absent(_Note, frozen=True, tag=6):
+class Absent(_TypeNote, frozen=True, tag=6):
     """The instance has no value for this field."""
 
 
-class Derived(_Note, frozen=True, tag=7):
+class Derived(_TypeNote, frozen=True, tag=7):
     """It cannot be stored as it is. The class derives it from the plain form, as for input from outside."""
 
 
-class Lost(_Note, frozen=True, tag=8):
+class Lost(_TypeNote, frozen=True, tag=8):
     """It cannot be stored at all. A field is left out, and any other value cannot be restored."""
 
     reason: str
 
 
-class Zoned(_Note, frozen=True, tag=9):
+class Zoned(_TypeNote, frozen=True, tag=9):
     """A datetime in the time zone of this name."""
 
     zone: str
     fold: int
 
 
-Note: TypeAlias = int | Own | Zoned | Named | Items | Pairs | Model | Same | Absent | Derived | Lost | None
+TypeNote: TypeAlias = int | Own | Zoned | Named | Items | Pairs | Model | Same | Absent | Derived | Lost | None
 
 
-class Field(_Note, frozen=True):
+class Field(_TypeNote, frozen=True):
     """A field of a model class."""
 
     name: str
@@ -124,7 +125,7 @@ class Field(_Note, frozen=True):
     """A digest of its annotation."""
 
 
-class Outline(_Note, frozen=True):
+class Outline(_TypeNote, frozen=True):
     """What a reader needs to recognise a class among those that it has annotated."""
 
     name: str
@@ -135,10 +136,10 @@ class Outline(_Note, frozen=True):
     fields: list[Field]
 
 
-class Additions(_Note, frozen=True):
+class Additions(_TypeNote, frozen=True):
     """What release 1.0 has added to the notes. Release 0.9.0 skips it, and so does a task that began under that."""
 
-    leaves: Note = None
+    leaves: TypeNote = None
     """See `leaves.py`."""
     has_subclass: bool = False
     """A model derives from another one, and stays what it is even if the reader annotates only its base."""
@@ -146,32 +147,32 @@ class Additions(_Note, frozen=True):
     """The packed notes of the instance that was made of a payload which has left out some fields."""
 
 
-class Notes(_Note, frozen=True):
+class TypeNotes(_TypeNote, frozen=True):
     """The notes of one value."""
 
     outlines: list[Outline]
-    root: Note
+    root: TypeNote
     mistyped: tuple[tuple[int, str], ...] = ()
     """The `Model.number` and name of each pydantic field that lacks its annotated type, as after `model_copy`."""
     additions: Additions = Additions()
 
 
-NO_NOTES = Notes([], None)
+NO_TYPE_NOTES = TypeNotes([], None)
 
 
-def pack_notes(notes: Notes) -> bytes:
+def pack_type_notes(notes: TypeNotes) -> bytes:
     """The bytes that go in front of the plain form. Signals are compared by them, so an unused addition is omitted."""
-    if notes == NO_NOTES:
+    if notes == NO_TYPE_NOTES:
         return b""
     parts: tuple[object, ...] = (notes.outlines, notes.root, notes.mistyped, notes.additions)
-    if notes.additions == NO_NOTES.additions:
+    if notes.additions == NO_TYPE_NOTES.additions:
         parts = parts[:3] if notes.mistyped else parts[:2]
     return _TRUSTED + pack_extended(msgspec.to_builtins(parts, builtin_types=(bytes,)))
 
 
-def unpack_notes(packed: bytes) -> Notes:
+def unpack_type_notes(packed: bytes) -> TypeNotes:
     """Raises ValueError if they are malformed."""
-    return msgspec.convert(unpack_extended(packed[1:]), Notes, builtin_types=(bytes,))
+    return msgspec.convert(unpack_extended(packed[1:]), TypeNotes, builtin_types=(bytes,))
 
 
 def distrust(packed: bytes) -> bytes:
@@ -186,32 +187,32 @@ def is_trusted(packed: bytes) -> bool:
 
 def without_hidden(packed: bytes) -> bytes:
     """Notes that tell no more than the plain form does. The reader's class derives the fields that they would give."""
-    found = unpack_notes(packed)
+    found = unpack_type_notes(packed)
     additions = msgspec.structs.replace(found.additions, with_defaults=b"")
-    return repack(packed, Notes(found.outlines, _public(found.root), found.mistyped, additions))
+    return repack(packed, TypeNotes(found.outlines, _public(found.root), found.mistyped, additions))
 
 
 def only_leaves(packed: bytes) -> bytes:
     """The part of these notes that a reader without a model uses. Nothing if they are malformed."""
     try:
-        leaves = unpack_notes(packed).additions.leaves if packed else None
+        leaves = unpack_type_notes(packed).additions.leaves if packed else None
     except ValueError:
         return b""
-    return repack(packed, Notes([], None, additions=Additions(leaves)))
+    return repack(packed, TypeNotes([], None, additions=Additions(leaves)))
 
 
 def without_additions(packed: bytes) -> bytes:
     """These notes as release 0.9.0 has written them."""
-    return packed and repack(packed, msgspec.structs.replace(unpack_notes(packed), additions=Additions()))
+    return packed and repack(packed, msgspec.structs.replace(unpack_type_notes(packed), additions=Additions()))
 
 
-def repack(earlier: bytes, changed: Notes) -> bytes:
+def repack(earlier: bytes, changed: TypeNotes) -> bytes:
     """Pack notes that were made of the `earlier` ones, and so deserve no more trust."""
-    packed = pack_notes(changed)
+    packed = pack_type_notes(changed)
     return packed and (earlier[:1] or _TRUSTED) + packed[1:]
 
 
-def _public(note: Note) -> Note:
+def _public(note: TypeNote) -> TypeNote:
     """`Derived` if it holds an `Own` that no model encloses."""
     match note:
         case Own():

@@ -44,11 +44,11 @@ from actonce.core.values.exact.notes import (
     Lost,
     Model,
     Named,
-    Note,
     Outline,
     Own,
     Pairs,
     Same,
+    TypeNote,
     Zoned,
 )
 from actonce.core.values.exact.recognition import class_named, options_of, origin_of, recognise, types_by_key
@@ -67,7 +67,7 @@ class _NotStored(Misfit):
     """The writer could not store this part."""
 
 
-def read_notes(plain: Any, found: notes.Notes, annotation: Any, path: str, *, is_trusted: bool) -> Any:
+def read_type_notes(plain: Any, found: notes.TypeNotes, annotation: Any, path: str, *, is_trusted: bool) -> Any:
     """Return the value of this type that a plain form and the notes on its models stand for.
 
     Args:
@@ -80,7 +80,7 @@ def read_notes(plain: Any, found: notes.Notes, annotation: Any, path: str, *, is
     # those gives every run the same defaults, even if a default is a new id or the current time.
     is_raw_input = is_trusted and bool(found.additions.with_defaults)
     if is_raw_input:
-        found = notes.unpack_notes(found.additions.with_defaults)
+        found = notes.unpack_type_notes(found.additions.with_defaults)
     if found.root is None:  # the writer had no model, so there is nothing that validation would convert twice
         return build(plain, annotation, path)
     reader = _Reader(found, is_trusted=is_trusted, is_raw_input=is_raw_input)
@@ -92,7 +92,7 @@ def read_notes(plain: Any, found: notes.Notes, annotation: Any, path: str, *, is
 class _Reader:
     """Walks through the parts of one value, and through their notes beside them."""
 
-    def __init__(self, found: notes.Notes, *, is_trusted: bool, is_raw_input: bool) -> None:
+    def __init__(self, found: notes.TypeNotes, *, is_trusted: bool, is_raw_input: bool) -> None:
         self.is_trusted = is_trusted
         self.is_raw_input = is_raw_input
         """The plain form is what a caller has sent, and the notes are those of the instance that was made of it.
@@ -109,7 +109,7 @@ class _Reader:
         self._depth = 0
         """How many models enclose the present part."""
 
-    def read_and_judge(self, note: Note, plain: Any, annotation: Any, path: str) -> tuple[Any, bool]:
+    def read_and_judge(self, note: TypeNote, plain: Any, annotation: Any, path: str) -> tuple[Any, bool]:
         """Return what `read` does, and whether it is exact.
 
         It is not if a part of it stayed plain, because the annotation does not name that part's class.
@@ -121,7 +121,7 @@ class _Reader:
         self._is_exact = was_exact  # the caller deals with the verdict, so the enclosing part stays as it was
         return value, is_exact
 
-    def read(self, note: Note, plain: Any, annotations: list[Any], path: str) -> Any:
+    def read(self, note: TypeNote, plain: Any, annotations: list[Any], path: str) -> Any:
         """Return one part as it was written. `annotations` are those that it may have, and only serve to find classes.
 
         Raises:
@@ -266,7 +266,7 @@ class _InstanceReader:
 
     # Fields
 
-    def _read_field(self, field: Field, note: Note) -> Any:
+    def _read_field(self, field: Field, note: TypeNote) -> Any:
         """Return the value of a field that the writer's class had too.
 
         If the plain form lacks it and the notes cannot give it, it is made as if the class had gained it since.
@@ -286,7 +286,7 @@ class _InstanceReader:
             self._instance.model_fields_set.add(field.name)  # `restore` takes out those that were unset
         return value
 
-    def _stored_value(self, field: Field, note: Note) -> Any:
+    def _stored_value(self, field: Field, note: TypeNote) -> Any:
         """Return what was stored for a field, converted if it does not fit the field as it is declared now."""
         name = field.name
         annotation = self._types.get(name, Any)

@@ -23,11 +23,11 @@ from actonce.core.values.exact.notes import (
     Lost,
     Model,
     Named,
-    Note,
-    Notes,
     Own,
     Pairs,
     Same,
+    TypeNote,
+    TypeNotes,
     Zoned,
 )
 from actonce.core.values.plain_values import is_numpy_scalar, member_order, to_plain
@@ -40,7 +40,7 @@ class _Unstorable(Exception):
     """A part has no exact form. The message says what it is."""
 
 
-def write_notes(value: Any, plain: Any, *, is_input: bool = False) -> Notes:
+def write_type_notes(value: Any, plain: Any, *, is_input: bool = False) -> TypeNotes:
     """The notes on the models in a value whose unpacked plain form is `plain`.
 
     Args:
@@ -53,7 +53,7 @@ def write_notes(value: Any, plain: Any, *, is_input: bool = False) -> Notes:
         root = Lost(f"its fields cannot be read: {told(error)}")
     outlines = [model.outline for model in writer.classes]
     has_subclass = any(len(outline.lineage) > 1 for outline in outlines)
-    return Notes(outlines, root, tuple(writer.mistyped), Additions(has_subclass=has_subclass))
+    return TypeNotes(outlines, root, tuple(writer.mistyped), Additions(has_subclass=has_subclass))
 
 
 class _Writer:
@@ -67,7 +67,7 @@ class _Writer:
         self._count = 0
         self._attributes_open = 0
 
-    def find_models(self, value: Any, plain: Any) -> Note:
+    def find_models(self, value: Any, plain: Any) -> TypeNote:
         """Outside of models, the reader's annotation alone decides what a part becomes."""
         if type(value) in PLAIN_SCALARS:
             return None
@@ -79,7 +79,7 @@ class _Writer:
             return None if _are_none(items) else Items(0, items)
         return self._model(value, plain, depth=0) if is_model(type(value)) and not isinstance(value, Enum) else None
 
-    def describe(self, value: Any, plain: Any, depth: int) -> Note:
+    def describe(self, value: Any, plain: Any, depth: int) -> TypeNote:
         """The note of any part. Raises `_Unstorable`."""
         cls = type(value)
         if cls in PLAIN_SCALARS:
@@ -98,7 +98,7 @@ class _Writer:
             return self._model(value, plain, depth)
         return Own(own, self._model(value, own, depth))
 
-    def _sequence(self, value: Any, plain: Any, depth: int) -> Note:
+    def _sequence(self, value: Any, plain: Any, depth: int) -> TypeNote:
         cls = type(value)
         members = sorted(value, key=lambda one: member_order(_plain_form(one))) if cls in (set, frozenset) else value
         parts = notes.parts_of(plain, len(members))
@@ -108,7 +108,7 @@ class _Writer:
         kind = notes.SEQUENCES.index(cls) if cls in notes.SEQUENCES else cls.__name__
         return Items(kind, items, value.maxlen if cls is deque else None)
 
-    def _mapping(self, value: Mapping[Any, Any], plain: Any, depth: int) -> Note:
+    def _mapping(self, value: Mapping[Any, Any], plain: Any, depth: int) -> TypeNote:
         pairs = notes.pairs_of(plain, len(value))
         keys = [self.describe(key, pair[0], depth) for key, pair in zip(value, pairs, strict=True)]
         items = [self.describe(one, pair[1], depth) for one, pair in zip(value.values(), pairs, strict=True)]
@@ -120,13 +120,13 @@ class _Writer:
             raise _Unstorable("the factory of a defaultdict cannot be stored")
         return Pairs(notes.MAPPINGS.index(type(value)), keys, items, notes.FACTORIES.index(factory))
 
-    def _model(self, instance: Any, plain: Any, depth: int) -> Note:
+    def _model(self, instance: Any, plain: Any, depth: int) -> TypeNote:
         model = model_class(type(instance))
         number = self._numbers[id(instance)] = self._count = self._count + 1
         self._enclosing.add(id(instance))
         values = model.field_values(instance)
         given = instance.model_fields_set if model.is_pydantic else model.fields
-        fields: list[Note] = []
+        fields: list[TypeNote] = []
         for field in model.outline.fields:
             if field.name in values:
                 part = notes.part_of(plain, field)
@@ -149,13 +149,13 @@ class _Writer:
         self._enclosing.remove(id(instance))
         return note
 
-    def _field(self, value: Any, plain: Any, depth: int, *, is_set: bool) -> Note:
+    def _field(self, value: Any, plain: Any, depth: int, *, is_set: bool) -> TypeNote:
         try:
             return self.describe(value, plain, depth + 1)
         except _Unstorable as error:  # a serializer may have given it a plain form, and a default can be made again
             return Derived() if plain is not None or not is_set else Lost(str(error))
 
-    def _attribute(self, value: Any, depth: int) -> Note:
+    def _attribute(self, value: Any, depth: int) -> TypeNote:
         self._attributes_open += 1
         try:
             return self._field(value, None, depth, is_set=False)
@@ -163,10 +163,10 @@ class _Writer:
             self._attributes_open -= 1
 
 
-def scalar_note(value: Any, plain: Any) -> Note:
+def scalar_note(value: Any, plain: Any) -> TypeNote:
     """The note of a part that is neither a container nor a model."""
     cls = type(value)
-    note: Note
+    note: TypeNote
     if value is msgspec.UNSET:
         return notes.SCALARS.index(cls)
     if is_numpy_scalar(value):
@@ -196,5 +196,5 @@ def _plain_form(value: Any) -> Any:
         raise _Unstorable(f"a {type(value).__name__} cannot be stored") from None
 
 
-def _are_none(found: list[Note]) -> bool:
+def _are_none(found: list[TypeNote]) -> bool:
     return found.count(None) == len(found)

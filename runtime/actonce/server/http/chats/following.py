@@ -129,7 +129,7 @@ class TurnFollower:
         if self.preface:
             yield preface
         try:
-            self._watches.callback(self._commands.watch_cut_off(self._conversation.guard, self._note_cut_off))
+            self._watches.callback(self._commands.watch_cut_off(self._conversation.guard, self._observe_cut_off))
             self._watch()
             keep_alive_at = self._wakeup.now() + KEEP_ALIVE_S
             while True:
@@ -171,7 +171,7 @@ class TurnFollower:
     def _is_cut_off(self) -> bool:
         return self._conversation.call.queries.is_cut_off(self._conversation.guard)
 
-    def _note_cut_off(self) -> None:
+    def _observe_cut_off(self) -> None:
         self._may_be_cut_off = True
         self._wakeup.wake()
 

@@ -13,12 +13,12 @@ from actonce.core.values.payloads import pack_payload
 from actonce.features.waits.calls import CallReply
 from actonce.server.http.bodies import Duration, TaskId
 from actonce.server.http.call import Call
-from actonce.server.http.msgpack_body import accepts_msgpack, with_notes
+from actonce.server.http.msgpack_body import accepts_msgpack, with_type_notes
 from actonce.server.http.places import of_task
 from actonce.server.http.responses import CROWDED, Error, Refused
 from actonce.server.http.route import WITH_MSGPACK, Answer, Route
-from actonce.server.http.routes.tasks import KEY, Notes, guard_of_task, read_wait_s
-from actonce_crdt import notes_of, parse_ref, unpack_value
+from actonce.server.http.routes.tasks import KEY, TypeNotes, guard_of_task, read_wait_s
+from actonce_crdt import parse_ref, type_notes_of, unpack_value
 from actonce_transports import HttpResponse
 
 WAIT_S = 10
@@ -35,7 +35,7 @@ class TaskCall(Struct, forbid_unknown_fields=True):
     key: Annotated[str | int, KEY]
     value: Any = None
     wait: Duration = None
-    notes: Notes = None
+    notes: TypeNotes = None
 
 
 class CallOutcome(TypedDict):
@@ -66,7 +66,9 @@ async def call_task(call: Call, body: TaskCall) -> HttpResponse:
     if wait_s and call.request.crowded:
         raise Refused(503, CROWDED)
     until = anyio.current_time() + wait_s
-    sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
+    sent = await call.work_on_body(
+        partial(with_type_notes, "the value", body.value, body.notes, is_trusted=call.is_admin)
+    )
     value = await call.work_on_body(partial(pack_payload, "the value", sent, fits=None))
     await call.command(partial(call.commands.call, task=body.task, name=body.name, value=value, key=body.key))
     reply = await _await_reply(call, body, until)
@@ -83,7 +85,7 @@ async def call_task(call: Call, body: TaskCall) -> HttpResponse:
 
 
 def _with_leaves(packed: bytes) -> tuple[Any, bytes]:
-    return unpack_value(packed), only_leaves(notes_of(packed))
+    return unpack_value(packed), only_leaves(type_notes_of(packed))
 
 
 async def _await_reply(call: Call, body: TaskCall, until: float) -> CallReply | None:

@@ -14,11 +14,11 @@ from actonce.rows import ListedSchedule, Scheduled
 from actonce.server.http.all_cells import merged_page
 from actonce.server.http.bodies import Duration, Time, shown_as
 from actonce.server.http.call import Call
-from actonce.server.http.msgpack_body import with_notes
+from actonce.server.http.msgpack_body import with_type_notes
 from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.places import by_filter
 from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
-from actonce.server.http.routes.tasks import Notes
+from actonce.server.http.routes.tasks import TypeNotes
 from actonce_transports import HttpResponse
 
 CHANGED = "Every member has read the change."
@@ -42,7 +42,7 @@ class NewSchedule(ScheduleName, kw_only=True):
     tz: Annotated[Any, shown_as(str, examples=["Europe/Berlin"])] = None
     missed: Annotated[Any, shown_as(Missed)] = None
     overlap: Annotated[Any, shown_as(Overlap)] = "skip"
-    notes: Notes = None
+    notes: TypeNotes = None
 
 
 class ScheduleChanged(TypedDict):
@@ -94,7 +94,7 @@ async def create_schedule(call: Call, body: NewSchedule) -> HttpResponse:
     payload = body.payload
     if body.notes is not None:
         payload = await call.work_on_body(
-            partial(with_notes, "the payload", payload, body.notes, is_trusted=call.is_admin)
+            partial(with_type_notes, "the payload", payload, body.notes, is_trusted=call.is_admin)
         )
     given = Arguments(
         name=body.name,
