@@ -16,7 +16,7 @@ from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("allow_races")]
 
-RARE = ("late submits", "late writes: Cell", "late writes: Tally", "late", "passes", "forgotten")
+RARE = ("late submits", "late writes: MemoryWrite", "late writes: Tally", "late", "passes", "forgotten")
 Patch = pytest.MonkeyPatch
 
 
