@@ -53,8 +53,9 @@ def test_every_invariant_has_its_assertion_its_checker_and_its_planted_bug():
     checkers = functions_in(SOURCE / "sim", SIMULATIONS)
     bugs = functions_in(SIMULATIONS)
     assert [int(number) for number, *_ in table] == list(Invariant)
-    for invariant, (_, _, module, checked_by, planted) in zip(Invariant, table, strict=True):
-        assert f"Invariant.{invariant.name}," in (SOURCE / module.strip("`")).read_text(encoding="utf-8")
+    for invariant, (_, _, assertion, checked_by, planted) in zip(Invariant, table, strict=True):
+        [module] = names(assertion)
+        assert f"Invariant.{invariant.name}," in (SOURCE / module).read_text(encoding="utf-8")
         assert set(names(checked_by)) <= checkers
         assert planted.strip("`") in bugs
 

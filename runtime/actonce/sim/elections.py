@@ -155,7 +155,7 @@ def linearizable(cluster: Cluster) -> Iterator[str]:
 
 
 def decided_before_acting(cluster: Cluster) -> Iterator[str]:
-    """No effect leaves, and no handler begins, in an epoch after a higher one was decided. A pause is no excuse."""
+    """No effect leaves in an epoch after a higher one was decided. A pause is no excuse."""
     decided: dict[str, tuple[int, float, str]] = {}
     for event in cluster.history.events:
         if event.what == "decided":

@@ -9,5 +9,5 @@
 | `barrier.py` | A run, before it begins, finishes a step or sends an effect |
 | `commits.py`, `sealing.py` | A guarded run, before it publishes entries or continues the run of another process |
 
-`minority.py` says when waiting is in vain. `runtime/docs/internals/protocol.md` lists every wait.
+`minority.py` says when waiting is in vain. `runtime/docs/internals/protocol.md` says who waits for whom.
 """
