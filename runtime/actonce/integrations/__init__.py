@@ -1,1 +1,1 @@
-"""Adapters for agent frameworks. Each needs an extra, and uses only what `actonce` exports."""
+"""Adapters for agent frameworks. Each needs an extra, and uses only the public API and `adapter_api.py`."""

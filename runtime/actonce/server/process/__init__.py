@@ -1,5 +1,5 @@
 """Handlers in worker processes, for kinds with `executor="process"`. See docs/internals/isolation.md.
 
 In the replica: `executor`, `pool`, `child`, `attempt`, `exclusive`, `operations`. In the worker: `supervisor`,
-`worker`, `link`, `context`, `memory`, `quota`. In both: `messages`, `errors`, `target`.
+`worker`, `link`, `backend`, `memory`, `quota`. In both: `messages`, `errors`, `target`.
 """

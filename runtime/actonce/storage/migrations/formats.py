@@ -7,6 +7,7 @@
 | 3              | 0.3.0          | It has those indexes, and SQLite overwrites what it deletes.              |
 | 4 to 6         | 0.4.0 to 0.8.0 | Only the entries are new.                                                 |
 | 7              | 0.9.0          | The archive has an index of attributes.                                   |
+| 8              | 1.0.0          | Only the entries are new.                                                 |
 
 The tools that verify, export or repair a journal never migrate it, since the release that wrote it may still need it.
 """
