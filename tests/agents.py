@@ -4,7 +4,6 @@ from functools import wraps
 from unittest.mock import patch
 
 from actonce import Agent
-from actonce.features.memory.races import Races
 
 DEFAULT_MODES = {"guard": "majority", "on_doubt": "pause"}
 
@@ -35,7 +34,8 @@ def in_modes(**modes):
 
 def races_allowed():
     """Return a block in which any task may pop and overwrite shared memory, as one that 0.9.0 has begun still may."""
-    return patch.object(Races, "_check", lambda *_, **__: None)
+    # It is patched by name, because replicas of 0.9.0 import this file too, and lack that module.
+    return patch("actonce.features.memory.races.Races._check", lambda *_, **__: None)
 
 
 def with_drawn_properties(sink):
