@@ -9,12 +9,14 @@ from tests.runtime.harness import dice
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, Deployment
 
+from actonce.model.errands import ERRAND
+from actonce.sim.archive_checkers import all_records
 from actonce.sim.cluster import simulate
 from actonce.sim.feed import FeedSink
-from actonce_crdt import is_moved
+from actonce_crdt import Task, is_moved
 
 PEOPLE = [*MOVING[:3], STAYING[0]]
-TEXTS = [f"text {PEOPLE[number % 4]} {number}" for number in range(60)]
+TEXTS = [f"text {PEOPLE[number % 4]} {number:02}" for number in range(60)]
 BAD = [(number + 0.5, f"bad{number}", len) for number in range(0, len(TEXTS), 6)]
 ITEMS = [item[1:] for item in sorted([(number, number, text) for number, text in enumerate(TEXTS)] + BAD)]
 
@@ -56,8 +58,13 @@ class Queue(Deployment):
             agent.source(listen)
         return agent
 
+    def texts_of_errands(self):
+        """The texts that the home cell has stored while their own cell was down. It keeps them as finished errands."""
+        tasks = [record for record in all_records(self.engine("a")) if isinstance(record, Task)]
+        return {text for text in TEXTS for task in tasks if task.kind == ERRAND and text.encode() in task.payload}
 
-@pytest.mark.seeds(quick=[1], slow=[2], soak=range(3, 40))
+
+@pytest.mark.seeds(quick=[1], slow=[2, 385658412], soak=range(3, 40))
 @pytest.mark.parametrize("source", ["listener", "poll"])
 @pytest.mark.modes(guard="available")
 def test_each_item_reaches_its_cell_once_and_in_order(source, seed):
@@ -75,9 +82,12 @@ def test_each_item_reaches_its_cell_once_and_in_order(source, seed):
         await splitting
         await home.sure(lambda: queue.acknowledged == len(ITEMS) and len(queue.posts) >= len(TEXTS))
         await anyio.sleep(1)
+        by_errand = queue.texts_of_errands()
         for index, person in enumerate(PEOPLE):
             assert [post.body for post in queue.posts if post.body.split()[1] == person] == TEXTS[index::4]
-            assert queue.holders(f"text {person} ") == list("de" if person in MOVING else "ab")
+            for text in TEXTS[index::4]:
+                holders = "deab" if text in by_errand else "de" if person in MOVING else "ab"
+                assert queue.holders(text) == list(holders)
         for number in range(0, len(TEXTS), 6):
             states = [queue.engine(name).ledger.task(f"chat/refused:bad{number}") for name in "ad"]
             assert [state.done.ok for state in states if state.done and not is_moved(state)] == [False]
