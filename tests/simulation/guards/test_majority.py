@@ -20,6 +20,7 @@ from tests.simulation.guards import planted_majority
 from tests.simulation.guards.planted_majority import ownership_off, scenario
 from tests.simulation.planted import only
 
+from actonce.core import invariants
 from actonce.core.settings import LAN
 from actonce.sim import run as sim_run
 from actonce.sim.disk_faults import Damage
@@ -148,6 +149,7 @@ def found(hunt: Hunt, seed: int, fault: str = "") -> list[str]:
         if fault:
             plant: Callable[[pytest.MonkeyPatch], None] = getattr(planted_majority, fault)
             plant(patch)
+            patch.setattr(invariants, "violated", lambda invariant, evidence: None)  # the checkers must notice it
         outcome = run_seed(seed, hunt.scenario, planted_majority.make_agent, hunt.plan)
     violations = [text for text in outcome.violations if hunt.owned or not text.startswith(sim_run.NOT_IN_TIME)]
     return [f"seed {seed}: {violation} (plan {to_json(outcome.plan)})" for violation in violations]
