@@ -14,6 +14,7 @@ from tests.simulation.quotas import limited
 from tests.simulation.quotas.limited import SETTINGS
 from tests.simulation.quotas.quota_work import Callers, check, held, used
 
+from actonce.core import invariants
 from actonce.model.quotas import Resource
 from actonce.sim.disk import Disk
 from actonce.sim.limit_checkers import PermitMonitor, conserved
@@ -278,6 +279,7 @@ def test_a_replica_that_lost_its_disk_is_another_holder() -> None:
 def test_a_giver_that_crashes_has_not_kept_what_it_gave(hasty: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if hasty:
         limited.given_and_kept(monkeypatch)
+        monkeypatch.setattr(invariants, "violated", lambda invariant, evidence: None)  # or the gift would never leave
     monkeypatch.setattr(Disk, "crash", lose_all)
 
     async def scenario() -> list[str]:
