@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection
 from actonce.core import invariants
 from actonce.core.invariants import Invariant
 from actonce.core.ownership import Member
+from actonce.core.settings import PRESETS
 from actonce.core.world import World
 from actonce.guards.electorate import Electorate
 from actonce.guards.turn_grants import TurnGrants
@@ -27,6 +28,13 @@ from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Grant, TaskState
 from actonce_crdt.task import voter_of
+
+UNKNOWN_WINDOW_S = max(preset.contact_window_s for preset in PRESETS.values())
+"""The contact window that a voter assumes for a holder which it has not met since its own start.
+
+That holder may have another preset than ours, and may still rely on an answer of our earlier process or of the voter
+whose place we have taken.
+"""
 
 
 class Voting:
@@ -226,10 +234,11 @@ class Voting:
     def _lease_ends(self, other: Member) -> float:
         peer = self._membership.peers.get(other.name)
         since = max(self._started, self._electorate.adopted_at)
-        window = 0.0
+        window = UNKNOWN_WINDOW_S
         if peer is not None and peer.member == other:
             since = max(since, peer.beat_at)
-            window = peer.metadata.contact_window_s if peer.metadata is not None else 0.0
+            if peer.metadata is not None:
+                window = peer.metadata.contact_window_s
         settings = self._membership.settings
         announced_s = window * (1 + settings.clock_rate_error_max) + settings.tick_s
         return since + max(self._electorate.lease_s, announced_s)

@@ -3,6 +3,7 @@
 import asyncio
 import re
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -11,7 +12,9 @@ from tests.simulation.guards.planted_majority import ownership_off
 from tests.simulation.voters import Voters
 
 from actonce import NonRetryable
+from actonce.core.settings import LAN, WAN
 from actonce.facade.status.elections import guard_facts
+from actonce.guards import voting
 from actonce_crdt import Claim, Done
 
 
@@ -51,6 +54,41 @@ def test_a_voter_counts_down_the_lease_that_it_waits_for():
         assert left_s() == [pytest.approx(before_s - 0.4, abs=0.15)]
 
     run(scenario)
+
+
+async def overlap_after_the_voters_restart():
+    """Return for how long a holder with the preset `wan` may still act after voters with `lan` have replaced it."""
+    mesh = Voters(work)
+    mesh.settings = WAN
+    mesh.start("a", new=True)
+    mesh.settings = LAN
+    mesh.start("b")
+    mesh.start("c")
+    await mesh.sure(lambda: all(len(voters_of(engine)) == 3 for engine in mesh.live()), 60)
+    await mesh.lapse(15)
+    task = mesh.begin()
+    await mesh.sure(lambda: mesh.runs == ["a"])
+    mesh.isolate("a")
+    for name in "bc":
+        mesh.kill(name)
+        mesh.start(name)
+    holder = mesh.engine("a")
+    await mesh.sure(lambda: any(grant.claimant != "a" for grant in mesh.state(task, "b").grants), 60)
+    return holder.majority.until(SimpleNamespace(task=task, epoch=mesh.state(task, "a").epoch)) - holder.world.now()
+
+
+def voters_of(engine):
+    version = engine.electorate.version
+    return version.voters if version is not None and engine.electorate.votes else ()
+
+
+def test_restarted_voters_outwait_a_holder_with_a_longer_preset():
+    assert run(overlap_after_the_voters_restart) < 0
+
+
+def test_restarted_voters_that_assume_their_own_window_are_caught(bug_patch):
+    bug_patch.setattr(voting, "UNKNOWN_WINDOW_S", 0.0)
+    assert run(overlap_after_the_voters_restart) > 0
 
 
 def test_grants_of_another_roster_with_the_same_number_decide_nothing():

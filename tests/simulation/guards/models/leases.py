@@ -19,8 +19,8 @@ Assumed:
 
 - While the holder's clock advances by 1 s, the voter's advances by at most 1 + `clock_rate_error_max` s. In particular,
   the holder's clock keeps running while its process or its machine is frozen.
-- The voter's own lease is long enough for the holder's contact window, as it is when all have the same settings. Or
-  else the voter has met the holder since it started, for it keeps an announced window only in memory.
+- The holder's contact window is no longer than the voter's own or than that of a preset. Or else the voter has met the
+  holder since it started, for it keeps an announced window only in memory.
 - Before a voter of a later roster adopts that roster, the shared voter has accepted it (`handover.py`), and its answers
   from then on do not count for the holder (`Electorate.closed`).
 
@@ -42,6 +42,7 @@ from tests.simulation.guards.models.replica import JOURNAL, Replica, activation,
 
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
+from actonce.guards.voting import UNKNOWN_WINDOW_S
 from actonce.mesh.wire.messages import Heartbeat
 from actonce_crdt import Claim, Grant
 
@@ -63,6 +64,7 @@ class Rule(NamedTuple):
     waits_for_the_lease: bool = True
     allows_for_drift: bool = True
     respects_a_longer_window: bool = True
+    allows_for_an_unknown_window: bool = True
     waits_after_a_restart: bool = True
     waits_after_a_new_roster: bool = True
     mutes_until_the_disk: bool = True
@@ -71,7 +73,7 @@ class Rule(NamedTuple):
     # The product does not enforce these. They are the assumptions and the limit in the module's docstring.
     drift_is_bounded: bool = True
     clock_runs_in_a_freeze: bool = True
-    has_met_the_holder: bool = True
+    has_met_a_holder_beyond_the_presets: bool = True
     sends_at_the_gate: bool = True
 
 
@@ -85,6 +87,7 @@ class Bound(NamedTuple):
 
 SAME_SETTINGS = Bound(holder_window_s=3, voter_window_s=3)
 LONGER_WINDOW = Bound(holder_window_s=3, voter_window_s=1)
+BEYOND_THE_PRESETS = Bound(holder_window_s=4, voter_window_s=1)
 GATE_BOUNDS = {
     "the-same-settings": SAME_SETTINGS,
     "the-holder-has-a-longer-window": LONGER_WINDOW,
@@ -97,6 +100,7 @@ WEAKER_RULES = {
     "a voter does not wait for the lease": (Rule(waits_for_the_lease=False), SAME_SETTINGS),
     "the lease is no longer than the window": (Rule(allows_for_drift=False), SAME_SETTINGS),
     "a voter ignores the window that the holder has announced": (Rule(respects_a_longer_window=False), LONGER_WINDOW),
+    "a voter takes an unknown window for its own": (Rule(allows_for_an_unknown_window=False), LONGER_WINDOW),
     "a voter does not wait after a restart": (Rule(waits_after_a_restart=False), SAME_SETTINGS),
     "a voter does not wait after it has adopted a roster": (Rule(waits_after_a_new_roster=False), SAME_SETTINGS),
     "a voter answers while its grant is being written": (Rule(mutes_until_the_disk=False), SAME_SETTINGS),
@@ -104,7 +108,10 @@ WEAKER_RULES = {
     "the holder counts an answer before it has read the voter": (Rule(reads_what_the_voter_had=False), SAME_SETTINGS),
     "not promised: the voter's clock is too fast": (Rule(drift_is_bounded=False), SAME_SETTINGS),
     "not promised: the holder's clock stops in a freeze": (Rule(clock_runs_in_a_freeze=False), SAME_SETTINGS),
-    "not promised: a voter has not met a holder with a longer window": (Rule(has_met_the_holder=False), LONGER_WINDOW),
+    "not promised: a voter has not met a holder whose window is longer than any preset's": (
+        Rule(has_met_a_holder_beyond_the_presets=False),
+        BEYOND_THE_PRESETS,
+    ),
     "not promised: the holder freezes behind the gate": (Rule(sends_at_the_gate=False), SAME_SETTINGS),
 }
 
@@ -196,11 +203,14 @@ def after_answer(rule, holder, answer):
 @cache
 def after_vote(rule, bound, voter):
     """Return the voter after it has granted the successor's claim, or None if it refuses."""
-    has_met = rule.has_met_the_holder or voter.beat_at > LONG_AGO
-    is_window_known = has_met and rule.respects_a_longer_window and rule.allows_for_drift
-    peer = peer_of(HOLDER, beat_at=voter.beat_at, contact_window_s=bound.holder_window_s * is_window_known)
+    must_have_met = rule.has_met_a_holder_beyond_the_presets and bound.holder_window_s > UNKNOWN_WINDOW_S
+    has_met = must_have_met or voter.beat_at > LONG_AGO
+    window_s = bound.holder_window_s if has_met else None
+    if not (rule.respects_a_longer_window and rule.allows_for_drift and (has_met or rule.allows_for_an_unknown_window)):
+        window_s = 0.0
+    peers = [] if window_s is None else [peer_of(HOLDER, beat_at=voter.beat_at, contact_window_s=window_s)]
     settings = settings_of(bound.voter_window_s)
-    replica = Replica(VOTER, rosters=ROSTERS, task=contested_task(), peers=[peer], settings=settings)
+    replica = Replica(VOTER, rosters=ROSTERS, task=contested_task(), peers=peers, settings=settings)
     replica.voting._started = voter.started
     replica.electorate.adopted_at = voter.adopted_at
     if not rule.allows_for_drift:
