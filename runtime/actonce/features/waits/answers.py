@@ -185,6 +185,18 @@ class Answers:
         consumed = {signal.id for signal in answers if pack_value([signal.key]) in results}
         return len({signal.id for signal in answers} - consumed)
 
+    # After an answer is stored
+
+    def for_same_question(self, answer: Signal) -> list[Signal]:
+        """Return all answers that count for the question which this one answers, or none if it is void."""
+        answers_by_wait = (self._valid_answers(wait.since_ms) for wait in reversed(self._begun))
+        return next((answers for answers in answers_by_wait if answer in answers), [])
+
+    def may_take(self, standing: Sequence[Condition], answer: Signal) -> bool:
+        """Whether one of these `standing_waits` could still take this answer. An id takes only one value."""
+        is_id_used = any(map(self._mailbox.was_taken, self._mailbox.with_id(self._name, answer.id)))
+        return not is_id_used and any(answer in self._valid_answers(wait.since_ms) for wait in standing)
+
     # When a signal arrives
 
     @property
