@@ -1,4 +1,4 @@
-"""Refuses a write to shared memory that two tasks at once would get wrong. Pure.
+"""Refuses a write to shared memory that two tasks at once would get wrong.
 
 Two deposits both read a balance of 0, and each writes its own sum, so one of them is lost. Two orders both pop the
 first voucher. Either needs two tasks at the same moment, which a test seldom has. So the write is refused whether or
@@ -12,15 +12,21 @@ There are two rules. A *place* is a register, or a field of a map.
 
 Asking whether a place exists is no read of its value, so that a task can fill a cache. Neither rule applies to a name
 with a merge function, since that decides what becomes of two writes.
+
+A counter or a set loses no update, so neither is refused. But two tasks that check one and then change it can both
+pass the check. That is wrong for a spending limit and harmless for a statistic, and only the program's author knows
+which it is. So the log says it, once for each kind.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextvars import ContextVar
 from enum import Enum, auto
 
 from actonce.core.errors import MemoryInvalid, NonRetryable
+from actonce.features.memory.scopes import is_scoped
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 
@@ -28,9 +34,9 @@ last_write_wins: ContextVar[bool] = ContextVar("actonce_last_write_wins", defaul
 """Set by an adapter around the writes to a framework's store, whose users expect the later write to win."""
 
 _OVERWRITE = (
-    "{what} is overwritten after it was read, so of two tasks at once, one would lose its update. To add, use "
-    "ctx.memory.counter. Otherwise keep the value in ctx.conversation, give the kind concurrency=1, or declare "
-    "@agent.merge({name!r}). To fill a cache, ask `if key not in cache` and not for the value"
+    "{what} is overwritten after it was read, so of two tasks at once, one would lose its update. Keep the value in "
+    "ctx.conversation, give the kind concurrency=1, or declare @agent.merge({name!r}). To add without checking the "
+    "sum, use ctx.memory.counter. To fill a cache, ask `if key not in cache` and not for the value"
 )
 _TAKE = (
     "{what} is taken from shared memory, so two tasks at once could get the same one. Give the kind a conversation= "
@@ -40,6 +46,12 @@ _WAIT = (
     "{what} is read before a durable wait and changed in the same task. A waiting task gives up its place under "
     "concurrency=, so another one could use the same value. Read and change it after the last wait, or in a child task"
 )
+_CHECK = (
+    "kind %r reads the shared %s %r and changes it too. Two tasks at once read the same value, so both can pass a "
+    "limit or claim the same thing. If that matters, keep the value in ctx.conversation, or give the kind concurrency=1"
+)
+
+log = logging.getLogger("actonce.handlers")
 
 
 class MemoryRefused(MemoryInvalid, NonRetryable):
@@ -56,18 +68,25 @@ class Read(Enum):
 class Races:
     """What one run has read of shared memory, and whether it may change that. Any thread."""
 
-    def __init__(self, run: Run, agent: Agent, replayed_read: Callable[[str, str], Read | None]) -> None:
+    def __init__(
+        self, run: Run, agent: Agent, replayed_read: Callable[[str, str], Read | None], warned_kinds: set[str]
+    ) -> None:
         """
         Args:
             replayed_read: tells whether a step that this run has replayed had read the value of a name and a field.
+            warned_kinds: those whose checks this replica has warned of. All its runs share the set.
         """
         self._run = run
         self._agent = agent
         self._replayed_read = replayed_read
+        self._warned_kinds = warned_kinds
         self.reads: dict[tuple[str, str], Read] = {}
         """The run's own reads of stored values, by name and field. The field of a register is ""."""
         self._changed = ""
         """Describes something that the run has changed, and that only its limit on concurrency protects."""
+        self._read_tallies: set[str] = set()
+        self._changed_tallies: set[str] = set()
+        """The names of the counters and sets, or *tallies*, that the run has read and changed."""
 
     def changes(self, name: str, field: str, *, deletes: bool) -> None:
         """Check a write to a place, or its deletion. Raises `MemoryRefused`."""
@@ -79,6 +98,25 @@ class Races:
     def pops(self, name: str) -> None:
         """Check the removal of a stored item from a list. Raises `MemoryRefused`."""
         self._check(f"an item of {name!r}", name, takes=True, spans_wait=False)
+
+    def reads_tally(self, what: str, name: str) -> None:
+        """Note a read of a counter or a set. `what` is one of those two words."""
+        self._read_tallies.add(name)
+        if name in self._changed_tallies:
+            self._warn_of_check(what, name)
+
+    def changes_tally(self, what: str, name: str) -> None:
+        """Note a change to a counter or a set."""
+        self._changed_tallies.add(name)
+        if name in self._read_tallies:
+            self._warn_of_check(what, name)
+
+    def _warn_of_check(self, what: str, name: str) -> None:
+        spec = self._run.spec
+        is_alone = spec.concurrency is not None and spec.concurrency.limit == 1
+        if not (spec.kind in self._warned_kinds or is_scoped(name) or is_alone or self._is_lone_occurrence()):
+            self._warned_kinds.add(spec.kind)
+            log.warning(_CHECK, spec.kind, what, name)
 
     def wait_begins(self) -> None:
         """Check that the run may give up its place among the tasks of its kind. Raises `MemoryRefused`."""

@@ -9,6 +9,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce import Concurrency
 from actonce.model.run import RULES_VERSION
+from actonce.testing import Harness
 
 ONE_FOR_EACH_USER = Concurrency(1, key=lambda user: user)
 
@@ -494,3 +495,70 @@ def test_a_correct_program_is_not_stopped(run_agent, program, crashes):
     if crashes:
         bot.crash("before return job")
     assert bot.submit("job").result(within="2h") is True
+
+
+# Counters and sets
+
+
+def check_a_limit(memory):
+    if memory.counter("spent").value < 100:
+        memory.counter("spent").add(60)
+
+
+def add_and_then_check(memory):
+    memory.counter("spent").add(60)
+    return memory.counter("spent").value <= 100
+
+
+def claim_a_member(memory):
+    if "order-7" not in memory.set("paid"):
+        memory.set("paid").add("order-7")
+
+
+def count_the_seats(memory):
+    if len(memory.set("guests")) < 1:
+        memory.set("guests").add("ann")
+
+
+def only_add(memory):
+    memory.counter("spent").add(60)
+    memory.set("paid").add("order-7")
+    memory.set("paid").discard("order-6")
+
+
+def read_others(memory):
+    memory.counter("reports").add(1)
+    return [memory.counter("spent").value, sorted(memory.set("paid"))]
+
+
+def warnings_of(work, caplog, store="memory", **options):
+    agent = new_agent("shop")
+
+    @agent.task("pay", **options)
+    async def pay(ctx, user):
+        return work(getattr(ctx, store))
+
+    with Harness(agent) as bot:
+        for user in ("ann", "bob"):
+            bot.submit("pay", user).result()
+    return [text for text in caplog.messages if "both can pass a limit" in text]
+
+
+@pytest.mark.parametrize("work", [check_a_limit, add_and_then_check, claim_a_member, count_the_seats])
+def test_the_log_warns_once_of_a_check_that_two_tasks_can_pass(work, caplog):
+    (warning,) = warnings_of(work, caplog)
+    assert warning.startswith("kind 'pay' reads the shared ")
+
+
+@pytest.mark.parametrize(
+    ("work", "options"),
+    [
+        (only_add, {}),
+        (read_others, {}),
+        (check_a_limit, {"concurrency": 1}),
+        (claim_a_member, {"concurrency": ONE_FOR_EACH_USER}),
+        (check_a_limit, {"store": "conversation", "conversation": lambda user: "all"}),
+    ],
+)
+def test_no_warning_without_such_a_check(work, options, caplog):
+    assert warnings_of(work, caplog, **options) == []
