@@ -51,5 +51,5 @@ class _EagerMethod:
     def __call__(self, instance: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         coroutine = cast("CoroutineType[Any, Any, Any]", self._method(instance, *args, **kwargs))
         coroutine.__qualname__ = self._method.__qualname__  # for Python's warning that it was never awaited
-        instance._backend.coroutines.add(self._method.__name__, coroutine)
-        return coroutine
+        watched: Coroutine[Any, Any, Any] = instance._backend.coroutines.add(self._method.__name__, coroutine)
+        return watched

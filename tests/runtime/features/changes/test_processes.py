@@ -51,8 +51,8 @@ def test_a_changed_closure_and_a_forgotten_await_fail_in_a_worker(tmp_path):
     expected = {
         "step": "variable `cart` through a closure",
         "effect": "variable `cart` through a closure",
-        "await": "the handler has returned without awaiting",
-        "await in step": "step 'draw' has returned without awaiting",
+        "await": "the handler has gone on without awaiting",
+        "await in step": "step 'draw' has gone on without awaiting",
         "nothing": "'result': 'done'",
     }
     with Rig(fixtures=PROGRAM, folder=tmp_path) as rig:

@@ -1,6 +1,7 @@
-"""A task fails if its handler returns without awaiting a call of `ctx`."""
+"""A task fails if its handler goes on or returns without awaiting a call of `ctx`."""
 
 import asyncio
+import inspect
 from contextlib import suppress
 
 import pytest
@@ -32,12 +33,76 @@ def outcome(job):
 @pytest.mark.parametrize("method", CALLS)
 def test_a_forgotten_await_fails_the_task(method):
     async def job(ctx, payload):
-        CALLS[method](ctx)
+        kept = CALLS[method](ctx)  # noqa: F841
         for _ in range(100):
             await ctx.now()
 
-    with pytest.raises(TaskFailed, match=f"the handler has returned without awaiting .* `{method}`.*add `await`"):
+    with pytest.raises(TaskFailed, match=f"the handler has .* without awaiting .* `{method}`.*add `await`"):
         outcome(job)
+
+
+async def drops_the_wait(ctx, payload):
+    ctx.wait_for("approval")
+    await ctx.post("out", "pay")
+
+
+async def drops_a_sleep(ctx, payload):
+    ctx.sleep("30d")
+    await ctx.effect("charge", ctx.post, "out", "pay")
+
+
+async def branches_on_the_wait(ctx, payload):
+    if ctx.wait_for("approval"):
+        await ctx.post("out", "pay")
+
+
+async def branches_on_a_variable(ctx, payload):
+    is_approved = ctx.wait_for("approval", timeout="2d")
+    if not is_approved:
+        return
+    await ctx.post("out", "pay")
+
+
+async def branches_on_a_step(ctx, payload):
+    is_in_stock = ctx.step("stock", bool)
+    if is_in_stock:
+        await asyncio.gather(ctx.post("out", "pay"))
+
+
+async def catches_the_error(ctx, payload):
+    if ctx.wait_for("approval"):
+        with suppress(Exception):
+            await ctx.post("out", "pay")
+        await ctx.post("out", "pay in another way")
+
+
+def paid_by(job):
+    with Harness(release(job)) as bot:
+        task = bot.submit("job")
+        with pytest.raises(TaskFailed, match="add `await`"):
+            task.result(within="1d")
+        return bot.posts()
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        drops_the_wait,
+        drops_a_sleep,
+        branches_on_the_wait,
+        branches_on_a_variable,
+        branches_on_a_step,
+        catches_the_error,
+    ],
+)
+def test_the_handler_does_not_act_after_a_forgotten_await(job):
+    assert paid_by(job) == []
+
+
+@pytest.mark.parametrize(("use", "job"), [("dropped", drops_the_wait), ("tested", branches_on_a_variable)])
+def test_without_the_proxy_it_pays(bug_patch, use, job):
+    bug_patch.setattr(Coroutines, use, lambda *_: None)
+    assert paid_by(job) == ["pay"]
 
 
 async def leaves_a_task_behind(ctx, payload):
@@ -122,7 +187,7 @@ def sync_handler(ctx, payload):
 
 @pytest.mark.parametrize("job", [async_handler, sync_handler])
 def test_a_step_that_forgets_one_fails_before_a_replay_could_skip_it(job):
-    with pytest.raises(TaskFailed, match="step 'notify' has returned without awaiting"):
+    with pytest.raises(TaskFailed, match=r"step 'notify' has .* without awaiting"):
         outcome(job)
 
 
@@ -166,6 +231,43 @@ async def times_out(ctx):
         await asyncio.wait_for(ctx.step("slow", asyncio.sleep, 60), 1)
 
 
+async def awaits_an_optional_call(ctx):
+    call = ctx.step("one", str) if ctx.attempt else None
+    if call:
+        await call
+    await ctx.post("out", 1)
+
+
+async def filters_its_calls(ctx):
+    calls = [ctx.step("one", lambda: ctx.post("out", 1)), None, ctx.step("two", str)]
+    await asyncio.gather(*filter(None, calls))
+    await ctx.post("out", 2)
+
+
+async def starts_an_optional_call_as_a_task(ctx):
+    call = ctx.step("one", str)
+    task = asyncio.create_task(call) if call else None
+    await ctx.post("out", 1)
+    await task
+
+
+async def makes_the_wait_before_its_question(ctx):
+    answer = ctx.wait_for("go", timeout="1h")
+    await ctx.post("out", 1)
+    await ctx.first(answer=answer, late=ctx.sleep("1m"))
+
+
+async def is_passed_to_a_library(ctx):
+    class Lazy:
+        def __await__(self):
+            return (yield from ctx.step("two", str).__await__())
+
+    call = ctx.step("one", str)
+    assert all(is_one(call) for is_one in (inspect.iscoroutine, asyncio.iscoroutine, inspect.isawaitable))
+    await asyncio.shield(call)
+    await Lazy()
+
+
 async def emits(ctx):
     ctx.emit("hello")
     ctx.set_attributes(stage="done")
@@ -186,6 +288,11 @@ async def has_a_step_return_the_call(ctx):
         cancels_a_task_at_once,
         closes_what_it_does_not_need,
         times_out,
+        awaits_an_optional_call,
+        filters_its_calls,
+        starts_an_optional_call_as_a_task,
+        makes_the_wait_before_its_question,
+        is_passed_to_a_library,
         emits,
         has_a_step_return_the_call,
     ],
