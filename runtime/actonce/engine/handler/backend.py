@@ -24,7 +24,7 @@ from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.steps.calls import Call, is_on_loop
 from actonce.features.steps.coroutines import Coroutines
-from actonce.features.steps.functions import run_from_thread
+from actonce.features.steps.functions import check_function, run_from_thread
 from actonce.features.steps.options import Step
 from actonce.features.waits.api import SyncWaitRunner
 from actonce.features.waits.deadlines import Until
@@ -174,6 +174,7 @@ class LocalBackend:
 
     def step(self, name: str | Step, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Pending:
         self._passed_on(fn, args, kwargs)
+        check_function("step", name.name if isinstance(name, Step) else name, fn)
         return _Step(self, self.calls.steps.declare(name, fn, args, kwargs))
 
     def effect(

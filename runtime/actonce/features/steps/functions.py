@@ -19,7 +19,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from actonce.core.blocks import contextmanager
-from actonce.core.errors import ConfigError, GateClosed
+from actonce.core.errors import CallInvalid, GateClosed
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import return_type
 from actonce.core.world import RunAsync
@@ -175,7 +175,7 @@ def note_call(*, is_write: bool = False) -> None:
 
 
 def check_has_position(call: str) -> None:
-    """Raise `ConfigError` if the order of the calls cannot identify this one. Call it for a call without a key.
+    """Raise `CallInvalid` if the order of the calls cannot identify this one. Call it for a call without a key.
 
     A call without a key takes an unused record of its name, by order if none has its input. Suppose that two nodes of a
     graph each make the step "ask", and that a replay skips the first node. The second node's step could then get the
@@ -185,7 +185,25 @@ def check_has_position(call: str) -> None:
         call: describes the call in the error.
     """
     if skippable.get() and not inside.get():
-        raise ConfigError(f"{call} needs a key in {skippable.get()}, which a replay of the handler may skip")
+        raise CallInvalid(f"{call} needs a key in {skippable.get()}, which a replay of the handler may skip")
+
+
+def check_function(method: str, name: str, fn: object) -> None:
+    """Raise `CallInvalid` unless `ctx.step` or `ctx.effect` was given a function.
+
+    `ctx.effect("pay", pay(order))` has paid before we see it, and each retry of its task would pay again.
+    """
+    if callable(fn):
+        return
+    if isinstance(fn, Coroutine):
+        fn.close()
+        outcome = "Your call of the async function has not run"
+    else:
+        outcome = "If you have called the function, it has already run, and nothing has recorded that"
+    raise CallInvalid(
+        f"{method} {name!r} needs a function, not {type(fn).__name__}: write `ctx.{method}({name!r}, function, "
+        f"argument)` instead of `ctx.{method}({name!r}, function(argument))`. {outcome}"
+    )
 
 
 async def call(

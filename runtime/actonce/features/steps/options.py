@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, TypedDict, TypeForm, Unpack, overload
 
 from actonce.core.durations import Duration
-from actonce.core.errors import ConfigError
+from actonce.core.errors import CallInvalid
 from actonce.core.naming import is_key_text, key_text, parse_duration_s
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.features.replay.records import bounded
@@ -73,7 +73,7 @@ class Step[Returns = Any]:
     ) -> None:
         check_step_name(name)
         if type(retries) is not int or retries < 0:
-            raise ConfigError(f"step {name!r}: retries must be a whole number from 0, not {retries!r}")
+            raise CallInvalid(f"step {name!r}: retries must be a whole number from 0, not {retries!r}")
         if retry_on is not Exception:
             _check_retry_on(name, retry_on)
         self.name = name
@@ -93,9 +93,9 @@ class Step[Returns = Any]:
 
 
 def check_step_name(name: object, *, what: str = "a step") -> None:
-    """Raise `ConfigError` unless this can name a step or an effect."""
+    """Raise `CallInvalid` unless this can name a step or an effect."""
     if not is_key_text(name) or len(name.encode()) > KEY_BYTES_MAX:
-        raise ConfigError(f"{name!r} cannot name {what}: use printable text of at most {KEY_BYTES_MAX} bytes")
+        raise CallInvalid(f"{name!r} cannot name {what}: use printable text of at most {KEY_BYTES_MAX} bytes")
 
 
 def keyed_name(step: Step) -> str:
@@ -114,7 +114,7 @@ def _check_retry_on(name: str, rule: object) -> None:
         return
     for error_class in rule if isinstance(rule, tuple) else (rule,):
         if not (isinstance(error_class, type) and issubclass(error_class, Exception)):
-            raise ConfigError(
+            raise CallInvalid(
                 f"step {name!r}: retry_on must be an exception class, a tuple of them or a function, not {rule!r}"
             )
 

@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
-from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge
+from actonce.core.errors import CallInvalid, PayloadInvalid, PayloadTooLarge
 from actonce.features.replay.recorded import substep_name
 from actonce.features.steps.functions import inside, within
 from actonce.features.steps.options import Step
@@ -48,9 +48,9 @@ async def perform_substep(
     """See `Context.substep`. `step` and `has_step` are that context's methods."""
     enclosing = inside.get()
     if not enclosing:
-        raise ConfigError("ctx.substep belongs inside a step: use ctx.step here")
+        raise CallInvalid("ctx.substep belongs inside a step: use ctx.step here")
     if key is None:
-        raise ConfigError("ctx.substep needs a key that stands for its input")
+        raise CallInvalid("ctx.substep needs a key that stands for its input")
     options = Step(substep_name(enclosing), key=key, returns=Any)
     with within(""):  # a step cannot begin inside another one
         recorded = await step(options, _constant, None) if await has_step(options) else None

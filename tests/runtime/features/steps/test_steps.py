@@ -217,7 +217,7 @@ def test_changed_code_keeps_what_it_can_if_it_adapts() -> None:
             "the result of step 'draft' cannot be stored: result: set is not JSON-like. Convert it to a list, a dict "
             "or text, or, if it is a set or a path, put it into a dataclass",
         ),
-        ("nested", "ConfigError: step 'inner' begins inside step 'outer': a step cannot hold another one"),
+        ("nested", "CallInvalid: step 'inner' begins inside step 'outer': a step cannot hold another one"),
         (
             "a a a#2",
             "KeyReused: two steps would be called 'a#2', as a name that comes again is: give each its own name",
@@ -226,7 +226,7 @@ def test_changed_code_keeps_what_it_can_if_it_adapts() -> None:
             "a#2 a a",
             "KeyReused: two steps would be called 'a#2', as a name that comes again is: give each its own name",
         ),
-        ("no name", "ConfigError: '' cannot name a step: use printable text of at most 200 bytes"),
+        ("no name", "CallInvalid: '' cannot name a step: use printable text of at most 200 bytes"),
     ],
 )
 def test_what_cannot_be_a_step(what: str, error: str) -> None:
