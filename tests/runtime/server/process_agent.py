@@ -389,3 +389,16 @@ def merge(ctx, price: Price):
 async def regret(ctx, failure):
     ctx.emit("listening")
     return [failure.error, repr([*failure.messages, await ctx.next_message()])]
+
+
+@agent.task("calls-the-function", executor="process")
+async def calls_the_function(ctx, payload):
+    await getattr(ctx, payload["method"])("pay", mark(payload["path"]))
+
+
+@agent.task("returns-a-coroutine", executor="process", on_doubt="skip")
+async def returns_a_coroutine(ctx, payload):
+    async def pay():
+        return asyncio.sleep(0)
+
+    await ctx.effect("pay", pay)

@@ -318,3 +318,15 @@ def test_the_simulator_calls_the_handler_itself():
         assert lab.engine("a").ledger.task("tree/1").done.ok
 
     run(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+async def test_a_called_function_and_a_returned_coroutine_fail_the_task_at_once(tmp_path):
+    async with start(tmp_path) as replica:
+        for method in ("step", "effect"):
+            with pytest.raises(TaskFailed, match="it has already run"):
+                await result(replica, "calls-the-function", {"method": method, "path": str(tmp_path / method)})
+            assert (tmp_path / method).read_text() == "x"
+        with pytest.raises(TaskFailed, match="add `await`"):
+            await result(replica, "returns-a-coroutine")

@@ -6,10 +6,10 @@ stored. No class is rebuilt: the first run and every replay get the same `Fields
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any
 
-from actonce.core.errors import PayloadInvalid, told
+from actonce.core.errors import CallInvalid, PayloadInvalid, told
 from actonce.core.values.annotations import is_model
 from actonce.core.values.exact.leaves import EnumNeedsType
 from actonce.core.values.exact.notes import (
@@ -49,6 +49,21 @@ class Fields(dict[Any, Any]):
         if name not in self:
             raise AttributeError(f"the effect's stored result has no field {name!r}, and no methods of its class")
         return self[name]
+
+
+def check_no_coroutine(result: object) -> None:
+    """Raise `CallInvalid` if a function's result, or one of its items, is a coroutine.
+
+    Any other result that cannot be stored counts as done. But `return client.post(...)` of an async client has sent
+    nothing. The error is no refusal either, since `return response.json()` may lack its `await` after the request.
+    """
+    items = result.values() if isinstance(result, dict) else result if isinstance(result, list | tuple) else [result]
+    coroutines = [item for item in items if isinstance(item, Coroutine)]
+    for coroutine in coroutines:
+        coroutine.close()
+    if coroutines:
+        name = getattr(coroutines[0], "__qualname__", type(coroutines[0]).__name__)
+        raise CallInvalid(f"the function has returned a coroutine of `{name}`, which has not run: add `await`")
 
 
 def pack_objects(receipt: object, *, is_legacy: bool) -> Packed:

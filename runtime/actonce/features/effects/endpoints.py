@@ -30,6 +30,7 @@ from actonce.core.sink import (
     paused_until,
     shorten,
 )
+from actonce.core.values.receipts import check_no_coroutine
 from actonce_crdt import Json
 
 
@@ -127,6 +128,7 @@ class EndpointPool:
             try:
                 with _ReportToBreaker(self, endpoint):
                     receipt: Json = await endpoint.sink.publish(body, _sink_key(endpoint.sink, key), fence, gate)
+                    check_no_coroutine(receipt)
                     endpoint.rejected.clear()
                     return receipt
             except SinkRefused as refusal:
