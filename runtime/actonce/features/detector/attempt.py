@@ -29,6 +29,7 @@ from actonce.features.detector import messages
 from actonce.features.detector.graphs import GRAPHS, watch_graphs
 from actonce.features.detector.patches import warning_patches
 from actonce.features.detector.places import Place, places_from
+from actonce.features.detector.stray_writes import watch_stray_writes
 from actonce.features.detector.uses import AUDITED, Use, blamed, use_of
 from actonce.features.detector.variables import Variables
 from actonce.features.detector.writes import Writes
@@ -64,7 +65,10 @@ def handler_of(run: Run) -> Callable[..., Any]:
         warning_patches.allow()
     if GRAPHS in sys.modules and warning_patches.are_allowed:
         watch_graphs(spec.kind)
-    return spec.handler if spec.report is None else Detector(run, spec.report).watching(spec.handler)
+    if spec.report is None:
+        watch_stray_writes(spec.handler)
+        return spec.handler
+    return Detector(run, spec.report).watching(spec.handler)
 
 
 class Detector:

@@ -33,6 +33,14 @@ def outside_step(use: Use, lines: list[Place], *, is_async: bool) -> tuple[Place
     return line, f"{line} {use.value} outside a step{where}, and a replay does that again. {cure}. {_OTHERWISE}"
 
 
+def stray_write(line: Place) -> str:
+    """The message for a write outside a step in production. It quotes no source, which may hold a credential."""
+    return (
+        f"{line} sends a request outside any step or effect, so each replay and retry sends it again. Move it into a "
+        f"function, and pass that to `ctx.effect`, or to `ctx.step` if it changes nothing. {_OTHERWISE}"
+    )
+
+
 def lost_change(line: Place, step: str, variable: str, *, is_data: bool, is_async: bool) -> str:
     """The message for a step that changes a variable of the handler, or an object in it.
 

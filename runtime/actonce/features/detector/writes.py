@@ -17,6 +17,12 @@ _METERING = "actonce.integrations.metering"
 """It wraps `send` of httpx for the whole process, so it also stands between the app and its own requests."""
 
 
+def line_of_write(stack: list[Place]) -> Place | None:
+    """Return the app's line that has made the write with this stack, or None if no line is to blame."""
+    lines = blamed(Use.NETWORK, [one for one in stack if not one.is_in(_METERING)], None)
+    return lines[0] if lines and not any(map(Place.is_allowed, lines)) else None
+
+
 class Writes:
     """Calls `on_second` with the app's lines of the first two writes."""
 
@@ -40,10 +46,8 @@ class Writes:
     def _count(self, write: object, frame: FrameType) -> None:
         if write is None or write is self._counted or len(self._lines) == 2:
             return
-        stack = places_from(frame, until=self._roots, last=None)
-        lines = blamed(Use.NETWORK, [one for one in stack if not one.is_in(_METERING)], None)
-        if lines and not any(map(Place.is_allowed, lines)):
+        if line := line_of_write(places_from(frame, until=self._roots, last=None)):
             self._counted = write
-            self._lines.append(lines[0])
+            self._lines.append(line)
             if len(self._lines) == 2:
                 self._on_second(*self._lines)
