@@ -27,6 +27,7 @@ class ChatSink(ABC):
 
     dedupe_window_s = 0.0
     can_lookup = False
+    is_lookup_built_in = True
     never_pauses = True
     """A reply in doubt is repeated (`repeats.py`), unless its kind itself names `on_doubt="pause"`."""
     shares_ids = False

@@ -41,6 +41,8 @@ class Progress:
     """With `is_absent`: learned after the handler was unloaded, and kept for its replay."""
     has_lookup_failed: bool = False
     """A lookup has failed, which the log has said. It says so only once for each effect."""
+    has_believed_untested: bool = False
+    """A lookup that no control could test has said "not found", so each further request may be a second one."""
 
     def forget_findings(self) -> None:
         """Call this when another request may have been made."""

@@ -90,6 +90,8 @@ class SinkProperties:
     short_key: bool = False
     never_pauses: bool = False
     """A post in doubt is repeated, and does not wait for an operator. Channels declare this for their replies."""
+    is_lookup_built_in: bool = False
+    """The user has written no part of the lookup, so it is believed where no recent post can test it."""
 
     @classmethod
     def of(cls, sink: Sink) -> SinkProperties:
@@ -112,6 +114,11 @@ class SinkWrapper:
 def dedupes_concurrent(sink: Sink) -> bool:
     """Return the optional attribute `dedupe_concurrent` of any sink."""
     return getattr(sink, "dedupe_concurrent", False) is True
+
+
+def is_lookup_built_in(sink: Sink) -> bool:
+    """Return `SinkProperties.is_lookup_built_in` of any sink."""
+    return getattr(sink, "is_lookup_built_in", False)
 
 
 def declared_lookup_lag_s(sink: Sink) -> float | None:

@@ -53,6 +53,7 @@ class Adopted:
             stand_in = FeedSink(feed, world)
             stand_in.declare(SinkProperties.of(sink))
             stand_in.publish_timeout_s = max(stand_in.publish_timeout_s, FeedSink.publish_timeout_s)  # the feed's delay
+            stand_in.is_lookup_built_in = True  # the feed answers it, and the simulated operator relies on that
             agent.sinks[name] = stand_in
         return agent
 

@@ -63,6 +63,7 @@ class FeedSink(SinkWrapper):
     publish_timeout_s = 0.1
     lookup_lag_s = 0.0
     short_key = False
+    is_lookup_built_in = True
 
     def __init__(self, feed: Feed, world: SimWorld, *, can_lookup: bool = True, dedupe_window_s: float = 0.0) -> None:
         self._feed = feed

@@ -117,6 +117,7 @@ class FileSink:
     dedupe_concurrent = True
     publish_timeout_s = 5.0
     can_lookup = True
+    is_lookup_built_in = True
     lookup_lag_s = 0.0
     """A lookup reads the file itself, and a write that comes late finds its key there."""
 

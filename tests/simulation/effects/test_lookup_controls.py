@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 from tests.agents import new_agent
-from tests.simulation.effects.bank import TIMEOUT_S, Bank, end_of, pay_timed, reasons
+from tests.simulation.effects.bank import TIMEOUT_S, Bank, end_of, pay_timed, reasons, status
 
 from actonce import Effect, idempotency_key
 from actonce.core.settings import EAGER_ARCHIVE
@@ -174,3 +174,93 @@ def test_lookups_in_separate_accounts_need_separate_kinds_or_names(kinds, names,
         bot.skip("1m")
         assert end_of(task) == end
         assert end == "paid" or "a name of its own" in reasons(bot)
+
+
+# A lookup that no post can test yet
+
+PAID_WITH_500 = (0, status(500))
+UNPAID_WITH_500 = (None, status(500))
+
+
+@each_way
+@pytest.mark.parametrize(("on_doubt", "lag"), [("pause", 0), ("pause", None), ("skip", 0)])
+def test_an_untested_lookup_allows_one_resend_also_across_a_crash(via, on_doubt, lag):
+    bank = Bank(*[PAID_WITH_500] * 20)
+    with bank.harness(via, lookup=wrong_address, lag=lag, on_doubt=on_doubt) as bot:
+        bot.submit("pay", 500)
+        bot.skip("1h")
+        bot.crash()
+        bot.skip("1h")
+        assert len(bank.booked) == 2
+        assert on_doubt == "skip" or "is untested, since no recent request has succeeded" in reasons(bot)
+
+
+@each_way
+@pytest.mark.parametrize("way_on", ["another payment", "an operator"])
+def test_a_correct_untested_lookup_waits_after_two_failures(via, way_on):
+    bank = Bank(UNPAID_WITH_500, UNPAID_WITH_500)
+    with bank.harness(via, lookup=bank.find, lag=0) as bot:
+        task = bot.submit("pay", 500, key=1)
+        bot.skip("10m")
+        assert (end_of(task), bank.requests) == ("waits", 2)
+        if way_on == "another payment":
+            bot.submit("pay", 5, key=2)
+        else:
+            doubts = bot._replica.engine.doubts
+            doubts.resolve(next(doubts.open()).key, "resend", lambda answer: None)
+        assert task.result(within="10m") == "paid"
+        assert sum("pay/1/" in key for key in bank.booked) == 1
+
+
+@each_way
+@pytest.mark.parametrize("is_correct", [True, False])
+def test_a_successful_resend_tests_the_lookup(via, is_correct, caplog):
+    bank = Bank(UNPAID_WITH_500 if is_correct else PAID_WITH_500)
+    with bank.harness(via, lookup=bank.find if is_correct else wrong_address, lag=0) as bot:
+        assert pay_timed(bot)[0] == "paid"
+    assert ("may have happened twice" in caplog.text) == (len(bank.booked) == 2) == (not is_correct)
+
+
+@each_way
+def test_a_lookup_that_fails_after_the_resend_does_not_fail_the_effect(via):
+    bank = Bank(UNPAID_WITH_500)
+
+    async def find(key):
+        if bank.booked:
+            raise status(503)
+
+    with bank.harness(via, lookup=find, lag=0) as bot:
+        assert (pay_timed(bot)[0], len(bank.booked)) == ("paid", 1)
+
+
+@each_way
+@pytest.mark.parametrize(
+    ("script", "deduplicates", "options"),
+    [
+        pytest.param([UNPAID_WITH_500, PAID_WITH_500], False, {}, id="the resend is found"),
+        pytest.param([UNPAID_WITH_500, *[(None, status(429))] * 3], False, {"lag": 5}, id="resends are refused"),
+        pytest.param([UNPAID_WITH_500] * 4, True, {}, id="the service deduplicates"),
+        pytest.param([UNPAID_WITH_500] * 4, False, {"on_doubt": "repeat"}, id="repeats are allowed"),
+    ],
+)
+def test_other_first_payments_need_nobody(via, script, deduplicates, options, caplog):
+    bank = Bank(*script, deduplicates=deduplicates)
+    with bank.harness(via, lookup=bank.find, **{"lag": 0, **options}) as bot:
+        assert (pay_timed(bot)[0], len(bank.booked)) == ("paid", 1)
+    assert "twice" not in caplog.text
+
+
+def test_a_built_in_lookup_needs_no_test():
+    bank = Bank(*[UNPAID_WITH_500] * 4)
+    agent = bank.shop("post", lookup=bank.find, lag=0)
+    agent.sinks["bank"].is_lookup_built_in = True
+    with Harness(agent, sinks=agent.sinks) as bot:
+        assert (pay_timed(bot)[0], len(bank.booked)) == ("paid", 1)
+
+
+def test_crashes_do_not_end_the_belief_in_an_untested_lookup():
+    bank = Bank(*[(None, None)] * 3)  # these requests never arrive, and their sender dies
+    with bank.harness("effect", lookup=bank.find, lag=0) as bot:
+        for number in (1, 2, 3):
+            bot.crash(f"during effect pay#{number}")
+        assert (pay_timed(bot)[0], bank.requests, len(bank.booked)) == ("paid", 4, 1)

@@ -75,6 +75,8 @@ class MatrixSink:
     not name the agent. A redacted event counts as not sent.
     """
 
+    is_lookup_built_in = True
+
     def __init__(
         self,
         homeserver: str,

@@ -24,6 +24,7 @@ from actonce.core.sink import (
     RecipientRefused,
     Sink,
     dedupes_concurrent,
+    is_lookup_built_in,
     is_stamping,
     look_up,
     lookup_lag_s,
@@ -58,6 +59,7 @@ class Failover:
         self.dedupe_concurrent = all(map(dedupes_concurrent, sinks))
         self.publish_timeout_s = max(sink.publish_timeout_s for sink in sinks)
         self.lookup_lag_s = max(map(lookup_lag_s, sinks))
+        self.is_lookup_built_in = all(map(is_lookup_built_in, sinks))
         lookups = [sink.can_lookup for sink in sinks]
         self.can_lookup = any(lookups) if one_store else all(lookups)
         self._pool = endpoint_pool(self)

@@ -6,6 +6,10 @@ is sent twice. Both seem to work until the first doubt. So each answer needs its
     "Found"      counts if the lookup misses a key that was never sent.
     "Not found"  counts if the lookup finds a recent post of the same sink, provided that there is one.
 
+Without such a post, the lookup is *untested*. It is believed all the same, so that a crash during an app's first post
+needs no operator. But if the service leaves the resend in doubt too, "not found" no longer counts without its control.
+Otherwise a bank that pays and then answers 500 would pay for ever. If the resend succeeds, it serves as a late control.
+
 This module chooses the keys, and `Post.find` asks the service. A lookup that fails its control counts as one that has
 failed, so the doubt stays open, and a corrected lookup resolves it.
 """
@@ -22,13 +26,14 @@ from actonce.core.errors import SinkUnknown
 from actonce.core.sink import SINK_PREFIX
 from actonce.features.effects.doubts import error_of
 from actonce.features.effects.keys import key_of
+from actonce.features.effects.outbox import note_on
 from actonce.features.effects.resends import is_resend
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.storage.archive_rows import DONE, read_contents
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import to_stamp
-from actonce_crdt import EffectState, State, stamp_wall_s
+from actonce_crdt import EffectState, Note, State, stamp_wall_s
 
 RECENT_S = 86_400.0
 """How long before the doubt a post is recent. A service may have forgotten an older one."""
@@ -46,6 +51,14 @@ FINDS_ANY_KEY = (
 )
 MISSES_POSTS = "its lookup is not trusted, since it does not find a recent request that has succeeded"
 MISSES_POSTS_CURE = "correct the lookup, or if it serves only one account, give each account's effect a name of its own"
+UNTESTED = (
+    "its lookup is untested, since no recent request has succeeded, so it may have been sent twice, and is not sent "
+    "again: check the lookup and the service. It goes on by itself once the lookup finds another request"
+)
+MISSES_RESEND = (
+    "effect %s may have happened twice. It was sent again because its lookup did not find it, but the lookup misses "
+    "the request that has just succeeded too: unless it only lags, correct it, and check the effect at the service"
+)
 
 
 class FailedControl(SinkUnknown):
@@ -58,6 +71,11 @@ class KnownPost(NamedTuple):
     key: str
     """Its idempotency key."""
     body: bytes
+
+
+def untested_subject(effect: str) -> str:
+    """Return the subject of the note that a resend on the word of an untested lookup has ended in doubt."""
+    return f"the resend of {effect}"
 
 
 def made_up_key(key: str, task: str) -> str:
@@ -74,7 +92,7 @@ class KnownPosts:
     ledger: Ledger
 
     def before(self, run: Run, effect: str, *, visible_s: float) -> list[KnownPost] | None:
-        """Return recent posts of this effect's sink, or None if its lookup needs no such control.
+        """Return recent posts of this effect's sink, or None if its lookup is untested.
 
         Args:
             visible_s: the unix time up to which posts have outlasted the lookup's lag.
@@ -101,6 +119,10 @@ class KnownPosts:
         # A lookup that has failed its control does not pass it because the posts have since expired.
         has_failed_before = MISSES_POSTS in (error_of(self.ledger, effect) or "")
         return posts if posts or has_failed_before else None
+
+    def has_resend_failed(self, run: Run, effect: str) -> bool:
+        """Whether the service has left a resend in doubt that an untested lookup had allowed."""
+        return note_on(self.ledger, run.task, Note.DOUBTED, untested_subject(effect)) is not None
 
     def _newest_first(self, kinds: list[str], visible_s: float) -> Iterator[tuple[State, EffectState]]:
         """Yield the effects in RAM, and then those of archived tasks, each with the state that holds it."""

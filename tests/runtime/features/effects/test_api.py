@@ -177,7 +177,7 @@ def test_absent_counts_only_when_nothing_can_still_arrive() -> None:
     ok, _, _ = run(attempt, room, ["x"])
     assert ok
     assert len(room.sent) == 2
-    first, second = room.asked
+    first, second, _ = room.asked  # the third tests the lookup with the resend
     assert second - first >= room.publish_timeout_s * 0.999
 
 
@@ -217,7 +217,7 @@ def test_a_survivor_with_a_short_timeout_waits_until_nothing_can_still_arrive() 
         tasks = lab.engine("a").agent.tasks
         tasks["post"] = replace(tasks["post"], timeout_s=room.publish_timeout_s / 2)
         assert await lab.outcome("post", ["computed anew"]) == (True, ["ok"])
-        assert (len(room.asked), len(room.sent)) == (2, 1)
+        assert (len(room.asked), len(room.sent)) == (3, 1)  # the third tests the lookup with the resend
 
     run(scenario)
 
