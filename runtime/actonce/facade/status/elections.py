@@ -39,11 +39,12 @@ IN_A_MINORITY = (
     "Tasks that need a majority cannot start or go on here, and new ones, answers and chats are refused. "
     "Accepted tasks are kept, and you can still look at them and at the memory."
 )
-TIE, NO_MAJORITY, STUCK_ROSTER = NO_GRANTS = ("tie", "no majority", "stuck roster")
+TIE, NO_MAJORITY, STUCK_ROSTER, LOST_DATA = NO_GRANTS = ("tie", "no majority", "stuck roster", "voter lost its data")
 """The keys of the warnings of a replica that gets no claim granted."""
 RESTORE = "Start the missing voters if they are down, or else restore the network."
 """It advises no restart, because voters that are only cut off may be the majority."""
 RECOVER = "If they are lost for good, run `actonce roster recover`."
+RECOVERY_PAGE = 'See "Recover from a lost majority" in operations/replicas.md of the manual.'
 WAYS_FOR_TWO = (
     "To survive the loss of either replica, name a tie-breaker with --lock, or start a third replica or "
     "`actonce witness` on a third machine. "
@@ -128,7 +129,7 @@ def majority_warning(engine: Engine) -> str | None:
     if not _is_stuck(engine):
         return None
     if version is not None:
-        return f"too few voters have taken up roster {version.number}. No claim is granted. {restore(engine)} {RECOVER}"
+        return f"too few voters have taken up roster {version.number}. No claim is granted. {_revival(engine)}"
     if guarded := _guarded(engine):
         return f"no roster is known. Tasks of {_named(guarded)} wait. To get one: {electorate.founding}."
     return None
@@ -138,12 +139,44 @@ def _cause_of_no_grants(engine: Engine) -> str:
     """The key of `majority_warning`."""
     if pairs.is_deciding(engine):
         return TIE
+    if _voters_without_data(engine):
+        return LOST_DATA
     return NO_MAJORITY if minority(engine) else STUCK_ROSTER
 
 
 def restore(engine: Engine) -> str:
     """Say how to get the voters back that this replica does not hear."""
-    return overload.advice(engine, lost_voters(engine.electorate), RESTORE)
+    wiped = _voters_without_data(engine)
+    sentences = [
+        f"The voter {name} has lost its data: it runs on another journal than the one that has its vote."
+        for name in wiped
+    ]
+    if wiped:
+        sentences.append("If the old data folder still exists, restart the replica on it.")
+    absent = _absent_voters(engine)
+    if absent or not wiped:
+        sentences.append(overload.advice(engine, absent, RESTORE))
+    return " ".join(sentences)
+
+
+def _revival(engine: Engine) -> str:
+    """Say how to get a majority back, and what to do if that is impossible."""
+    if _voters_without_data(engine) and not _absent_voters(engine):
+        return f"{restore(engine)} Otherwise work waits until you run `actonce roster recover`. {RECOVERY_PAGE}"
+    return f"{restore(engine)} {RECOVER}"
+
+
+def _voters_without_data(engine: Engine) -> list[str]:
+    """The voters whose replicas are up, but on new journals. No start or repair of a link restores their votes."""
+    version = engine.electorate.version
+    voters = version.voters if version is not None else ()
+    return sorted(name for name, journal in voters if _has_lost_journal(engine, name, journal))
+
+
+def _absent_voters(engine: Engine) -> list[str]:
+    """The voters of which this replica hears nothing, not even from a new journal."""
+    wiped = _voters_without_data(engine)
+    return [name for name in lost_voters(engine.electorate) if name not in wiped]
 
 
 def restart_advice(engine: Engine, advice: str, names: Collection[str]) -> str:
@@ -181,7 +214,7 @@ def _minority_warning(engine: Engine, fact: str) -> str:
     waiting = _waiting(engine) if _guarded(engine) else 0
     if waiting:
         fact += f": {waiting} {'task waits' if waiting == 1 else 'tasks wait'} for a majority"
-    if missing := lost_voters(engine.electorate):
+    if missing := _absent_voters(engine):
         fact += f". This replica does not hear {', '.join(missing)}"
     return f"{fact}. {IN_A_MINORITY} {ways_to_a_majority(engine)}"
 
@@ -195,9 +228,7 @@ def ways_to_a_majority(engine: Engine) -> str:
         return ""
     if engine.membership.is_overloaded:  # the voters may all be up, so no change of the roster is advised
         return overload.OWN_OVERLOAD
-    ways = [restore(engine)]
-    if _is_stuck(engine):
-        ways.append(RECOVER)
+    ways = [_revival(engine) if _is_stuck(engine) else restore(engine)]
     is_small = len(version.voters) < VOTERS_MIN
     if is_small and engine.pairing.tie_breaker is None:
         ways.append(WAYS_FOR_TWO)
