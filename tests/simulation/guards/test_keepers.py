@@ -77,7 +77,7 @@ def test_a_peer_that_does_not_announce_requests_gets_none_and_all_its_confirmati
 
 def test_an_agent_whose_kinds_just_fit_the_handshake_leaves_the_announcement_out():
     async def scenario():
-        plain = replace((await Lab(stepper()).form()).metadata, keeps_on_request=False, kinds={"k" * 300: ""})
+        plain = replace((await Lab(stepper()).form()).metadata, keeps_on_request=False, code={}, kinds={"k" * 300: ""})
         full = replace(plain, kinds={"k" * (300 + ABOUT_BYTES_MAX - len(plain.encode())): ""})
         assert PeerMetadata.decode(replace(full, keeps_on_request=True).encode()) == full
 

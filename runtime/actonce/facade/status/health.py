@@ -17,6 +17,7 @@ from actonce.facade.status import (
     archive,
     availability,
     blobs,
+    code,
     copies,
     elections,
     encryption,
@@ -82,6 +83,7 @@ def troubles(engine: Engine, found: Findings | None = None) -> Iterator[Problem]
     yield from schedules(engine)
     yield from engine.scheduler.standstills.warnings(found.blockers)
     yield from placements(engine.agent, engine.membership)
+    yield from code.warnings(engine)
     yield from handlers(engine)
     yield from held(found.held)
     yield from deadlocks(engine)
