@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from actonce.core.archive import ArchiveBatch
+from actonce.core.problems import Problem
 from actonce.core.stopwatch import Stopwatch
 from actonce_crdt.hashing import feed
 
@@ -88,6 +89,11 @@ class Journal(Protocol):
     @property
     def commits(self) -> Stopwatch:
         """Times the commits that write something."""
+        ...
+
+    @property
+    def displacement(self) -> Problem | None:
+        """The warning while the journal's files are not in their folder. Nothing is committed meanwhile."""
         ...
 
     def append(self, rows: Sequence[Row], durable: Callable[[], None], archive: ArchiveBatch | None = None) -> None:

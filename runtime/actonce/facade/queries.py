@@ -215,9 +215,17 @@ class Queries:
     def is_ready(self) -> bool:
         """Whether the replica is acting, holds all data, and neither its tasks nor a rollout wait for the roster."""
         engine = self._engine
-        if engine.watchdog.is_disk_hung:
+        if engine.watchdog.is_disk_hung or not self.has_its_folder():
             return False
         return self.is_acting() and (engine.follow or engine.copies.is_complete) and elections.is_ready(engine)
+
+    def address(self) -> str:
+        """Where this replica tells others to dial it: see `PeerMetadata.address`."""
+        return self._engine.metadata.address
+
+    def has_its_folder(self) -> bool:
+        """Whether the journal's files are still in the data folder. Otherwise the replica stores nothing."""
+        return self._engine.world.journal.displacement is None
 
     def last_copy_warning(self) -> str | None:
         """For a leaving replica: why its data folder must be kept, if no peer has confirmed a complete copy."""

@@ -1,9 +1,10 @@
-"""Samples the free space of the data folder on a thread of its own, because a network file system may block."""
+"""Samples the data folder and its free space on a thread of its own, because a network file system may block."""
 
 from __future__ import annotations
 
 import shutil
 import threading  # noqa: TID251 - a network file system may block the thread that asks it
+from collections.abc import Callable
 from pathlib import Path
 
 SAMPLE_S = 0.25
@@ -12,7 +13,12 @@ SAMPLE_S = 0.25
 class DiskSpace:
     """The free space of one file system, until `close`."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, check_place: Callable[[], None]) -> None:
+        """
+        Args:
+            check_place: called with each sample, to see whether the journal is still in the folder.
+        """
+        self._check_place = check_place
         self._folder = folder.absolute()
         self._closed = threading.Event()
         self.free_bytes = self._sample()
@@ -25,6 +31,7 @@ class DiskSpace:
 
     def _run(self) -> None:
         while not self._closed.wait(SAMPLE_S):
+            self._check_place()
             self.free_bytes = self._sample()
 
     def _sample(self) -> int | None:

@@ -253,8 +253,8 @@ class EngineThread:
             as_given = str(error).replace(str(self._data), str(setup.data))
             error.args = (f"{as_given}. {SEVERAL_WORKERS}" if isinstance(error, JournalInUse) else as_given,)
             raise
-        disk_space = DiskSpace(self._data)
-        blobs = FileBlobStore(self._data, loop.call_soon_threadsafe)
+        disk_space = DiskSpace(self._data, journal.check_place)
+        blobs = FileBlobStore(self._data, loop.call_soon_threadsafe, owns_folder=lambda: journal.displacement is None)
         unbind = contextlib.AsyncExitStack()
         try:
             directory = None
@@ -328,8 +328,9 @@ class EngineThread:
                         one.cancel()
                 engine.stop()
                 journal.append([], flushed.set)
-                with contextlib.suppress(TimeoutError):  # of a slow disk: closing the journal waits for it
-                    await asyncio.wait_for(flushed.wait(), setup.settings.drain_s)
+                if journal.displacement is None:
+                    with contextlib.suppress(TimeoutError):  # of a slow disk: closing the journal waits for it
+                        await asyncio.wait_for(flushed.wait(), setup.settings.drain_s)
             finally:
                 if locks is not None:
                     await locks.aclose()

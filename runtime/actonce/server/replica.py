@@ -322,6 +322,9 @@ class Replica(Operations[Handle]):
 
     async def _drain(self) -> None:
         def begin(idle: Callable[[], None]) -> None:
+            if not Queries(self._engine).has_its_folder():  # no task can finish, and no vote can be handed over
+                idle()
+                return
             self._api.outcome_waits.drain()
             self._engine.drain(idle, self._interrupt_after_s, self._api.open_answers.holds_drain)
 

@@ -148,6 +148,7 @@ class SimJournal:
         self._pruned = 0
         self.full = False
         self.commits = Stopwatch(world.loop.time)
+        self.displacement = None
         self.hang = Hold(world)
         self.on_error: Callable[[], None] = lambda: None
         self.unsynced: set[bytes] = set()

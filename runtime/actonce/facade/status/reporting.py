@@ -127,7 +127,8 @@ def read_problems(engine: Engine) -> Steps[list[Problem]]:
 def problems(engine: Engine, found: Findings) -> list[Problem]:
     """All health warnings; empty when the replica is healthy."""
     membership = engine.membership
-    facts = [*overload.warnings(engine), *conditions.warnings(engine)]
+    facts = [displacement] if (displacement := engine.world.journal.displacement) else []
+    facts += [*overload.warnings(engine), *conditions.warnings(engine)]
     facts += engine.isolation.warnings(advice=overload.advice(engine, (), "Restore it or the network."))
     facts += followers.degraded(engine)
     awaited_upgrades = engine.versions.awaited_upgrades()
@@ -256,7 +257,9 @@ def _whom(engine: Engine, member: Member) -> str:
 
 def may_act(engine: Engine) -> bool:
     """Whether the replica may claim tasks and send effects now."""
-    return not engine.gate.shut and engine.world.now() < engine.membership.act_until()
+    if engine.gate.shut or engine.world.journal.displacement:
+        return False
+    return engine.world.now() < engine.membership.act_until()
 
 
 def status(engine: Engine) -> Status:

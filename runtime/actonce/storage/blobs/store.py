@@ -72,11 +72,13 @@ def _raise(error: Exception) -> None:
 class FileBlobStore:
     """The `BlobStore` of a data folder. Open it only while holding the journal's lock."""
 
-    def __init__(self, data: Path, post: Post) -> None:
+    def __init__(self, data: Path, post: Post, *, owns_folder: Callable[[], bool] = lambda: True) -> None:
         """
         Args:
             post: runs a call on the engine thread; safe from any thread.
+            owns_folder: whether the path still leads to our folder. Another replica may have made a new one there.
         """
+        self._owns_folder = owns_folder
         self._files = BlobFiles(data)
         self._shard_workers = [_Worker(post) for _ in range(SHARD_WORKERS)]
         self._hasher = _Worker(post)
@@ -190,5 +192,7 @@ class FileBlobStore:
             self._files.quarantine(digest)
 
     def _delete(self, digest: bytes) -> None:
+        if not self._owns_folder():
+            return
         with self._deleting, self._changing(digest):  # two workers would take each other's file lock for a pin
             self._files.delete(digest)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import logging
 import os
 import secrets  # noqa: TID251 - a new journal needs an id that no other has
 import sqlite3
@@ -26,10 +27,11 @@ from actonce.core.archive import ArchiveBatch
 from actonce.core.errors import JournalDamaged, JournalError, JournalFailed, JournalInUse, JournalUnreadable
 from actonce.core.files import lock_file, require_posix
 from actonce.core.journal import Recovered, Row
+from actonce.core.problems import Problem
 from actonce.core.stopwatch import Stopwatch
 from actonce.core.world import nothing
 from actonce.storage.archive_head import ArchiveHead
-from actonce.storage.sqlite import damage_marker, quarantine, remnants
+from actonce.storage.sqlite import damage_marker, place, quarantine, remnants
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.archive import SqliteArchive
 from actonce.storage.sqlite.connection import require_version
@@ -37,6 +39,8 @@ from actonce.storage.sqlite.high_water_mark import make_mark, read_mark
 from actonce.storage.sqlite.locks import LocksLost, close_lock, lock_descriptors
 from actonce.storage.sqlite.scrubber import Findings, Scrubber
 from actonce.storage.sqlite.store import FILE_NAME, Store
+
+log = logging.getLogger("actonce")
 
 LOCK_NAME = "lock"
 LINGER_S = 0.025
@@ -83,6 +87,8 @@ class SqliteJournal:
         self._closing = False
         self._is_last_group = False
         self.commits = Stopwatch(time.monotonic)
+        self.displacement: Problem | None = None
+        self._place = place.Place()
         self.reusable_bytes = 0
         """The free space within the file, as of a recent commit."""
         self._counted_at = 0.0
@@ -114,6 +120,12 @@ class SqliteJournal:
     def overwrite(self, done: Callable[[str], None], *, copies: bool) -> None:
         self._overwrites.append((done, copies))
         self._wake(is_awaited=True)
+
+    def check_place(self) -> None:
+        """Look whether the files are still in the folder. Call it regularly, on a thread that may block."""
+        self._place.look()
+        if self._place.is_lost:
+            self._wake(is_awaited=True)
 
     def _put(self, item: _Queued) -> None:
         self._queue.append(item)
@@ -175,13 +187,39 @@ class SqliteJournal:
         """Commit group after group until `close`."""
         overwriting = self._overwrite_in_steps(store)
         self.reusable_bytes = store.reusable_bytes()
+        path = self._folder / FILE_NAME
+        self._place = place.Place(path, journal_store.log_of(path), self._folder / LOCK_NAME)
         while not self._is_last_group:
             self._wait_for_group()
+            if self._place.is_lost and not self._wait_for_files(store):
+                return
             if self._queue:
                 self._commit_group(store)
             if self._overwrites and not self._closing:
                 next(overwriting)
                 self._filled.set()
+
+    def _wait_for_files(self, store: Store) -> bool:
+        """Commit nothing until the files are back in their place. Returns False if the journal is closed first."""
+        self.commits.start()  # the watchdog sees a disk that hangs, so that the peers go on without us
+        while self._place.is_lost and not store.is_deleted:
+            if self.displacement is None:
+                self._tell(place.moved(self._folder))
+            if self._closing:
+                return False
+            time.sleep(LINGER_S)
+        if store.is_deleted:
+            self._tell(place.rescue(store, self._folder))
+            while not self._closing:
+                time.sleep(LINGER_S)
+            return False
+        self.displacement = None
+        self.commits.stop()
+        return True
+
+    def _tell(self, displacement: Problem) -> None:
+        self.displacement = displacement
+        log.error("replica %s: %s", self._names[1], displacement)  # a program that embeds it prints no warnings
 
     def _overwrite_in_steps(self, store: Store) -> Iterator[None]:
         """Serve the calls of `overwrite`, and leave at least half of the time to commits."""

@@ -76,8 +76,13 @@ class Watchdog:
         return max(self._world.journal.commits.running_s, self._world.blobs.busy_s) >= self._settings.disk_stall_s
 
     def refusal(self, causes: Condition = UNFIT) -> NotSettled | None:
-        """The error for a submission, if this replica is excluded for one of these causes."""
+        """The error for a submission, if this replica is excluded for one of these causes, or cannot store it."""
         membership = self._membership
+        if self._world.journal.displacement:  # its text names paths, which an end user must not see
+            return NotSettled(
+                f"the data folder of replica {membership.me.name} was deleted, moved or replaced, so it takes no "
+                "tasks. `actonce status` names the cure."
+            )
         if not membership.condition & causes or not membership.is_excluded:
             return None
         return NotSettled(
