@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import socket
 from dataclasses import dataclass
 from typing import Any
 
@@ -119,8 +120,11 @@ class _SnapshotRead:
         return Snapshot(mesh=queries.mesh(), degraded=problems, status=status)
 
 
-async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...]) -> None:
+async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...], *, new: bool = False) -> None:
     """Print changes until a signal arrives.
+
+    Args:
+        new: the replica was started with --new.
 
     Raises:
         ConfigError: every `join` address refuses this replica, and it has no mesh otherwise. A former member keeps
@@ -136,6 +140,9 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
         snapshot, took_s = await _SnapshotRead(screen, report).finish(replica)
         began_s = anyio.current_time()
         _tell_changes(screen, last, snapshot)
+        has_just_settled = snapshot.mesh.settled is not None and (last is None or last.mesh.settled is None)
+        if new and has_just_settled and snapshot.mesh.view["members"] == [replica.name]:
+            await _tell_alone(replica, screen, join)
         # Skip warnings that are gone by the next snapshot, as whenever a replica joins.
         lasting = snapshot.degraded if last is not None and last.degraded else []
         _tell_degraded(screen, printed, lasting)
@@ -161,6 +168,25 @@ def _tell_changes(screen: Screen, last: Snapshot | None, snapshot: Snapshot) -> 
         screen.event("settled", f"settled: {mesh.settled}", why=mesh.settled)
     if mesh.settled is not None and (last is None or mesh.view != last.mesh.view):
         screen.event("view", f"view {mesh.view['number']}: {_members(mesh.view)}", **mesh.view)
+
+
+async def _tell_alone(replica: Replica, screen: Screen, join: tuple[str, ...]) -> None:
+    """Say how to add a replica. Two meshes cannot find each other, so this is the only warning of a second --new."""
+    announced = await replica.inspect(lambda engine: Queries(engine).address())
+    if join:  # only the URL of a broker can go with --new
+        address = ",".join(join)
+    elif announced.startswith(":"):  # it listens on all interfaces
+        address = socket.gethostname() + announced
+    else:
+        address = announced or replica.address
+    screen.event(
+        "alone",
+        "alone: this replica was started with --new, and is the only one of its mesh. Another replica with --new would "
+        "be a second mesh, which repeats all the work. "
+        f"Start the next one with `--join {address}` in place of --new. "
+        "If another replica is running already, restart this one with --join and that replica's address.",
+        join=address,
+    )
 
 
 def _tell_degraded(screen: Screen, printed: dict[str, str], problems: list[Problem]) -> None:

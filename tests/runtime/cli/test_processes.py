@@ -175,6 +175,15 @@ def test_plain_lines_and_the_word_about_secrets(folder: Path) -> None:
         assert process.line("view") == "a: view 1: a\n"
 
 
+def test_a_replica_with_new_says_that_it_is_alone_and_how_to_join_it(folder: Path) -> None:
+    for _ in range(2):  # at a restart too, since two meshes stay apart
+        with Process(folder, "run", "bot.py:agent", "--name", "a", "--listen", "127.0.0.1:0", "--new") as process:
+            at = process.line("listening").split()[-1]
+            told = process.line("a: alone: ")
+            assert "Another replica with --new would be a second mesh, which repeats all the work" in told
+            assert f"`--join {at}` in place of --new" in told
+
+
 def test_a_join_address_without_a_replica_is_named(folder: Path) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
