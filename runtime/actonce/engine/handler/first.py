@@ -12,7 +12,7 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from actonce.core.errors import ConfigError
+from actonce.core.errors import CallInvalid
 
 
 class WaitCall(NamedTuple):
@@ -26,7 +26,7 @@ def read_waits(waits: Mapping[str, object], methods: Iterable[Callable[..., Any]
     """Describe each wait by its keyword, and close them all.
 
     Raises:
-        ConfigError: there are none, or one is no fresh call of one of these methods.
+        CallInvalid: there are none, or one is no fresh call of one of these methods.
     """
     names = {inspect.unwrap(method).__code__: method.__name__ for method in methods}
     calls = {}
@@ -34,12 +34,12 @@ def read_waits(waits: Mapping[str, object], methods: Iterable[Callable[..., Any]
         for keyword, wait in waits.items():
             if not (inspect.iscoroutine(wait) and wait.cr_code in names):
                 allowed = ", ".join(f"ctx.{name}" for name in names.values())
-                raise ConfigError(
+                raise CallInvalid(
                     f"ctx.first({keyword}=...) needs a direct call of one of {allowed}, without await. "
                     "To race other work, spawn it as a child and pass ctx.gather(child)"
                 )
             if not _is_unstarted(wait):
-                raise ConfigError(f"ctx.first({keyword}=...) was given a wait that has been used: make a new call")
+                raise CallInvalid(f"ctx.first({keyword}=...) was given a wait that has been used: make a new call")
             arguments = dict(inspect.getcoroutinelocals(wait))
             del arguments["self"]
             calls[keyword] = WaitCall(names[wait.cr_code], arguments)
@@ -47,7 +47,7 @@ def read_waits(waits: Mapping[str, object], methods: Iterable[Callable[..., Any]
         for wait in filter(_is_unstarted, waits.values()):
             wait.close()  # type: ignore[attr-defined]
     if not calls:
-        raise ConfigError('ctx.first needs waits, as in ctx.first(paid=ctx.wait_for("paid"), late=ctx.sleep("1h"))')
+        raise CallInvalid('ctx.first needs waits, as in ctx.first(paid=ctx.wait_for("paid"), late=ctx.sleep("1h"))')
     return calls
 
 
