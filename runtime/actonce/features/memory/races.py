@@ -47,8 +47,9 @@ _WAIT = (
     "concurrency=, so another one could use the same value. Read and change it after the last wait, or in a child task"
 )
 _CHECK = (
-    "kind %r reads the shared %s %r and changes it too. Two tasks at once read the same value, so both can pass a "
-    "limit or claim the same thing. If that matters, keep the value in ctx.conversation, or give the kind concurrency=1"
+    "kind %r reads the shared value %r and changes it too. Two tasks at once read the same value, so both can pass a "
+    "limit or claim the same thing. If that matters, keep the value in the ctx.conversation of a short task, or give "
+    "the kind concurrency=1 and read the value after its last wait"
 )
 
 log = logging.getLogger("actonce.handlers")
@@ -84,9 +85,9 @@ class Races:
         """The run's own reads of stored values, by name and field. The field of a register is ""."""
         self._changed = ""
         """Describes something that the run has changed, and that only its limit on concurrency protects."""
-        self._read_tallies: set[str] = set()
+        self._read_tallies: dict[str, Read] = {}
+        """The counters and sets, or *tallies*, that the run has read, each with the time of its first read."""
         self._changed_tallies: set[str] = set()
-        """The names of the counters and sets, or *tallies*, that the run has read and changed."""
 
     def changes(self, name: str, field: str, *, deletes: bool) -> None:
         """Check a write to a place, or its deletion. Raises `MemoryRefused`."""
@@ -99,30 +100,36 @@ class Races:
         """Check the removal of a stored item from a list. Raises `MemoryRefused`."""
         self._check(f"an item of {name!r}", name, takes=True, spans_wait=False)
 
-    def reads_tally(self, what: str, name: str) -> None:
-        """Note a read of a counter or a set. `what` is one of those two words."""
-        self._read_tallies.add(name)
-        if name in self._changed_tallies:
-            self._warn_of_check(what, name)
+    def reads_tally(self, name: str) -> None:
+        """Note a read of a counter or a set."""
+        self._read_tallies.setdefault(name, Read.SINCE_WAIT)
+        self._warn_if_checked(name)
 
-    def changes_tally(self, what: str, name: str) -> None:
+    def changes_tally(self, name: str) -> None:
         """Note a change to a counter or a set."""
         self._changed_tallies.add(name)
-        if name in self._read_tallies:
-            self._warn_of_check(what, name)
+        self._warn_if_checked(name)
 
-    def _warn_of_check(self, what: str, name: str) -> None:
+    def _warn_if_checked(self, name: str) -> None:
+        """Warn if the run has read and changed this tally, and another task of its kind could run in between."""
         spec = self._run.spec
-        is_alone = spec.concurrency is not None and spec.concurrency.limit == 1
-        if not (spec.kind in self._warned_kinds or is_scoped(name) or is_alone or self._is_lone_occurrence()):
+        read = self._read_tallies.get(name)
+        if read is None or name not in self._changed_tallies or spec.kind in self._warned_kinds or is_scoped(name):
+            return
+        has_one_place = spec.concurrency is not None and spec.concurrency.limit == 1
+        is_alone = has_one_place and read is Read.SINCE_WAIT  # a waiting task gives up its place
+        if not is_alone and not self._is_lone_occurrence():
             self._warned_kinds.add(spec.kind)
-            log.warning(_CHECK, spec.kind, what, name)
+            log.warning(_CHECK, spec.kind, name)
 
     def wait_begins(self) -> None:
         """Check that the run may give up its place among the tasks of its kind. Raises `MemoryRefused`."""
         if self._changed:
             raise MemoryRefused(_WAIT.format(what=self._changed))
         self.reads = dict.fromkeys(self.reads, Read.BEFORE_WAIT)
+        self._read_tallies = dict.fromkeys(self._read_tallies, Read.BEFORE_WAIT)
+        for name in sorted(self._changed_tallies):
+            self._warn_if_checked(name)
 
     def _check(self, what: str, name: str, *, takes: bool, spans_wait: bool) -> None:
         run = self._run

@@ -562,3 +562,32 @@ def test_the_log_warns_once_of_a_check_that_two_tasks_can_pass(work, caplog):
 )
 def test_no_warning_without_such_a_check(work, options, caplog):
     assert warnings_of(work, caplog, **options) == []
+
+
+async def checks_changes_and_waits(ctx, user):
+    check_a_limit(ctx.memory)
+    await ctx.sleep("1h")
+
+
+async def checks_waits_and_changes(ctx, user):
+    is_free = user not in ctx.memory.set("guests")
+    await ctx.sleep("1h")
+    if is_free:
+        ctx.memory.set("guests").add(user)
+
+
+async def waits_and_then_checks(ctx, user):
+    await ctx.sleep("1h")
+    check_a_limit(ctx.memory)
+
+
+@pytest.mark.parametrize(
+    ("handler", "warns"),
+    [(checks_changes_and_waits, True), (checks_waits_and_changes, True), (waits_and_then_checks, False)],
+)
+def test_a_limit_of_one_task_does_not_protect_a_check_before_a_wait(handler, warns, caplog):
+    agent = new_agent("shop")
+    agent.task("pay", concurrency=1)(handler)
+    with Harness(agent) as bot:
+        bot.submit("pay", "ann").result(within="2h")
+    assert ("both can pass a limit" in caplog.text) == warns
