@@ -120,7 +120,7 @@ class _Table:
         self.wants_status = True
 
     def event(self, kind: str, sentence: str, **facts: Any) -> None:
-        style = "yellow" if kind in ("degraded", "alone") else "dim" if kind == "view" else ""
+        style = "yellow" if kind in ("degraded", "alone", "founded") else "dim" if kind == "view" else ""
         with unread():
             self._live.console.print(Text(f"{self._name}: {cell(sentence)}", style=style))
 

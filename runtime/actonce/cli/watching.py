@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import socket
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import anyio
@@ -19,6 +20,7 @@ from actonce.facade.queries import MeshStatus, Queries
 from actonce.facade.status import partition_report
 from actonce.facade.status.results import Status, ViewStatus
 from actonce.facade.status.steps import Finished, Steps, advance
+from actonce.mesh.catch_up import Settled
 from actonce.server.replica import Replica
 
 POLL_S = 0.5
@@ -120,11 +122,14 @@ class _SnapshotRead:
         return Snapshot(mesh=queries.mesh(), degraded=problems, status=status)
 
 
-async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...], *, new: bool = False) -> None:
+async def watch(
+    replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...], *, new: bool = False, data: Path | None = None
+) -> None:
     """Print changes until a signal arrives.
 
     Args:
         new: the replica was started with --new.
+        data: its data folder, if the user has chosen that or the working directory.
 
     Raises:
         ConfigError: every `join` address refuses this replica, and it has no mesh otherwise. A former member keeps
@@ -141,6 +146,8 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
         began_s = anyio.current_time()
         _tell_changes(screen, last, snapshot)
         has_just_settled = snapshot.mesh.settled is not None and (last is None or last.mesh.settled is None)
+        if data is not None and has_just_settled and snapshot.mesh.settled == Settled.NEW.value:
+            _tell_founded(screen, data)
         if new and has_just_settled and snapshot.mesh.view["members"] == [replica.name]:
             await _tell_alone(replica, screen, join)
         # Skip warnings that are gone by the next snapshot, as whenever a replica joins.
@@ -168,6 +175,17 @@ def _tell_changes(screen: Screen, last: Snapshot | None, snapshot: Snapshot) -> 
         screen.event("settled", f"settled: {mesh.settled}", why=mesh.settled)
     if mesh.settled is not None and (last is None or mesh.view != last.mesh.view):
         screen.event("view", f"view {mesh.view['number']}: {_members(mesh.view)}", **mesh.view)
+
+
+def _tell_founded(screen: Screen, data: Path) -> None:
+    """The default folder is relative, so a start in another working directory founds a second mesh."""
+    folder = str(data.absolute())
+    screen.event(
+        "founded",
+        f"founded: neither {folder} nor a peer held a mesh, so this one is new. If the agent has run before, its work "
+        "is forgotten and can be repeated: stop all replicas, and give each its old folder with --data.",
+        data=folder,
+    )
 
 
 async def _tell_alone(replica: Replica, screen: Screen, join: tuple[str, ...]) -> None:

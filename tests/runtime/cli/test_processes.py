@@ -184,6 +184,11 @@ def test_a_replica_with_new_says_that_it_is_alone_and_how_to_join_it(folder: Pat
             assert f"`--join {at}` in place of --new" in told
 
 
+def test_a_replica_that_founds_a_mesh_names_the_folder_in_which_it_has_found_none(folder: Path) -> None:
+    with Process(folder, "run", "bot.py:agent", "--name", "a", "--listen", "127.0.0.1:0", "--new") as process:
+        assert f"neither {folder.resolve()}/actonce-data/" in process.line("a: founded: ")
+
+
 def test_a_join_address_without_a_replica_is_named(folder: Path) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
