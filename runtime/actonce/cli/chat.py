@@ -130,7 +130,8 @@ class _Session:
             self._stop(self._taker_of(task) or task)
         else:
             if end["state"] == "failed":
-                self._fail(f"the turn failed: {self._remote.error(end)}; see `actonce explain {end['task']}`")
+                explain = f"actonce explain {shlex.quote(end['task'])}"
+                self._fail(f"the turn failed: {self._remote.error(end)}; see `{explain}`")
             elif end["state"] != "done":
                 self._fail("the turn was stopped")
         while self._replies:  # one that came after the wait had timed out is a turn of its own

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,7 @@ def stream(task: str, as_text: bool, allow_gaps: bool, at: str, secret_file: Pat
         client.router, f"/stream/{part(task)}", allow_gaps=allow_gaps, task_exists=False, query=client.in_cell
     )
     if not client.run(_print_all(reader, _Printer(as_text=as_text, as_json=as_json))):
-        raise Failure(f"task {task} failed: see `actonce explain {task}`")
+        raise Failure(f"task {task} failed: see `actonce explain {shlex.quote(task)}`")
 
 
 class _Printer:
