@@ -9,6 +9,7 @@ from tests.agents import new_agent
 from tests.runtime.harness import Lab, dice, run
 
 from actonce.guards.availability import Availability
+from actonce.guards.voting import UNKNOWN_WINDOW_S
 from actonce.mesh import session
 from actonce.sim.feed import FeedSink
 from actonce.sim.network import SimLink
@@ -52,8 +53,8 @@ class Shop(Lab):
     def posted(self):
         return sorted(post.body for post in self.feed.posts)
 
-    async def is_served_in_time(self):
-        return await self.until(lambda: self.posted() == self.ordered, WAIT_S_MAX)
+    async def is_served_in_time(self, wait_s=WAIT_S_MAX):
+        return await self.until(lambda: self.posted() == self.ordered, wait_s)
 
     async def reunite(self):
         self.heal()
@@ -75,7 +76,7 @@ async def is_served_after_an_outage(names, returning):
         shop.kill(name)
     for name in returning:
         shop.start(name)
-    is_served = await shop.is_served_in_time()
+    is_served = await shop.is_served_in_time(UNKNOWN_WINDOW_S + 1)  # the voters have not met the missing holders
     await shop.reunite()
     assert shop.posted() == shop.ordered
     return is_served

@@ -119,8 +119,11 @@ TWO_CHANGES = Hunt(
     ),
 )
 """a works with b's vote, and loses b. In half a second the roster abc becomes acd; c and d have long not heard of a."""
-WIPED = Hunt(RESTART.scenario, (*TURN, *apart("bc", at=0.3, for_s=1.96), Wipe(2.25, "b", 0.05)))
-DAMAGED = Hunt(RESTART.scenario, (*TURN, *apart("bc", at=0.3, for_s=1.96), Damage(2.25, "b", "cut", 0.05)))
+LONG_TURN = (*apart("ac", at=0.3, for_s=7.2), *apart("ab", at=2.26, for_s=4.2), Burst(1.6, 60))
+"""As `TURN`, for longer than the lease that a restarted b allows for a holder which it has not met."""
+LONG_RESTART = scenario(7.2, 2, (0.1, 0.1), connect_s=2.0)
+WIPED = Hunt(LONG_RESTART, (*LONG_TURN, *apart("bc", at=0.3, for_s=1.96), Wipe(2.25, "b", 0.05)))
+DAMAGED = Hunt(LONG_RESTART, (*LONG_TURN, *apart("bc", at=0.3, for_s=1.96), Damage(2.25, "b", "cut", 0.05)))
 DOUBLE = "needs a majority|after epoch|was decided for|never decided|write-once"
 FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     # name, a seed that shows it, where, what the checkers say
