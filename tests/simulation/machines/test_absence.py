@@ -161,7 +161,8 @@ def test_each_machine_in_turn_is_lost_with_its_disk(make_home, seed):
 
 @pytest.mark.soak
 def test_without_the_guard_the_laptop_answers_again(make_home):
-    code = guide.CODE.replace('guard="majority", ', "").replace('async with ctx.quota("replies")', "if True")
+    code = guide.CODE.replace('Agent("kevin")', 'Agent("kevin", guard="available")')
+    code = code.replace('async with ctx.quota("replies")', "if True")
     assert "the reply 'You said: Remember 20' came 2 times" in run(three_weeks, make_home, 1, code)
 
 

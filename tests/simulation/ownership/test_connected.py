@@ -11,19 +11,12 @@ from actonce.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, Slow
 
 
 @pytest.mark.promise("Replicas join, leave, restart or are overloaded")
-@pytest.mark.seeds(quick=[1, 2], soak=[*range(3, 15), *range(16, 102)])
+@pytest.mark.seeds(quick=[1, 2], soak=range(3, 102))
 @pytest.mark.draws_modes(but=range(3, 102, 4))
 def test_nothing_is_lost_and_nothing_is_doubled(seed: int) -> None:
     outcome, counts = run(connected.one_day, seed)
     assert connected.violations(outcome, counts) == []
     assert outcome.posts
-
-
-@pytest.mark.soak
-def test_a_day_whose_only_post_is_in_doubt():
-    outcome, counts = run(connected.one_day, 15)
-    assert connected.violations(outcome, counts) == []
-    assert outcome.posts + counts["skipped"] == outcome.acknowledged == 1
 
 
 @pytest.mark.slow

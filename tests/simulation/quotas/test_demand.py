@@ -98,10 +98,13 @@ def test_no_process_may_use_a_right_earlier_than_a_window_after_the_response() -
     ("limit", "per", "one_way_s", "share"),
     [
         (60, 10.0, LATENCY_S, 0.9),
-        pytest.param(20, 2.0, LATENCY_S, 0.9, marks=pytest.mark.soak),
-        pytest.param(20, 1.0, LATENCY_S, 0.86, marks=pytest.mark.soak),
+        pytest.param(20, 2.0, LATENCY_S, 0.9, marks=[pytest.mark.soak, pytest.mark.modes(guard="available")]),
+        pytest.param(20, 1.0, LATENCY_S, 0.86, marks=[pytest.mark.soak, pytest.mark.modes(guard="available")]),
         pytest.param(20, 1.0, (0.001, 0.003), 0.95, marks=pytest.mark.modes(guard="available")),
-        (20, 1.0, (0.001, 0.003), 0.9),  # under a lease, a majority must know of each transfer first
+        # Under a lease, a majority must know of each transfer first.
+        (20, 1.0, (0.001, 0.003), 0.9),
+        pytest.param(20, 2.0, LATENCY_S, 0.84, marks=pytest.mark.soak),
+        pytest.param(20, 1.0, LATENCY_S, 0.78, marks=pytest.mark.soak),
     ],
 )
 def test_moving_demand_gets_most_of_it(limit: int, per: float, one_way_s: tuple[float, float], share: float) -> None:

@@ -8,6 +8,7 @@ import pytest
 from tests.agents import new_agent
 
 from actonce import Effect, EffectFailed, SinkRefused, idempotency_key
+from actonce.core.values.unknown import UnknownResult
 from actonce.features.effects.api import Post
 from actonce.features.effects.pausing import PausingEffect
 from actonce.sim.adopt import Adopted, work_of
@@ -77,7 +78,7 @@ def test_the_handler_gets_the_result_of_a_function_whose_replica_was_killed(bank
     assert bank.told == {order: Receipt(order) for order in bank.charges}
 
 
-@pytest.mark.parametrize(("result", "supplied"), [(ClientReceipt(), {"order": 7}), ("x" * 20_000, None)], ids=type)
+@pytest.mark.parametrize(("result", "supplied"), [(ClientReceipt(), {"order": 7}), ("x" * 20_000, "unknown")], ids=type)
 def test_a_result_is_supplied_as_far_as_an_operator_can(bank, result, supplied):
     async def charge(ctx):
         await bank.charge(ctx)
@@ -85,8 +86,9 @@ def test_a_result_is_supplied_as_far_as_an_operator_can(bank, result, supplied):
 
     found = bank.run(charge)
     assert (found.violations, bank.repeats, answers(found)) == ([], 0, {"posted"})
-    assert supplied in bank.told.values()
-    assert all(told in (result, supplied) for told in bank.told.values())
+    results = ["unknown" if isinstance(told, UnknownResult) else told for told in bank.told.values()]
+    assert supplied in results
+    assert all(told in (result, supplied) for told in results)
 
 
 def test_a_planted_operator_who_always_resends_is_caught(bank, bug_patch):
@@ -105,7 +107,7 @@ def test_a_refused_call_is_resent(bank, refusal):
             raise refusal
         return await bank.charge(ctx)
 
-    found = bank.run(charge, Effect("charge", refusals=(Declined,)))
+    found = bank.run(charge, Effect("charge", atomic=True, refusals=(Declined,)))
     assert (found.violations, found.doubled, bank.repeats, answers(found)) == ([], 0, 0, {"resend"})
 
 
