@@ -6,6 +6,7 @@ from tests.simulation.search.evidence import Retry
 from tests.simulation.search.setups import Quirk
 
 from actonce.features.effects.doubts import error_of
+from actonce.features.effects.lookup_controls import UNTESTED
 from actonce.tasks.poison.deaths import DEATHS_MAX
 
 LOOK_S = 0.2
@@ -44,7 +45,9 @@ class Operator:
         }
 
     def needs_a_person(self, doubt, cause):
-        """Of a broken lookup, the operator knows only what the doubt's cause says."""
+        """Of a broken or untested lookup, the operator knows only what the doubt's cause says."""
+        if UNTESTED in cause:
+            return True
         service = next(one for name, one in self.mesh.setup.services.items() if name in doubt.effect.intent.sink)
         is_broken = service.quirk in (Quirk.FINDS_NOTHING, Quirk.FINDS_ANYTHING) and "lookup is not trusted" in cause
         has_lookup = service.can_lookup and not is_broken
