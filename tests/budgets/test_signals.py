@@ -125,11 +125,11 @@ def test_a_burst_is_stored_in_several_turns(monkeypatch):
         sizes.append(len(in_this_turn))
         in_this_turn.clear()
 
-    def counted(self, request, state):
+    def counted(self, request, state, answers):
         if not in_this_turn:
             asyncio.get_running_loop().call_soon(end_turn)
         in_this_turn.append(request)
-        write(self, request, state)
+        write(self, request, state, answers)
 
     monkeypatch.setattr(Signals, "_write", counted)
     run(crowd, 20)
