@@ -111,7 +111,8 @@ class Coroutines:
 
     def tested(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Note a test for truth. That alone is no fault, since `if call: await call` may follow."""
-        self._tested[coroutine] = current_task()
+        if not _has_begun(coroutine):
+            self._tested[coroutine] = current_task()
 
     def dropped(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Note that nothing can await this coroutine any more."""
@@ -121,10 +122,10 @@ class Coroutines:
     def _check_tested(self) -> None:
         """Give up each call that the current asyncio task has tested and not begun, as it now makes another one."""
         for coroutine, tester in list(self._tested.items()):
-            if tester is current_task():
+            if _has_begun(coroutine):
                 self._tested.pop(coroutine, None)
-                if not _has_begun(coroutine) and _task_of(coroutine) is None:
-                    self._give_up(coroutine)
+            elif tester is current_task() and _task_of(coroutine) is None:
+                self._give_up(coroutine)
 
     def _give_up(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         made = self._made[coroutine]
