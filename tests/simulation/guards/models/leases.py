@@ -87,7 +87,7 @@ class Bound(NamedTuple):
 
 SAME_SETTINGS = Bound(holder_window_s=3, voter_window_s=3)
 LONGER_WINDOW = Bound(holder_window_s=3, voter_window_s=1)
-BEYOND_THE_PRESETS = Bound(holder_window_s=4, voter_window_s=1)
+BEYOND_THE_PRESETS = Bound(holder_window_s=5, voter_window_s=1)
 GATE_BOUNDS = {
     "the-same-settings": SAME_SETTINGS,
     "the-holder-has-a-longer-window": LONGER_WINDOW,
