@@ -59,6 +59,11 @@ def ordering(build, library, fault, *, has_lookup=False, **agent_options):
             yield shop, task
 
 
+def retries_for(library, fault):
+    """An MCP session does not outlive its connection, so the turn needs a second attempt, which opens a new one."""
+    return int((library, fault) == ("mcp", "lost answer"))
+
+
 def failures(task):
     return [event for event in task.events() if event.get("failed")]
 
@@ -91,7 +96,7 @@ TABLE = [(*tool, *rest) for tool in TOOLS for rest in product([*FAULTS, "crash"]
 
 @pytest.mark.parametrize(("build", "library", "fault", "has_lookup"), sample(TABLE, every=7))
 def test_an_order_is_placed_once_and_never_called_failed(build, library, fault, has_lookup):
-    retries = int((library, fault) == ("mcp", "lost answer"))  # an MCP session does not outlive its connection
+    retries = retries_for(library, fault)
     with ordering(build, library, fault, has_lookup=has_lookup, retries=retries) as (shop, task):
         if not has_lookup:
             assert_paused(shop, task)
@@ -281,8 +286,9 @@ def test_a_tool_that_skips_repeats_no_order_without_an_answer(tool, fault, monke
     """A model that calls the tool again makes a new effect, so this one does not."""
     script = Shop.script
     monkeypatch.setattr(Shop, "script", lambda shop, answers: Reply("Maybe.") if answers else script(shop, answers))
-    with ordering(*tool, fault, on_doubt="skip") as (shop, task):
-        assert (task.result(), len(shop.service.orders()), failures(task)) == ("Maybe.", 1, [])
+    build, library = tool
+    with ordering(build, library, fault, on_doubt="skip", retries=retries_for(library, fault)) as (shop, task):
+        assert (task.result(within="1h"), len(shop.service.orders()), failures(task)) == ("Maybe.", 1, [])
 
 
 def test_a_listed_call_that_an_earlier_release_has_recorded_without_arguments_is_replayed(monkeypatch):

@@ -103,7 +103,8 @@ def test_an_agent_with_mcp_tools_over_stdio(tmp_path):
 
     async def handler(ctx, _):
         async with MCPAdapter(StdioTransport(sys.executable, arguments, keep_alive=False)) as adapter:
-            graph = durable(create_agent(model, [*await adapter.list_tools(), publish], middleware=REVIEW))
+            tools = [*await adapter.list_tools(), publish]
+            graph = durable(create_agent(model, tools, middleware=REVIEW), reads=["stock"])
             result = await converse(ctx, graph)
         ACTIONS.extend(log.read_text().split())
         log.write_text("")
