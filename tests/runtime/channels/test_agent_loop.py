@@ -192,7 +192,9 @@ def test_no_fault_repeats_a_refund_a_reminder_or_a_notice(by, sample):
         assert sorted(text for text in texts(bot, kind) if "40?" not in text) == [FAILED, "Reminder: *tea*"]
 
     agent, channel = make_bot(declare, retries=2)
-    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is repeated
+    # As on Slack, a lookup with a declared lag keeps a post in doubt from being repeated.
+    channel.sink.can_lookup = True
+    channel.sink.lookup_lag_s = 0.0
     explore(agent, scenario, sample=sample)
 
 

@@ -86,5 +86,7 @@ def test_no_fault_repeats_the_refund_or_the_notice(sample):
         assert (bot.posts("bank"), texts(bot)) == ([40], [STAFF_ASKED, "Refunded."])
 
     agent, channel = make_bot(by="operator")
-    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is repeated
+    # As on Slack, a lookup with a declared lag keeps a post in doubt from being repeated.
+    channel.sink.can_lookup = True
+    channel.sink.lookup_lag_s = 0.0
     explore(agent, scenario, sample=sample)

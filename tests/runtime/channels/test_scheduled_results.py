@@ -49,7 +49,9 @@ async def changes_schedules(ctx, channel):
 def reviewing(job, *, around=None, **options):
     agent, channel = make_bot(reminder=job, reminder_options=options, around=around)
     agent.task("review")(lambda ctx, payload: None)
-    channel.sink.can_lookup = True  # as on Slack, so that no post in doubt is repeated
+    # As on Slack, a lookup with a declared lag keeps a post in doubt from being repeated.
+    channel.sink.can_lookup = True
+    channel.sink.lookup_lag_s = 0.0
     return agent
 
 
