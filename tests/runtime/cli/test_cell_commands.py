@@ -94,7 +94,7 @@ def test_after_a_split_the_commands_cover_both_cells(cells, tmp_path):
     doubts = next(rows for _ in range(ASKS_MAX) if (rows := listed("doubts list")))
     assert listed("posts") == doubts
     assert "0 cells list" in actonce("doubts resolve pay/none --posted", status=1)
-    actonce(f"doubts resolve {doubts[0][1]} --posted")
+    actonce(f"doubts resolve {doubts[0][1]} --posted --result null")
     assert cells.call(paying.result, 60) is None
 
     paying = cells.call(cells.home.submit, "pay", None, key=moving("", "again-{}".format))

@@ -41,7 +41,7 @@ def till(effect, charge):
 
 
 @pytest.mark.parametrize("strict", [False, True])
-@pytest.mark.parametrize(("result", "receipt"), [(0, 0), ({"id": 7}, {"id": 7})])
+@pytest.mark.parametrize(("result", "receipt"), [(0, 0), (None, None), ({"id": 7}, {"id": 7})])
 def test_a_post_waits_for_the_operators_result(result, receipt, strict):
     with Harness(announcer(), strict=strict) as bot:
         bot.lose_answer("post room#2")
@@ -63,6 +63,24 @@ def test_no_receipt_is_invented_if_the_operator_gives_none(strict):
         with pytest.raises(TaskFailed, match="An operator has given none"):
             task.result()
         assert bot.posts() == ["a", "b", "c"]
+
+
+def test_none_is_a_late_result_too():
+    with Harness(announcer()) as bot:
+        bot.lose_answer("post room")
+        task = bot.submit("say", ["a"])
+        task.resolve("posted")
+        task.resolve("posted", result=None)
+        task.retry()
+        assert (task.result(), bot.posts()) == ([None], ["a"])
+
+
+def test_none_beside_another_answer_is_no_result():
+    with Harness(announcer()) as bot:
+        bot.lose_answer("post room")
+        task = bot.submit("say", ["a"])
+        task.resolve("resend", result=None)
+        assert (task.state, bot.posts()) == ("done", ["a", "a"])
 
 
 def test_a_stand_in_finds_a_post_under_its_short_key():

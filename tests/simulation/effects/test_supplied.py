@@ -60,7 +60,11 @@ def shop(pay, **options):
 
 
 @pytest.mark.parametrize(
-    ("pay", "first"), [(typed, None), (untyped, None), (in_step, None), (posted, None), (untyped, 7), (posted, 7)]
+    ("pay", "first"),
+    [
+        *((pay, {}) for pay in (typed, untyped, in_step, posted)),
+        *((pay, {"result": unfit}) for pay in (untyped, posted) for unfit in (7, None)),
+    ],
 )
 def test_the_retry_gets_a_result_that_was_added_later(pay, first):
     with Harness(shop(pay), strict=True) as bot:
@@ -68,7 +72,7 @@ def test_the_retry_gets_a_result_that_was_added_later(pay, first):
             bot.lose_answer("post bank")
         task = bot.submit("order")
         assert "--result" in explain(bot._replica.engine, task.id)["waits"]
-        task.resolve("posted", result=first)
+        task.resolve("posted", **first)
         assert (task.state, len(explain(bot._replica.engine, task.id)["takes_result"])) == ("failed", 1)
         task.resolve("posted", result={"id": 7})
         bot.crash()
@@ -119,9 +123,11 @@ async def post(engine, path, body=""):
     return (await HttpApi(engine)(HttpRequest("POST", path, {}, headers, body.encode(), loopback=True))).status
 
 
-async def answer(engine, result):
+async def answer(engine, result=None):
+    """Confirm the charge. The result is JSON text, or None to leave it out."""
     key, *_ = (one for one in engine.ledger.view_of("order/k").effects_of("order/k") if "charge" in one)
-    return await post(engine, f"/doubts/{key}", f'{{"answer": "posted", "result": {result}}}')
+    field = "" if result is None else f', "result": {result}'
+    return await post(engine, f"/doubts/{key}", f'{{"answer": "posted"{field}}}')
 
 
 async def paused(lab):
@@ -143,11 +149,30 @@ def test_each_replica_reports_at_once_whether_a_result_fits():
     run(scenario)
 
 
+def test_null_is_a_result_that_the_handler_may_return():
+    def returning():
+        agent = new_agent("shop")
+
+        @agent.task("order")
+        async def order(ctx, payload):
+            return await ctx.effect("charge", charge)
+
+        return agent
+
+    async def scenario():
+        lab = await paused(Lab(lambda *_: returning(), "abc"))
+        assert await answer(lab.engine("b"), "null") == 200
+        await lab.sure(lambda: lab.state("order/k").done)
+        assert lab.state("order/k").done.ok
+
+    run(scenario)
+
+
 def test_an_archived_task_takes_its_result():
     async def scenario():
         lab = await paused(Lab(lambda *_: shop(typed), "abc", settings=EAGER_ARCHIVE))
         engine = lab.engine("b")
-        assert await answer(engine, "null") == 200
+        assert await answer(engine) == 200
         await lab.sure(lambda: lab.state("order/k").done)
         for key in "123":  # enough entries for a compaction
             await lab.lapse(1)

@@ -8,6 +8,8 @@ If the task then fails for want of a fitting result, the operator may supply a *
 
 from __future__ import annotations
 
+from msgspec import UNSET
+
 from actonce.core.errors import PayloadInvalid
 from actonce.core.sink import SINK_PREFIX
 from actonce.features.effects.outbox import is_open, note_on, round_of
@@ -18,6 +20,14 @@ from actonce_crdt import NO_BASE, EffectState, Note, lineage, unpack_value
 NOT_TAKEN = "the supplied result was not taken"
 """Begins the reason that a handler notes when it rejects a result."""
 RESULT_HINT = "If the handler uses what the call returns, give --posted with --result JSON."
+
+
+def is_result_given(answer: str, result: object) -> bool:
+    """Whether an operator's answer comes with a result, which is `UNSET` if it was left out.
+
+    None is a result of an effect that has happened, since many functions return just that.
+    """
+    return result is not UNSET and (result is not None or answer == "posted")
 
 
 def is_confirmed(effect: EffectState) -> bool:

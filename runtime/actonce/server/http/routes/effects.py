@@ -4,7 +4,7 @@ from functools import partial
 from typing import Annotated, Any, Literal, TypedDict
 
 import anyio
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import PayloadInvalid
@@ -13,6 +13,7 @@ from actonce.core.values.payloads import pack_payload
 from actonce.facade.status.results import PostRow
 from actonce.facade.status.selection import Cursor, Selection
 from actonce.facade.status.states import EFFECT_STATES
+from actonce.features.effects.supplied import is_result_given
 from actonce.rows import DoubtRow
 from actonce.server.http.all_cells import place_of
 from actonce.server.http.bodies import one_of
@@ -63,13 +64,13 @@ async def list_doubts(call: Call) -> HttpResponse:
 
 
 class Resolution(Struct):
-    """An operator's answer about an in-doubt or skipped effect. With `posted`, the handler gets `result`.
+    """An operator's answer about an in-doubt or skipped effect. With `posted`, the handler gets `result`, even null.
 
     Give the `round` of the row that you have checked. The answer is then refused if the effect was sent again since.
     """
 
     answer: Literal["posted", "resend", "skip"]
-    result: Any = None
+    result: Any = UNSET
     round: int | None = None
 
 
@@ -102,7 +103,7 @@ async def _of_effect(call: Call, effect: str, **_: object) -> None:
 async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Resolved:
     """Resolve an in-doubt or skipped effect."""
     result = None
-    if body.result is not None:
+    if is_result_given(body.answer, body.result):
         if body.answer != "posted":
             raise PayloadInvalid('only an effect that has happened has a result: answer "posted", or give no result')
         result = await call.work_on_body(partial(pack_payload, "the result", body.result))
