@@ -24,6 +24,10 @@ class Cell(Mesh):
         headers = [("Authorization", f"Bearer {http_token(SECRET.encode())}")]
         return Replica(name, self.network.addresses[name], self.folder, environment, headers)
 
+    def bootstrap_again(self):
+        """Have the first replica's next start name `--new`, as it must after the import of a backup."""
+        self._is_bootstrapped = False
+
     @property
     def addresses(self):
         return ",".join(self.network.addresses.values())

@@ -74,6 +74,7 @@ async def restore_home(cells, callers):
         cells.kill(replica.name)
         shutil.rmtree(replica.data)
     await cells.cli("journal", "import", "backup.actonce", "--data=a", "--agent=kevin", "--name=a")
+    cells.home.bootstrap_again()
     await cells.start_replicas()
     await callers.ask(STAYER)
     await callers.ask(MOVER)

@@ -72,7 +72,7 @@ def make_agent():
     async def broken(ctx, payload):
         raise ValueError("broken")
 
-    @agent.task("doubtful")
+    @agent.task("doubtful", on_doubt="skip")
     async def doubtful(ctx, payload):
         await ctx.post("room", "lost")
 

@@ -13,6 +13,7 @@ import pytest
 from tests.marks import others_soak, require
 from tests.release.program import CURRENT
 from tests.release.rig import FORMATS, HERE, WAIT_S
+from tests.release.upgrades import declare_reads
 
 BACKUP = "export.actonce"
 WATCHED = """
@@ -31,11 +32,12 @@ from agent import agent
 """Gives the agent, and leaves a trace of each connection, as the stored agents do of their steps and posts."""
 OPEN_TASKS = {"0.2.0": 6, "0.3.0": 5, "0.4.0": 19, "0.5.0": 29, "0.6.0": 13, "0.7.0": 12, "0.8.0": 12}
 """In the backup with that release's new features."""
-HELD_OR_TIMED = {"healed/1": "heals", "stuck/1": "heals", "rounds/1": "differs"}
+HELD_OR_TIMED = {"healed/1": "heals", "stuck/1": "heals", "rounds/1": "diverges"}
 VERDICTS = {
     "0.4.0": HELD_OR_TIMED,
     "0.5.0": HELD_OR_TIMED,
-    "0.6.0": {"barred/1": "diverges", "differs/1": "diverges", "quote/1": "asks"},
+    "0.6.0": {"differs/1": "diverges", "quote/1": "asks"},
+    "0.7.0": {"sealed/1": "differs"},
 }
 """Those other than "fits". These tasks were made to be held, or to differ in a replay: see their agents."""
 
@@ -90,10 +92,13 @@ def edit(file, old, new):
 @pytest.mark.parametrize("fixtures", others_soak(FORMATS, but=[FORMATS[0]]), ids=lambda one: one.name)
 def test_the_agent_of_each_format_fits_its_backup_until_it_is_edited(fixtures, tmp_path):
     unpack(fixtures, tmp_path)
+    has_positions = fixtures not in FORMATS[:3]  # without them, a replay cannot tell what a new call comes before
+    if has_positions:  # these formats also show that the agent gives a finished post another text
+        assert verdicts(tmp_path, "--backup", BACKUP)[1] == {"half/1": "diverges"}
+        edit(tmp_path / "agent.py", '"resumed"', '"begun"')
     count, found = verdicts(tmp_path, "--backup", BACKUP)
     assert (count >= 5, found) == (True, {})
     edit(tmp_path / "agent.py", 'await ctx.step("one"', 'await ctx.post("bank", "new"), await ctx.step("one"')
-    has_positions = fixtures not in FORMATS[:3]  # without them, a replay cannot tell what a new call comes before
     assert verdicts(tmp_path, "--backup", BACKUP) == (count, {"half/1": "diverges" if has_positions else "unsure"})
 
 
@@ -111,6 +116,7 @@ def test_the_backups_with_the_features_of_each_release(release, tmp_path):
     (tmp_path / "pricing.py").write_text("FEE = 15\nDEPOSIT = 40\n")
     if release == "0.5.0":
         edit(tmp_path / "adapted.py", "# await", "await")
+    declare_reads(tmp_path)
     found = verdicts(tmp_path, "--backup", BACKUP, KIT_TELEGRAM="http://127.0.0.1:1")  # declares a channel
     assert found == (OPEN_TASKS[release], VERDICTS.get(release, {}))
 

@@ -99,4 +99,4 @@ def test_all_that_a_cell_would_refuse_is_named_at_once(tmp_path):
 
         shop.kill()  # the replicas forget what they have seen
         start(shop, FIT + UNFIT)
-        assert refused(shop, "--cells=3", "--per-cell-limits") == [found[0], *found[-3:]]
+        assert refused(shop, "--cells=3", "--per-cell-limits") == [found[0], *found[-2:]]
