@@ -11,6 +11,8 @@ from tests.lab.cells.rig import Cells
 from tests.processes import WAIT_S
 from tests.simulation.cells.chatting import people
 
+from actonce.features.effects.lookup_controls import MADE_UP_DIGITS
+
 pytestmark = pytest.mark.anyio
 
 MOVER, *MOVING = people(5, range(130, 256))
@@ -80,7 +82,8 @@ async def restore_home(cells, callers):
     await callers.ask(MOVER)
     await cells.until("the purge", lambda: cells.holders(f"text{MOVER}-") == ["d", "e"])
     assert [post["chat"] for post in callers.posts()[before:]] == [STAYER, MOVER]
-    assert set(lookups.read_text().splitlines()) == {callers.answers(STAYER)[0]["key"]}
+    real_keys = {key for key in lookups.read_text().splitlines() if MADE_UP_DIGITS not in key}  # not the control's
+    assert real_keys == {callers.answers(STAYER)[0]["key"]}
     await callers.check(MOVER)
 
 
