@@ -1,7 +1,7 @@
 """An agent run, a subgraph or a `@task` does not get the saved work of a call with other input."""
 
 import itertools
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from uuid import uuid4
 
@@ -122,7 +122,10 @@ def test_bob_does_not_get_the_answer_for_ann(build, prompt):
 @pytest.mark.parametrize("build", WORK)
 def test_an_answer_for_another_input_is_caught(build, bug_patch):
     bug_patch.setattr(StatedInput, "agrees_with", lambda *_: True)
-    assert retried(build, ann_then_bob()) == "answer 1"
+    answer = None
+    with suppress(TaskFailed):  # Without the bug, the retry stops.
+        answer = retried(build, ann_then_bob())
+    assert answer == "answer 1"
 
 
 @pytest.mark.parametrize("build", WORK)

@@ -71,23 +71,23 @@ def test_what_is_refused_again_is_sent_again(seeds: range) -> None:
     assert sometimes["doubts resent"], sometimes
 
 
-def with_repeats(seed: int, rule: OnDoubt) -> SeedOutcome:
-    found = outcome(seed, rule)
-    assert found.doubled
-    assert not any(branch.startswith("a person said") for branch in found.sometimes)
-    return found
+def repeats_unasked(found: SeedOutcome) -> bool:
+    return bool(found.doubled) and not any(branch.startswith("a person said") for branch in found.sometimes)
 
 
 def test_the_repeats_that_a_kind_asks_for_are_no_violation() -> None:
-    assert with_repeats(1, "repeat").violations == []
+    found = outcome(1, "repeat")
+    assert repeats_unasked(found)
+    assert found.violations == []
 
 
 @pytest.mark.parametrize("rule", ["pause", "skip"])
 def test_a_repeat_under_another_policy_is_found(rule: OnDoubt, bug_patch: pytest.MonkeyPatch) -> None:
     bug_patch.setattr(Actions, "_on_doubt", lambda self, sink: "repeat")
-    violations = with_repeats(1, rule).violations
-    assert any(": posted by" in text for text in violations)
-    assert any("needs a majority, posted by" in text for text in violations)
+    found = outcome(1, rule)
+    assert any(": posted by" in text for text in found.violations)
+    assert any("needs a majority, posted by" in text for text in found.violations)
+    assert repeats_unasked(found)
 
 
 @pytest.mark.parametrize("is_channel", [False, True])

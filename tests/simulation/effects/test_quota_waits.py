@@ -1,5 +1,7 @@
 """A wait for a quota never leaves a doubt about a request that has not left."""
 
+from contextlib import suppress
+
 import pytest
 from tests.agents import new_agent
 
@@ -64,7 +66,10 @@ def test_a_wait_that_would_leave_a_doubt_is_refused_at_the_first_call(options):
 
 def test_a_wait_that_is_allowed_there_is_caught(bug_patch):
     bug_patch.setattr(FunctionEffects, "check_quota_wait", lambda *_: None)
-    assert pages_after_a_restart(inside()) == ("running", ["first"])
+    seen = None
+    with suppress(TaskFailed):  # Without the bug, the wait is refused.
+        seen = pages_after_a_restart(inside())
+    assert seen == ("running", ["first"])
 
 
 def page_in_thread(ctx, case):

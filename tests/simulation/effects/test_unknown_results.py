@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from contextlib import suppress
 
 import httpx
 import pytest
@@ -67,7 +68,10 @@ def test_an_invented_result_is_caught(bug_patch):
     async def pay(ctx, _):
         return USES["text"](await ctx.effect("pay", unstorable))
 
-    assert outcome(pay, unstorable) == "paid: None"
+    result = None
+    with suppress(TaskFailed):  # Without the bug, the use fails the task.
+        result = outcome(pay, unstorable)
+    assert result == "paid: None"
 
 
 async def ignores(ctx, function):

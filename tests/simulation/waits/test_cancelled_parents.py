@@ -130,8 +130,8 @@ def test_a_start_goes_on_cancelling_the_children(monkeypatch):
     assert run(open_after_a_crash_during_the_search) == 0
 
 
-def test_a_parent_that_is_archived_before_its_children_are_cancelled_is_caught(bug_patch):
-    bug_patch.setattr(cancellations, "SEARCHED_PER_TICK", 1)
+def test_a_parent_that_is_archived_before_its_children_are_cancelled_is_caught(bug_patch, monkeypatch):
+    monkeypatch.setattr(cancellations, "SEARCHED_PER_TICK", 1)
     bug_patch.setattr(Cancellations, "is_pending", lambda self, task: False)
     assert run(open_after_a_crash_during_the_search) > 0
 
