@@ -201,6 +201,6 @@ def test_a_plain_runner_warns_unless_a_step_records_its_result(sdk, durable, scr
 
 
 def test_a_changed_sdk_is_refused(durable, monkeypatch):
-    monkeypatch.delattr("agents.run_internal.run_loop.get_response_with_retry")
+    monkeypatch.delattr("agents.run_internal.model_turn.get_response_with_retry")
     with pytest.raises(ImportError, match=r"get_response_with_retry is gone: .* pip install 'openai-agents=="):
         durable.check_sdk()

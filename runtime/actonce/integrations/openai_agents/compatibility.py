@@ -9,23 +9,31 @@ from contextlib import suppress
 
 import agents
 
-TESTED_VERSION = "0.28"
+TESTED_VERSION = "0.33"
 
 _PARAMETERS = {
-    "run_internal.run_loop.get_model": ("agent", "run_config"),
-    "run_internal.run_loop.get_response_with_retry": ("get_response",),
-    "run_internal.run_loop.stream_response_with_retry": ("get_stream",),
+    "run_internal.turn_input._get_turn_model": ("agent",),
+    "run_internal.model_turn._get_turn_model": ("agent",),
+    "run_internal.model_turn.get_response_with_retry": ("get_response",),
+    "run_internal.model_turn.stream_response_with_retry": ("get_stream",),
     "run_internal.tool_execution._invoke_function_tool_with_metadata": ("function_tool", "context", "arguments"),
     "tool.maybe_invoke_function_tool_failure_error_function": ("error",),
-    "tool._FunctionToolInvocationResult": ("output", "is_sdk_generated_error"),
+    "tool._FunctionToolInvocationResult": ("output", "is_sdk_generated_error", "status"),
     "tool.FunctionTool": ("_output_type_adapter",),
+    "tool.run_sync_tool": (),
     "run.get_default_agent_runner": (),
     "run.set_default_agent_runner": ("runner",),
 }
 _USES = {
-    "run_internal.run_loop": ("= get_model(", "await get_response_with_retry(", " stream_response_with_retry("),
+    "run_internal.turn_input": ("= _get_turn_model(",),
+    "run_internal.model_turn": (
+        "= _get_turn_model(",
+        "await get_response_with_retry(",
+        " stream_response_with_retry(",
+        '"_agents_control"',
+    ),
     "run_internal.tool_execution": ("await _invoke_function_tool_with_metadata(",),
-    "tool": ("await maybe_invoke_function_tool_failure_error_function(",),
+    "tool": ("await maybe_invoke_function_tool_failure_error_function(", "await run_sync_tool("),
     "tool_context": ("._custom_data",),
 }
 """A wrapper around a function that is no longer called would record nothing, and nobody would notice."""

@@ -29,7 +29,7 @@ def _reachable_tools(scope: Scope, agent: Any, seen: set[int]) -> Iterator[Any]:
     if agent is None or id(agent) in seen:
         return
     seen.add(id(agent))
-    for tool in agent.tools:
+    for tool in vars(agent).get("tools", ()):  # Lazy tools are missing until their agent runs, and are checked then.
         yield tool
         if isinstance(tool, FunctionTool) and tool.name not in scope.effects:  # an effect covers the agent that it runs
             yield from _reachable_tools(scope, tool._agent_instance, seen)

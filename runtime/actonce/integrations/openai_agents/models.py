@@ -30,11 +30,18 @@ async def recorded_response(scope: Scope, request: Callable[[], Awaitable[Any]])
                 "usage": serialize_usage(live.usage),
                 "raw_usage": live.raw_usage,
                 "request_id": live.request_id,
+                **_decision_of(live),
             }
         )
 
     text = await scope.model_step(call_model)
     return _load_response(json.loads(text)) if live is None else live
+
+
+def _decision_of(source: Any) -> dict[str, Any]:
+    """Return whether the model goes on or pauses. Without this, a replay would take its text for the final answer."""
+    decision = {name: getattr(source, name, None) for name in ("end_turn", "checkpoint_reason")}
+    return {"decision": decision} if any(value is not None for value in decision.values()) else {}
 
 
 def _load_response(record: dict[str, Any]) -> Any:
@@ -45,6 +52,7 @@ def _load_response(record: dict[str, Any]) -> Any:
         response_id=response.id,
         request_id=record.get("request_id"),
         raw_usage=record.get("raw_usage"),
+        **record.get("decision", {}),
     )
     loaded.output = response.output  # not validated again: the SDK has accepted it once
     return loaded
@@ -81,6 +89,7 @@ async def recorded_stream(scope: Scope, request: Callable[[], AsyncGenerator[Any
         output = [dump_model(item) for item in response.output or items]
         usage = None if response.usage is None else dump_model(response.usage)
         record = {"response": {"id": response.id, "output": output, "usage": usage}, "deltas": deltas}
+        record |= _decision_of(getattr(completed, "_agents_control", None))
         return to_text(record | {"events": log.entries} if scope.keeps_events else record)
 
     step = asyncio.create_task(scope.model_step(call_model))

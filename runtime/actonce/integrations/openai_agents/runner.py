@@ -55,9 +55,13 @@ def _scope_of_run(method: str, agent: Any, input: Any, options: dict[str, Any]) 
     if scope.recording_tool is not None and isinstance(input, str | list):
         config = options.get("run_config")
         models = [_name_of(model) for model in (agent.model, getattr(config, "model", None))]
-        given = traits_of(agent.instructions, models, _data_of(options.get("context")))
         has_sandbox = getattr(config, "sandbox", None) is not None
-        scope.keys.variant = None if has_sandbox else digest(given, getattr(agent.output_type, "__name__", None))
+        has_unloaded_instructions = "instructions" not in vars(agent)
+        if has_sandbox or has_unloaded_instructions:  # Nothing shows that a rerun is the same run, so it starts over.
+            scope.keys.variant = None
+        else:
+            given = traits_of(agent.instructions, models, _data_of(options.get("context")))
+            scope.keys.variant = digest(given, getattr(agent.output_type, "__name__", None))
     return replace(scope, is_reserved=False)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, get_args
 
+from agents import Model
 from openai import BaseModel
 from openai.types.responses import Response, ResponseCompletedEvent, ResponseStreamEvent, ResponseTextDeltaEvent
 
@@ -44,6 +45,8 @@ def load_events(record: dict[str, Any]) -> list[Any]:
     events = _logged(record["events"]) if "events" in record else _deltas(response, record)
     last = ResponseCompletedEvent.construct(type="response.completed", sequence_number=len(events))
     last.response = response
+    if "decision" in record:
+        last = Model.with_turn_decision(last, **record["decision"])
     return [*events, last]
 
 
