@@ -12,9 +12,11 @@ import io
 import os
 import shutil
 import subprocess
+import sys
 import tarfile
 import tempfile
-from dataclasses import dataclass
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -24,6 +26,8 @@ from tests.release.program import ROOT, SOURCE_ROOTS, Program
 from actonce_crdt import VERSION
 
 SOURCE_VARIABLE = "ACTONCE_RELEASE_SOURCE"
+OLD_AGENTS_SDK = "openai-agents==0.30.0"
+"""The last version of the OpenAI Agents SDK with which the adapters of the old releases were tested."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +108,16 @@ def old_release(version="0.1.0"):
     pytest.skip(reason)
 
 
+def with_old_sdk(program):
+    """Return an old release with an OpenAI Agents SDK that its adapter accepts. The first call downloads that."""
+    target = cache_folder() / OLD_AGENTS_SDK
+    if not target.exists():
+        with creating(target) as folder:
+            install = ["install", "--quiet", "--no-deps", "--target", str(folder), OLD_AGENTS_SDK]
+            subprocess.run([sys.executable, "-m", "pip", *install], check=True)
+    return replace(program, libraries=(target,))
+
+
 def releases_from(first):
     """This release and all later ones, as the values of a parameter. All but the latest are marked `soak`."""
     names = list(RELEASES)
@@ -163,7 +177,6 @@ def cache_folder():
 
 
 def unpack(*, repository, commit, target):
-    """The target appears whole or not at all, so parallel test processes may race for it."""
     command = ["git", "-C", str(repository), "archive", commit, *SOURCE_ROOTS.values()]
     try:
         archived = subprocess.run(command, capture_output=True, check=False)
@@ -171,12 +184,18 @@ def unpack(*, repository, commit, target):
         raise ReleaseUnavailable("git is not installed") from None
     if archived.returncode:
         raise ReleaseUnavailable(f"git archive in {repository}: {archived.stderr.decode().strip()}")
+    with creating(target) as folder, tarfile.open(fileobj=io.BytesIO(archived.stdout)) as archive:
+        archive.extractall(folder)
+
+
+@contextmanager
+def creating(target):
+    """Yield a folder to fill. The target appears whole or not at all, so parallel test processes may race for it."""
     with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
-        unpacked = Path(scratch) / "source"
-        with tarfile.open(fileobj=io.BytesIO(archived.stdout)) as archive:
-            archive.extractall(unpacked)
+        folder = Path(scratch) / "source"
+        yield folder
         try:
-            unpacked.rename(target)
+            folder.rename(target)
         except OSError:
             if not target.exists():
                 raise

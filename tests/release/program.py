@@ -27,10 +27,16 @@ class Program:
 
     source: Path
     """The folder that holds `crdt`, `transports` and `runtime`."""
+    libraries: tuple[Path, ...] = ()
+    """Folders with libraries that this version needs in place of the installed ones."""
 
     @property
     def roots(self):
         return {package: str(self.source.resolve() / folder) for package, folder in SOURCE_ROOTS.items()}
+
+    @property
+    def import_path(self):
+        return [*self.roots.values(), *map(str, self.libraries)]
 
     @property
     def command(self):
@@ -40,7 +46,7 @@ class Program:
     def environment(self, **variables):
         """The caller's environment without its Actonce settings, with this source first on the import path."""
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("ACTONCE_", "KIT_"))}
-        return inherited | {"PYTHONPATH": os.pathsep.join(self.roots.values())} | variables
+        return inherited | {"PYTHONPATH": os.pathsep.join(self.import_path)} | variables
 
 
 CURRENT = Program(source=ROOT)

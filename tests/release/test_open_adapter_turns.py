@@ -4,7 +4,7 @@ import os
 
 import pytest
 from tests.marks import require
-from tests.release.old_release import LATEST, old_release
+from tests.release.old_release import LATEST, old_release, with_old_sdk
 from tests.release.program import CURRENT, ROOT
 from tests.release.rig import HERE, Rig
 
@@ -23,7 +23,7 @@ def rig(tmp_path):
 
 
 def start(rig, program, stage=0, name="a"):
-    path = os.pathsep.join([*program.roots.values(), str(ROOT)])
+    path = os.pathsep.join([*program.import_path, str(ROOT)])
     flags = [] if rig.processes else ["--new"]
     rig.start(name, *flags, join=list(rig.processes), program=program, KIT_STAGE=str(stage), PYTHONPATH=path)
     rig.wait_for_route("/readyz")
@@ -53,11 +53,11 @@ def assert_turns_go_on_through(rig, programs):
 
 
 def test_the_open_turns_of_release_0_7_0_go_on(rig):
-    assert_turns_go_on_through(rig, [old_release("0.7.0"), CURRENT, CURRENT, CURRENT])
+    assert_turns_go_on_through(rig, [with_old_sdk(old_release("0.7.0")), CURRENT, CURRENT, CURRENT])
 
 
 def test_open_turns_go_on_through_upgrades_and_a_rollback(rig):
-    old = old_release(LATEST)
+    old = with_old_sdk(old_release(LATEST))
     start(rig, old, name="b")
     start(rig, CURRENT)
     rig.stop("b")  # it is remembered, so it holds the mesh version back

@@ -8,7 +8,7 @@ import re
 
 import pytest
 from tests.marks import others_soak, require
-from tests.release.old_release import old_release
+from tests.release.old_release import old_release, with_old_sdk
 from tests.release.program import CURRENT, ROOT
 from tests.release.rig import HERE, Rig
 
@@ -32,7 +32,7 @@ def rig(tmp_path):
 def start(rig, program):
     """Kill the replica if it runs, and start this program on its data."""
     rig.kill()
-    path = os.pathsep.join([*program.roots.values(), str(ROOT)])
+    path = os.pathsep.join([*program.import_path, str(ROOT)])
     rig.start("a", "--new", program=program, KIT_WHEN="now" if program is CURRENT else "then", PYTHONPATH=path)
     rig.wait_for_route("/readyz")
 
@@ -188,7 +188,7 @@ def test_a_marked_function_is_recognized_whatever_its_wrapper_was(rig, old_agent
         require(module)
     tools = [f"tool/{framework}" for framework in ("langgraph", "openai_agents", "pydantic_ai")]
     edit(rig, OLD_AGENTS["plain"], OLD_AGENTS[old_agent])
-    start(rig, old_release("0.9.0"))
+    start(rig, with_old_sdk(old_release("0.9.0")))
     for task in ("marked/1", *tools):
         rig.submit(task)
     wait_until_at(rig, "marked/1")
