@@ -8,6 +8,7 @@ from tests.runtime.channels.dialects import each_dialect, noise, shown_parts
 from tests.runtime.channels.markup_readers import read_discord
 
 from actonce.channels.markdown import DISCORD, MATRIX, SLACK, TELEGRAM, escape_markdown, markdown_parts, render_markdown
+from actonce.channels.markdown.reading import REPEATED_URL_CHARS_MAX
 
 SEEDS = range(60)
 ANSWER = """\
@@ -154,7 +155,6 @@ PATHOLOGICAL = {
     "images": "![Z" * 100 + "](https://a.example)" * 100,
     "url": f"[Z](https://a.example/{'Z' * 50_000})",
     "label": f"[{'Z ' * 5000}](https://a.example)",
-    "references": "[a] " * 1000 + f"\n\n[a]: https://a.example/{'Z' * 1000}",
     "marks": "[ZZZ" * 21_000,
     "cells": ("|Z" * 250 + "\n" + "|-" * 250 + "\n" + "Z\n" * 250 + "\n") * 4,
 }
@@ -166,6 +166,19 @@ def test_pathological_text_loses_nothing(dialect, name):
     parts = markdown_parts(PATHOLOGICAL[name], dialect, limit=2000)
     assert max(map(dialect.size, parts)) <= 2000
     assert "".join(parts).count("Z") == PATHOLOGICAL[name].count("Z")
+
+
+@each_dialect
+def test_references_repeat_a_long_url_only_so_often_and_lose_nothing(dialect):
+    """The parser has a budget for references, and leaves the later ones as text."""
+    often, last = (f"https://a.example/{letter * 1000}" for letter in "YZ")
+    text = "[Q] " * 1000 + f"[last]\n\n[Q]: {often}\n[last]: {last}"
+    parts = markdown_parts(text, dialect, limit=2000)
+    assert max(map(dialect.size, parts)) <= 2000
+    whole = "".join(parts)
+    assert whole.count("Q") >= 1000
+    assert 1000 <= whole.count("Y") <= REPEATED_URL_CHARS_MAX
+    assert whole.count("Z") >= 1000
 
 
 def test_sizes():
