@@ -162,7 +162,8 @@ def _find_older(objects: list[object], shared: Shared) -> None:
     level = [shared.handler, *shared.variables.values()]
     while level and missing:
         found = dict(zip(map(id, level), level, strict=True))
-        fresh = [found[number] for number in found.keys() - seen.keys()]
+        # Not `found.keys() - seen.keys()`, which would go through all of `seen` at each level.
+        fresh = [one for number, one in found.items() if number not in seen]
         seen |= found
         _older.update((number, found[number]) for number in missing & found.keys())
         missing -= found.keys()
