@@ -9,6 +9,7 @@
 - `--loop uvloop` and `--loop eager` run the tests on another event loop: see `plugins/loops.py`.
 - A `Harness` starts at a fixed time: see `plugins/harness_start.py`.
 - A simulation's clock waits for anyio's worker threads: see `plugins/worker_threads.py`.
+- A test's app does not include the other test files: see `plugins/own_module.py`.
 - No test is given the ports of the stored cells: see `plugins/fixed_ports.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
@@ -36,6 +37,7 @@ from tests.plugins import (
     harness_start,
     loops,
     modes,
+    own_module,
     planting,
     sample,
     seeds,
@@ -68,6 +70,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(worker_threads)
     pluginmanager.register(loops)
     pluginmanager.register(modes)
+    pluginmanager.register(own_module)
     pluginmanager.register(planting)
     pluginmanager.register(sample)
     pluginmanager.register(seeds)
