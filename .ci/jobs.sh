@@ -3,6 +3,7 @@
 
 mapfile -t all_jobs < <(sed --quiet 's/^job_\(\w*\)().*/\1/p' "$0")
 results=$scratch/results
+declare -A begun # by function, the pipe that gets its status
 
 # step NAME COMMAND...: runs the command, and says what it was and how long it took.
 step() {
@@ -13,12 +14,32 @@ step() {
     printf -- '-- %s: ok, %d s\n' "$1" "$((SECONDS - started))"
 }
 
-# once NAME FUNCTION: a step that several jobs need. After it has passed for one of them, the others leave it out.
+# once NAME COMMAND...: a step that several jobs need. After it has passed for one of them, the others leave it out.
 once() {
-    if [[ ! -e $scratch/$2.passed ]]; then
+    if [[ ! -e $scratch/${*:2}.passed ]]; then
         step "$@"
-        touch "$scratch/$2.passed"
+        touch "$scratch/${*:2}.passed"
     fi
+}
+
+# begin FUNCTION: runs it beside the jobs, until one of them needs to `finish` it.
+begin() {
+    local pipe
+    exec {pipe}< <(
+        set +e
+        (set -e && "$1") >"$scratch/$1.txt" 2>&1
+        echo "$?"
+    )
+    begun[$1]=$pipe
+}
+
+# finish FUNCTION: waits for it, shows its output and returns its status. If it has not begun, it runs now.
+finish() {
+    local status
+    [[ -v begun[$1] ]] || begin "$1"
+    read -r -u "${begun[$1]}" status || status=1 # an earlier job has read its failure
+    cat "$scratch/$1.txt"
+    return "$status"
 }
 
 # skip WHAT: reports a check that this machine cannot run, here and again at the end.

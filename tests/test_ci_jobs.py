@@ -62,6 +62,18 @@ def test_without_names_all_jobs_run_in_their_order_and_each_failure_is_reported(
     assert "went on" not in output
 
 
+@pytest.mark.parametrize("first_line", ["", "begin install; begin breaks"])
+def test_a_step_that_began_early_gives_its_output_and_status_to_its_jobs(run, first_line):
+    script = SCRIPT.replace("setup install", "setup finish install").replace('" breaks', '" finish breaks')
+    script = script.replace("run_jobs", f"{first_line}\nrun_jobs")
+    status, results, output = run("bad", "good", "also_bad", "other", script=script)
+    assert status == 1
+    assert results["bad"] == results["also_bad"] == "FAILED in: bad setup (status 1)"
+    assert results["good"] == results["other"] == "ok"
+    assert output.count("installing") == 1
+    assert "went on" not in output
+
+
 def test_a_job_without_a_result_fails_the_run(run):
     assert run("killed", "good")[:2] == (1, {"killed": "DID NOT FINISH", "good": "ok"})
 
