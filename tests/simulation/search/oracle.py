@@ -175,7 +175,9 @@ class PlainRun:
     def may_be_in_doubt(self):
         """Whether an action that has not happened was in doubt when its turn failed. Only then does it matter."""
         has_failed = self.key is not None and not all(ok for ok, _ in self.evidence.results[self.key])
-        is_unsure = self.evidence.victims or self.setup.is_flaky or self.is_cancelled
+        # What a cancellation has kept stays, whatever an operator's retry learns of the action.
+        was_cancelled = has_failed and CANCELLED in self.evidence.all_results(self.key)
+        is_unsure = self.evidence.victims or self.setup.is_flaky or was_cancelled
         return has_failed and is_unsure and not self.is_kept() and self.choose((False, True))
 
     def keep(self):

@@ -122,6 +122,12 @@ def test_a_takeover_that_begins_parallel_steps_in_another_order_doubles_no_item(
 
 
 @pytest.mark.slow
+def test_writes_stay_that_a_cancellation_has_kept_for_an_effect_which_its_retry_finds_declined():
+    subject = Subject.draw(286765468)
+    assert subject.findings(subject.trial(subject.plans(3)[3])) == []
+
+
+@pytest.mark.slow
 def test_a_retry_subtracts_only_what_it_has_handled():
     subject = Subject.draw(24120)
     assert subject.findings(subject.without_faults) == []
